@@ -10,13 +10,13 @@ import { Request } from '@crawlee/core';
 
 /**
  * @typedef {object} Options
- * @property {string} name the name of the queue. Crawlers with the same name share it.
- * @property {string} [url] the address of the server. Default: EBBMARK_URL, or http://127.0.0.1:8080
- * @property {string} [key] the API key. Default: EBBMARK_KEY
- * @property {number} [delayMs] the pause between two requests to a site. A site then gets one request at a time.
+ * @property {string} name of the queue. Crawlers with the same name share it.
+ * @property {string} [url] of the server; by default EBBMARK_URL, or http://127.0.0.1:8080
+ * @property {string} [key] the API key; by default EBBMARK_KEY
+ * @property {number} [delayMs] from the end of one request to a site until the next. A site then gets one at a time.
  * @property {number | null} [concurrency] how many requests a site gets at the same time if there is no delay
- * @property {number} [leaseMs] after this time, other crawlers get the requests of a crawler that died. It must be longer
- *   than any handler blocks the event loop.
+ * @property {number} [leaseMs] after this time other crawlers get the requests of one that died. It must be longer than
+ *   any handler blocks the event loop.
  */
 /**
  * @typedef {{ topic: string, id: string, priority: number, payload: any, leaseId: string }} Leased
@@ -29,27 +29,27 @@ import { Request } from '@crawlee/core';
  */
 
 const BACK = 1;
-/** Requests with `forefront` get a higher priority than BACK. The latest batch gets the highest. */
+/** Requests that were put in front have priorities above BACK, the latest batch the highest. */
 const FRONT = 9;
 const MOST_TASKS = 1000;
 const LONGEST_KEY = 1500;
 const LONGEST_PAUSE_MS = 5000;
 
 export class EbbmarkRequestManager {
-  /** Crawlee sets these. They are not needed, because Ebbmark extends a lease while its handler runs. */
+  /** Crawlee sets these. Ebbmark extends leases for as long as a handler runs, and needs neither. */
   requestLockSecs = 0;
   internalTimeoutMillis = 0;
 
-  /** The last counts from the server, plus what this crawler has added and handled since then. */
+  /** Of all crawlers, when this one asked last, and what it has added and handled since. */
   #handled = 0;
   #pending = 0;
-  /** Requests that this process works on, by unique key. @type {Map<string, Leased>} */
+  /** What this process works on, by unique key. @type {Map<string, Leased>} */
   #working = new Map();
-  /** Requests that are leased, but not handed out yet. @type {Leased[]} */
+  /** Leased, and not handed out yet. @type {Leased[]} */
   #ahead = [];
-  /** Sets the limits of all sites, once before the first request. @type {Promise<void> | null} */
+  /** Sets the limits of all sites, with the first request that goes out. @type {Promise<void> | null} */
   #opening = null;
-  /** The highest waiting priority of each topic that has `forefront` requests. @type {Map<string, number>} */
+  /** The highest priority that waits, by topic, if something was put in front there. @type {Map<string, number>} */
   #fronts = new Map();
   /** @type {Promise<void> | null} */
   #leasing = null;
@@ -136,7 +136,7 @@ export class EbbmarkRequestManager {
           payload: request,
           messageId: messageIdOf(request.uniqueKey),
           priority,
-          // Requests that already wait also move to the front.
+          // In front goes also what waits already.
           ...(forefront && { onDuplicate: 'replace' }),
         }));
         const answer = await this.#call('POST', `${pathOf(topic)}/tasks`, { tasks });
@@ -152,7 +152,7 @@ export class EbbmarkRequestManager {
     return requests.map((request) => /** @type {Info} */ (infos.get(request)));
   }
 
-  /** Sets the limits of all sites, including new ones. */
+  /** Also for sites that are still unknown. */
   #open() {
     this.#opening ??= this.#call('PUT', this.#all, this.limits).catch((error) => {
       this.#opening = null;
@@ -200,7 +200,7 @@ export class EbbmarkRequestManager {
     const task = this.#working.get(request.uniqueKey);
     if (task === undefined) return null;
     const priority = forefront ? this.#nextFront(task.topic) : task.priority;
-    // Crawlee counts attempts in the request. If the request cannot be saved, the queue counts them instead.
+    // Crawlee counts its attempts in the request. If that cannot be saved, the queue has to count.
     const wasHeld =
       (await this.#settle('release', task, { payload: request, priority })) ||
       (await this.#settle('nack', task, { delayMs: 0 }));
@@ -213,7 +213,7 @@ export class EbbmarkRequestManager {
     return this.#ahead.length === 0;
   }
 
-  /** False while other crawlers work on requests of this queue, because they may find more pages. */
+  /** Also false while other crawlers work on requests of this queue: they may find further pages. */
   async isFinished() {
     return this.#working.size === 0 && (await this.#look());
   }
@@ -224,7 +224,7 @@ export class EbbmarkRequestManager {
     }
   }
 
-  /** Leases only as many requests ahead as this crawler works on. So other crawlers also get some. */
+  /** Leases as many requests ahead as the crawler works on, so that other crawlers have something to do, too. */
   async #lookAhead() {
     if (this.#ahead.length > 0) return;
     this.#leasing ??= this.#lease().finally(() => {
@@ -269,7 +269,7 @@ export class EbbmarkRequestManager {
 
   // ── the queue as a whole ────────────────────────────────────────────────────────────────────────────────────────
 
-  /** The number of requests that all crawlers have handled. */
+  /** Of all crawlers. */
   async handledCount() {
     await this.#look();
     return this.#handled;
@@ -283,7 +283,7 @@ export class EbbmarkRequestManager {
     return this.#pending;
   }
 
-  /** Cancels all waiting requests, and forgets all pages. So they can be added again. */
+  /** Cancels all requests that wait, and forgets all pages, so that they can be added again. */
   async purge() {
     await Promise.all([...this.#ahead, ...this.#working.values()].map((task) => this.#settle('release', task)));
     this.#ahead = [];
@@ -297,7 +297,7 @@ export class EbbmarkRequestManager {
     return this.purge();
   }
 
-  /** Reads the counts. @returns {Promise<boolean>} whether all requests are handled */
+  /** Asks for the counts. @returns {Promise<boolean>} whether no request waits, and no crawler works on one */
   async #look() {
     const { counts, done, drained } = await this.#call('GET', `${this.#all}?drainedWaitMs=0`);
     this.#handled = done;
@@ -316,27 +316,23 @@ export class EbbmarkRequestManager {
     return this.handledCount();
   }
 
-  /**
-   * Called when a site asks for a pause (status 429 or 503). It applies to all crawlers.
-   * @param {string} url
-   * @param {number} [retryAfterMs]
-   */
+  /** A site asked for a pause, by status 429 or 503. All crawlers keep it. @param {string} url @param {number} [retryAfterMs] */
   async recordDomainDelay(url, retryAfterMs = 60_000) {
     await this.#call('PUT', pathOf(this.#topicOf(url)), { blockedUntil: Date.now() + retryAfterMs });
   }
 
-  /** Applies the Crawl-delay of a robots.txt. @param {string} url @param {number} seconds */
+  /** The pace that a site asks for in its robots.txt. @param {string} url @param {number} seconds */
   async setCrawlDelay(url, seconds) {
     const cooldownMs = Math.max(this.limits.cooldownMs ?? 0, Math.round(seconds * 1000));
     if (cooldownMs > 0) await this.#call('PUT', pathOf(this.#topicOf(url)), { maxInFlight: 1, cooldownMs });
   }
 
-  /** Nothing to do: a site that waits does not delay others. */
+  /** Sites that wait hold up no other site. */
   assertNoStalledDomains() {}
 
   // ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** The path of the settings for all sites. */
+  /** All sites. */
   get #all() {
     return pathOf(`${this.name}/*`);
   }

@@ -1,4 +1,4 @@
-/** The crawl as a function. It connects all parts. */
+/** A crawl as a function: puts the parts together. */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { keyFromEnvironment } from '../src/client/index.ts';

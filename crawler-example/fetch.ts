@@ -1,7 +1,7 @@
 /**
- * Fetches one URL. Everything has a limit: the times to connect, to the headers and in total, and the size of the body before and
- * after decompression. address-guard.ts limits the addresses. Redirects are returned, not followed, because each target must first
- * pass the scope and robots.txt.
+ * One GET, with everything bounded: the time to connect, to the headers and in all; the bytes on the wire and after
+ * decompression; where it connects to (address-guard.ts). Redirects are answered, not followed: each hop has to pass
+ * scope and robots.txt first, which are not this file's business.
  */
 import { createHash } from 'node:crypto';
 import type { Readable } from 'node:stream';
@@ -11,20 +11,20 @@ import { AddressRefused, type GuardOptions, guardedConnector } from './address-g
 
 export interface FetcherOptions extends GuardOptions {
   readonly userAgent: string;
-  /** The time limit for the response headers, in milliseconds. */
+  /** Until the response's headers are there, in milliseconds. */
   readonly headersTimeoutMs: number;
-  /** The time limit for the whole fetch, in milliseconds. It also stops servers that send very slowly. */
+  /** For the whole fetch, in milliseconds: a server that sends a byte a second doesn't hold a worker for long. */
   readonly totalTimeoutMs: number;
-  /** The most connections to one origin. */
+  /** Connections to one origin at the same time. */
   readonly connections: number;
 }
 
 export interface GetOptions {
-  /** The largest body, both compressed and decompressed. */
+  /** Of the body, both as sent and after decompression. */
   readonly maxBytes: number;
-  /** What happens if the body is larger: `refuse` returns `too-large`, `cut` returns the first part. */
+  /** What happens to a longer body: `refuse` answers `too-large`, `cut` answers with what fits. */
   readonly over: 'refuse' | 'cut';
-  /** Whether to return the body. Otherwise only its length and hash are returned. */
+  /** Whether the body is wanted, or only its length and hash. */
   readonly keep: (contentType: string) => boolean;
   readonly signal?: AbortSignal;
 }
@@ -32,32 +32,32 @@ export interface GetOptions {
 export interface FetchedResponse {
   readonly kind: 'response';
   readonly status: number;
-  /** The values of a header. */
+  /** Values of a header, one a line. */
   readonly header: (name: string) => readonly string[];
-  /** Null if `keep` was false. */
+  /** Null where it wasn't wanted. */
   readonly body: Buffer | null;
-  /** The size of the decompressed body. */
+  /** Of the body after decompression. */
   readonly bytes: number;
-  /** SHA-256 of the decompressed body, in hex. */
+  /** SHA-256 of the body after decompression, in hex. */
   readonly hash: string;
 }
 
 export type FetchFailure =
   /** The body is longer than allowed. */
   | { readonly kind: 'too-large'; readonly status: number }
-  /** The address is not allowed. A retry would not help. */
+  /** The address is off limits: never tried again. */
   | { readonly kind: 'refused'; readonly reason: string }
-  /** The caller's signal was aborted. */
+  /** The caller's signal ended it. */
   | { readonly kind: 'aborted' }
-  /** There was no usable response: an error of DNS, connection, TLS or protocol, or a timeout. */
+  /** No usable response: DNS, connection, TLS, protocol, time. */
   | { readonly kind: 'network'; readonly reason: string; readonly retry: boolean };
 
 export type FetchOutcome = FetchedResponse | FetchFailure;
 
-/** The body of a redirect or an error is not needed. A short one is read anyway, to keep the connection open. */
+/** Nobody needs the body of a redirect or an error; a short one is read to its end, to keep the connection. */
 const ERROR_BODY: GetOptions = { maxBytes: 64 * 1024, over: 'cut', keep: () => false };
 
-/** The most Content-Encodings in a row. More would be an attack. */
+/** Content codings in a row that are undone; more than that is an attack. */
 const CODINGS = 2;
 
 export class Fetcher {
@@ -75,7 +75,7 @@ export class Fetcher {
     });
   }
 
-  /** @param url a normalised URL */
+  /** @param url normalised */
   async get(url: string, options: GetOptions): Promise<FetchOutcome> {
     const target = new URL(url);
     const timeout = AbortSignal.timeout(this.#options.totalTimeoutMs);
@@ -108,7 +108,7 @@ export class Fetcher {
     }
   }
 
-  /** Cancels running fetches. */
+  /** Cuts what still runs. */
   async close(): Promise<void> {
     await this.#agent.destroy();
   }
@@ -116,13 +116,13 @@ export class Fetcher {
 
 type Header = (name: string) => readonly string[];
 
-/** Reads a body up to its end or its limit. Afterwards, the stream is finished or destroyed. */
+/** Reads a body to its end or its bound; whatever happens, the stream is finished or destroyed afterwards. */
 async function readBody(
   body: Readable,
   header: Header,
   options: GetOptions,
 ): Promise<Pick<FetchedResponse, 'body' | 'bytes' | 'hash'> | 'too-large' | 'unreadable'> {
-  // A stream that is destroyed early emits an error. Nobody needs it.
+  // A stream destroyed early reports that as an error, which nobody waits for any more.
   body.on('error', () => {});
   let plain: Readable = body;
   try {
@@ -156,8 +156,8 @@ async function readBody(
 }
 
 /**
- * Decompresses a body. zlib returns about 64 KiB at a time, and waits until they are read. So a compression bomb is
- * stopped soon after the limit.
+ * Undoes the content codings. zlib hands out at most some 64 KiB at a time and waits until they are taken, so a bomb
+ * is noticed after that much too much, whatever it would unpack to.
  */
 function decode(body: Readable, encoding: string): Readable | null {
   const codings = encoding
@@ -180,7 +180,7 @@ function decode(body: Readable, encoding: string): Readable | null {
 }
 
 function decoderOf(coding: string) {
-  // Like browsers, accepts a compressed body whose end is missing.
+  // Like browsers, takes what there is of a body whose compressed end is missing.
   const lenient = { finishFlush: zlib.Z_SYNC_FLUSH };
   if (coding === 'gzip' || coding === 'x-gzip') return createGunzip(lenient);
   if (coding === 'deflate') return createInflate(lenient);
@@ -188,7 +188,7 @@ function decoderOf(coding: string) {
   return null;
 }
 
-/** Errors that a retry would not solve: invalid certificates, and responses that are not HTTP. */
+/** Failures that another try won't cure: certificates, and bytes that aren't HTTP. */
 const FINAL = /CERT|SELF_SIGNED|ERR_TLS|UNABLE_TO_|HPE_|HEADERS_OVERFLOW|Z_DATA|Z_BUF|ERR_BROTLI|INVALID_ARG/;
 
 function failureOf(error: unknown): FetchFailure {

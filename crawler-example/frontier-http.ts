@@ -13,10 +13,10 @@ import type {
 } from '../src/index.ts';
 import { type Frontier, type FrontierCounts, sumTopics } from './frontier.ts';
 
-/** How long to wait for an answer, in addition to the `waitMs` of a lease call. */
+/** A lease call may wait for as long as it asked for, and then some. */
 const GRACE_MS = 10_000;
 
-/** The error for one task, if an enqueue call was refused for all tasks. */
+/** One task of an enqueue whose every task was refused. */
 interface TaskRefusal {
   readonly code: string;
   readonly message: string;
@@ -26,10 +26,10 @@ export class ServerError extends Error {
   override readonly name = 'ServerError';
   constructor(
     readonly status: number,
-    /** The code of the problem document. */
+    /** Of the problem document. */
     readonly code: string,
     detail: string,
-    /** One for each task, if an enqueue call was refused for all tasks. */
+    /** One a task, where every task of an enqueue was refused. */
     readonly refusals: readonly TaskRefusal[] = [],
   ) {
     super(`queue server: ${code} (${status}): ${detail}`);
@@ -41,17 +41,17 @@ export interface HttpFrontierOptions {
   readonly server: string;
   /** The API key, for a server that asks for one. Null: none. */
   readonly key: string | null;
-  /** The prefix of the topics of this crawl. Crawlers with the same prefix share a frontier. */
+  /** What this crawl's topics begin with; several crawlers with one prefix share a frontier. */
   readonly prefix: string;
-  /** How long to retry a call if the server cannot be reached, in milliseconds. */
+  /** How long a call is tried again while the server can't be reached, in milliseconds. */
   readonly patienceMs: number;
-  /** CA and client certificate for an https server. */
+  /** For a server of https: who signed its certificate, and the one to show to it. */
   readonly tls?: TlsCredentials;
 }
 
 /**
- * The frontier on a queue server. Every call is safe to repeat: each task has a message id, and each settlement names
- * its lease. If the answer to a lease call is lost, its tasks come back when their leases end.
+ * The frontier on a queue server. Every call may be repeated: enqueues have message ids, settlements name their lease,
+ * and tasks leased by an answer that got lost come back when their lease ends.
  */
 export class HttpFrontier implements Frontier {
   readonly #options: HttpFrontierOptions;
@@ -72,7 +72,7 @@ export class HttpFrontier implements Frontier {
       const answer = await this.#call<{ tasks: EnqueueResult[] }>('POST', `${this.#topic(host)}/tasks`, { tasks });
       return answer.tasks;
     } catch (error) {
-      // If all tasks were refused, the server returns an error with the reason for each.
+      // Where all were refused, the call is, with an error for each.
       if (!(error instanceof ServerError) || error.refusals.length !== tasks.length) throw error;
       return error.refusals.map(({ code, message }) => ({ id: null, deduplicated: false, code, detail: message }));
     }
@@ -108,7 +108,7 @@ export class HttpFrontier implements Frontier {
     return `/v1/topics/${encodeURIComponent(this.#options.prefix + host)}`;
   }
 
-  /** @throws ServerError if the server refuses the call; the network error after `patienceMs` */
+  /** @throws ServerError where the server refuses; the network's error once patience is over */
   async #call<T>(method: 'GET' | 'POST' | 'PUT', path: string, body?: object, signal?: AbortSignal): Promise<T> {
     const until = performance.now() + this.#options.patienceMs;
     for (let waitMs = 100; ; waitMs = Math.min(waitMs * 2, 5_000)) {

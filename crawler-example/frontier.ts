@@ -1,8 +1,7 @@
 /**
- * The frontier: the queue of pages to fetch. Each host has a topic, so the limits of a topic make the crawler polite. The message
- * id is the normalised URL, so no page is enqueued twice.
- *
- * There are two implementations: a queue in this process (here), and a queue server (frontier-http.ts).
+ * The frontier: the addresses still to be fetched, which is to say the queue. A topic a host, so that the queue's
+ * limits are the crawler's politeness; the normalised URL as message id, so that no page is enqueued twice.
+ * A port with two implementations: the queue inside this process (here), and a server (frontier-http.ts).
  */
 import {
   type EnqueueResult,
@@ -23,45 +22,45 @@ export interface FrontierCounts {
   readonly delayed: number;
   readonly leased: number;
   readonly dead: number;
-  /** Hosts with waiting, running or dead tasks. */
+  /** Hosts with something to do, or dead letters. */
   readonly hosts: number;
 }
 
 export interface Frontier {
-  /** Resolves when the tasks are on disk. Accepts at most 1,000 tasks. */
+  /** Resolves once the tasks are on disk. At most 1,000 at once. */
   enqueue(host: string, tasks: readonly TaskInput[]): Promise<readonly EnqueueResult[]>;
-  /** Leases up to `max` tasks of any host. The `topic` of a task is its host. */
+  /** Up to `max` tasks of any host of this crawl; `topic` of each is the host. */
   lease(
     request: Pick<LeaseRequest, 'max' | 'waitMs' | 'leaseMs' | 'worker' | 'signal'>,
   ): Promise<readonly LeasedTask[]>;
   settle(request: SettleRequest): Promise<SettleResult>;
   configure(host: string, patch: SettingsPatch): Promise<void>;
-  /** The sums over all hosts of this crawl. */
+  /** Over all hosts of this crawl. */
   counts(): Promise<FrontierCounts>;
   close(): Promise<void>;
 }
 
-/** The payload of a task. */
+/** What tells what a frontier's task is; the queue keeps it as JSON. */
 export interface FrontierTask {
   readonly kind: 'page' | 'sitemap';
   readonly url: string;
-  /** For a page: the number of links from a start page. For a sitemap: the number of indexes above it. */
+  /** Of a page: links from a seed. Of a sitemap: levels of indexes above it. */
   readonly depth: number;
   readonly referrer: string | null;
-  /** The number of redirects before this URL. */
+  /** Redirects on the way here. */
   readonly hops: number;
-  /** Whether this is a start page, or the target of its redirect. */
+  /** A seed, or where one redirected to. */
   readonly seed: boolean;
   readonly lastModified: number | null;
 }
 
-/** The lowest priority. Start pages have 9, and pages that are eight or more links away have 1. */
+/** Deepest a page gets a priority of its own: seeds have 9, what is eight links away and more has 1. */
 const LOWEST = 1;
 
 /**
- * Pages with fewer links from a start page come first. The priority in a sitemap (0 to 1) moves a page by up to two levels. Only
- * start pages get 9, and no page gets 0.
- * @param sitemapPriority null: no sitemap has a priority for the page
+ * Breadth first, shifted by the sitemap's opinion: its 0 to 1 moves a page by up to two levels. A seed stays alone on
+ * the top, and nothing falls to 0.
+ * @param sitemapPriority null where no sitemap gives one
  */
 export function priorityOf(depth: number, sitemapPriority: number | null = null): number {
   if (depth === 0 && sitemapPriority === null) return 9;
@@ -69,14 +68,14 @@ export function priorityOf(depth: number, sitemapPriority: number | null = null)
   return Math.min(8, Math.max(LOWEST, 9 - depth + shift));
 }
 
-/** Converts a task for the queue. Sitemaps have the highest priority, because they list more pages. */
+/** A task as the queue takes it. Sitemaps go first: they say where the rest is. */
 export const toInput = (task: FrontierTask, sitemapPriority: number | null = null): TaskInput => ({
   payload: { ...task },
   messageId: task.kind === 'page' ? task.url : `sitemap ${task.url}`,
   priority: task.kind === 'page' ? priorityOf(task.depth, sitemapPriority) : 9,
 });
 
-/** Parses a payload. Null: it is not a task of this crawler. */
+/** Reads a task back; null where it isn't one of ours. */
 export function readTask(payload: LeasedTask['payload']): FrontierTask | null {
   if (payload === null || typeof payload !== 'object') return null;
   const { kind, url, depth, referrer, hops, seed, lastModified } = payload as Readonly<Record<string, unknown>>;
@@ -95,7 +94,7 @@ export function readTask(payload: LeasedTask['payload']): FrontierTask | null {
 
 const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && (value as number) >= 0;
 
-/** Sums the counts of all topics, page by page. */
+/** Adds up the pages of a list of topics. */
 export async function sumTopics(list: (after: string | undefined) => Promise<TopicPage>): Promise<FrontierCounts> {
   const sum = { ready: 0, delayed: 0, leased: 0, dead: 0, hosts: 0 };
   let after: string | undefined;
@@ -113,7 +112,7 @@ export async function sumTopics(list: (after: string | undefined) => Promise<Top
   return sum;
 }
 
-/** The frontier with a queue in this process. */
+/** The queue in this process. */
 export class EmbeddedFrontier implements Frontier {
   readonly #queue: Queue;
 
@@ -121,7 +120,7 @@ export class EmbeddedFrontier implements Frontier {
     this.#queue = queue;
   }
 
-  /** @param path the file of the queue. It must contain only this crawl */
+  /** @param path of the queue's file, which holds this crawl alone */
   static async open(path: string, log?: QueueLogger): Promise<EmbeddedFrontier> {
     return new EmbeddedFrontier(await openQueue({ store: `sqlite:${path}`, ...(log && { log }) }));
   }

@@ -2,13 +2,13 @@ import type { Frontier } from './frontier.ts';
 
 interface Held {
   readonly controller: AbortController;
-  /** The end of the lease, by the monotonic clock. */
+  /** By the monotonic clock. */
   endsAt: number;
 }
 
 /**
- * Extends the leases of all running tasks, three times in each lease time, with one call. If a lease is lost, it aborts
- * the work on that task, because another crawler may have it.
+ * Keeps the leases of the tasks in hand alive, all of them in one call three times a lease time, and ends the work on
+ * those that are lost: somebody else is at it by then, and what we would bring is not wanted any more.
  */
 export class LeaseKeeper {
   readonly #frontier: Frontier;
@@ -36,19 +36,19 @@ export class LeaseKeeper {
     await this.#extending;
   }
 
-  /** @returns a signal that is aborted when the lease is lost */
+  /** @returns a signal that is aborted once the lease is lost */
   hold(leaseId: string): AbortSignal {
     const controller = new AbortController();
     this.#held.set(leaseId, { controller, endsAt: performance.now() + this.#leaseMs });
     return controller.signal;
   }
 
-  /** Call this before settling a lease. So no extension arrives after the settlement. */
+  /** To be called before a lease is settled, so that no extension crosses the settlement. */
   drop(leaseId: string): void {
     this.#held.delete(leaseId);
   }
 
-  /** Aborts the work on all tasks. */
+  /** Ends all work in hand. */
   abortAll(): void {
     for (const { controller } of this.#held.values()) controller.abort();
   }
@@ -66,7 +66,7 @@ export class LeaseKeeper {
         else held.controller.abort();
       }
     } catch {
-      // The server cannot be reached. A lease is lost only when its time is over.
+      // A server that can't be reached: a lease is lost when it ends, not before.
       for (const held of this.#held.values()) if (held.endsAt < performance.now()) held.controller.abort();
     }
   }

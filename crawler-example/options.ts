@@ -3,60 +3,60 @@ import type { ResolveRule } from './address-guard.ts';
 import type { Progress } from './progress.ts';
 import type { FollowHosts } from './scope.ts';
 
-/** The settings of a crawl. Times are in milliseconds. */
+/** All that shapes a crawl. Times in milliseconds. */
 export interface CrawlSettings {
-  /** Stop after this many stored pages, including earlier runs. Null: no limit. */
+  /** Stops once so many pages are stored, those of earlier runs counted. Null: no limit. */
   readonly maxPages: number | null;
-  /** The most links from a start page. Null: no limit. */
+  /** Links from a seed. Null: no limit. */
   readonly maxDepth: number | null;
-  /** The most fetches at the same time, for all hosts together. */
+  /** Fetches at the same time, over all hosts. */
   readonly concurrency: number;
-  /** The pause between two fetches from a host. robots.txt can make it longer. 0: no pause. */
+  /** Pause between two fetches from one host; robots.txt can raise it. 0: none. */
   readonly delayMs: number;
-  /** The most fetches from one host at the same time. Null: 1 if there is a pause, otherwise no limit. */
+  /** Fetches from one host at the same time. Null: 1 with a pause, no limit without. */
   readonly perHost: number | null;
-  /** How long a lease lasts. It is extended during the fetch. */
+  /** How long a task is leased; it is extended while its fetch runs. */
   readonly leaseMs: number;
-  /** How often a task is tried. */
+  /** Deliveries of a task until it is given up. */
   readonly attempts: number;
-  /** The pause before the second attempt. It doubles with each further one. */
+  /** Before the second attempt; doubles with every further one. */
   readonly backoffMs: number;
-  /** The largest page, both compressed and decompressed. */
+  /** Of a page's body, as sent and after decompression. */
   readonly maxBytes: number;
-  /** The largest sitemap. The protocol allows 50 MiB. */
+  /** Of a sitemap, likewise; 50 MiB is what the protocol allows. */
   readonly maxSitemapBytes: number;
-  /** The time limit for a whole fetch. */
+  /** For a whole fetch. */
   readonly timeoutMs: number;
-  /** The time limit for the headers, and between two parts of the body. */
+  /** Until the headers are there, and between two pieces of the body. */
   readonly headersTimeoutMs: number;
   readonly followHosts: FollowHosts;
   readonly sitemaps: boolean;
-  /** The most redirects in a row. */
+  /** Redirects in a row that are followed. */
   readonly maxRedirects: number;
   readonly allowPrivate: boolean;
   readonly resolve: readonly ResolveRule[];
-  /** The name of the crawler in robots.txt. It can have letters, `-` and `_`. */
+  /** Product token for robots.txt: letters, `-` and `_`. */
   readonly product: string;
-  /** A mail or web address in the user agent, so that owners of websites can reach you. */
+  /** An address at which a site's owner reaches the crawler's; part of the user agent. */
   readonly contact: string | null;
-  /** The address of a queue server. Null: the queue runs in this process. */
+  /** A queue server. Null: the queue runs in this process. */
   readonly server: string | null;
-  /** CA and client certificate for an https queue server. */
+  /** For a server of https: who signed its certificate, and the one to show to it. */
   readonly serverTls: TlsCredentials;
-  /** On a queue server: the prefix of the topics of this crawl. */
+  /** On a server: what the topics of this crawl begin with. */
   readonly topicPrefix: string;
-  /** How long running tasks can continue after a stop. */
+  /** How long tasks in hand may run on once the crawl is asked to stop. */
   readonly graceMs: number;
-  /** The time between two progress reports. */
+  /** Between two reports of progress. */
   readonly progressMs: number;
 }
 
 export interface CrawlOptions extends Partial<CrawlSettings> {
-  /** The start pages. */
+  /** Where to begin. */
   readonly seeds: readonly string[];
-  /** The directory for `queue.db` and `pages.db`. If it has an earlier crawl, that crawl continues. */
+  /** A directory for `queue.db` and `pages.db`; a crawl found there is continued. */
   readonly dataDir: string;
-  /** Stops the crawl when it is aborted. Running tasks can finish. */
+  /** Asks for a graceful stop. */
   readonly signal?: AbortSignal;
   readonly onProgress?: (progress: Progress) => void;
   readonly log?: QueueLogger;
@@ -89,13 +89,13 @@ export const DEFAULTS: CrawlSettings = {
   progressMs: 5_000,
 };
 
-/** Fills in the defaults. */
+/** Takes the default for what isn't given. */
 export function withDefaults(given: Partial<CrawlSettings>): CrawlSettings {
   const set = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   const settings = { ...DEFAULTS, ...set };
   return { ...settings, product: settings.product.toLowerCase() };
 }
 
-/** The user agent that websites see. */
+/** What servers see. */
 export const userAgentOf = (settings: Pick<CrawlSettings, 'product' | 'contact'>): string =>
   `${settings.product}/0.1${settings.contact === null ? '' : ` (+${settings.contact})`}`;

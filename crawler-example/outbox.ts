@@ -4,21 +4,21 @@ import type { Politeness } from './politeness.ts';
 import type { Stats } from './progress.ts';
 import { hostOf } from './url.ts';
 
-/** The most tasks in one enqueue call. */
+/** Tasks of one enqueue call. */
 const CHUNK = 1_000;
-/** The crawler remembers this many enqueued URLs. Most links lead to known pages. */
+/** Addresses remembered as being in the queue; a page's links mostly lead to what is known. */
 const KNOWN = 200_000;
 
-/** A URL to enqueue. */
+/** A task to be put into the queue. */
 export interface Link {
   readonly task: FrontierTask;
-  /** From 0 to 1. Null: no sitemap has a priority for it. */
+  /** 0 to 1; null where no sitemap says. */
   readonly sitemapPriority?: number | null;
-  /** Enqueue the URL even if its task is already settled. */
+  /** Also where it is settled already. */
   readonly again?: boolean;
 }
 
-/** Enqueues links in the topics of their hosts. The queue refuses duplicates. The memory here only saves calls. */
+/** Puts links into their hosts' topics. The queue's dedup decides; what is remembered here only spares calls. */
 export class Outbox {
   readonly #frontier: Frontier;
   readonly #politeness: Politeness;
@@ -31,7 +31,7 @@ export class Outbox {
     this.#stats = stats;
   }
 
-  /** Resolves when all links are on disk. */
+  /** Resolves once all of them are on disk. */
   async send(links: readonly Link[]): Promise<void> {
     const byHost = new Map<string, Map<string, Link>>();
     for (const link of links) {

@@ -1,17 +1,17 @@
 /**
- * The pages file: the results of a crawl, in SQLite. The key of a row is the normalised URL. A row is written before its task is
- * acknowledged. So if the task comes again after a crash, it overwrites its own row. And a row is written after the links of its page
- * were enqueued. So if there is a row, its links are in the queue.
+ * The pages file: what was found, in SQLite. Its rows are keyed by the normalised URL and written before the queue
+ * hears of the task's end, so a task that is delivered again after a crash meets its own row and overwrites it.
+ * A page's row is written after its links were enqueued: a row that is there vouches for its links.
  */
 import Database from 'better-sqlite3';
 
 /**
- * - `stored`: a page or another document. `--max-pages` counts these.
- * - `alias`: a page that names another page as its canonical one. That page is fetched instead.
- * - `redirect`: the URL redirects to `canonical`.
- * - `noindex`: the page was fetched and its links were followed, but it must not be listed.
- * - `failed`: the server answered with an error, or all attempts failed.
- * - `refused`: not fetched, because robots.txt or the address did not allow it.
+ * - `stored`: a page (or other document); what --max-pages counts
+ * - `alias`: a page that names another as its canonical one, which is fetched in its place
+ * - `redirect`: led to `canonical`
+ * - `noindex`: fetched, its links followed, but not to be listed
+ * - `failed`: an error status, or every attempt failed
+ * - `refused`: not fetched: robots.txt or the address forbade it
  */
 export type PageState = 'stored' | 'alias' | 'redirect' | 'noindex' | 'failed' | 'refused';
 
@@ -19,21 +19,21 @@ export interface PageRow {
   readonly url: string;
   readonly host: string;
   readonly state: PageState;
-  /** The HTTP status. Null: there was no response. */
+  /** HTTP status; null where there was no response. */
   readonly status: number | null;
   readonly reason: string | null;
   readonly contentType: string | null;
   readonly title: string | null;
-  /** The size after decompression. */
+  /** After decompression. */
   readonly bytes: number | null;
   /** SHA-256 of the body, in hex. */
   readonly hash: string | null;
-  /** The number of links from a start page, on the path by which the page was first found. */
+  /** Links from a seed, by the way it was found first. */
   readonly depth: number;
-  /** The canonical URL of an alias, or the target of a redirect. */
+  /** The canonical URL of an alias, the target of a redirect. */
   readonly canonical: string | null;
   readonly referrer: string | null;
-  /** The time in the sitemap, in milliseconds since 1970. */
+  /** What the sitemap said, in milliseconds since 1970. */
   readonly lastModified: number | null;
   /** Milliseconds since 1970. */
   readonly fetchedAt: number;
@@ -41,25 +41,22 @@ export interface PageRow {
 
 export interface RobotsRow {
   readonly origin: string;
-  /**
-   * `rules`: `body` has the rules, and an empty one allows everything. `unreachable`: nothing is allowed for now.
-   * `refused`: nothing is ever allowed.
-   */
+  /** `rules`: `body` holds them (empty: all is allowed); `unreachable`: nothing is allowed for now; `refused`: for good. */
   readonly state: 'rules' | 'unreachable' | 'refused';
   readonly body: string;
   readonly fetchedAt: number;
-  /** When to fetch the file again, in milliseconds since 1970. */
+  /** When it is fetched again, in milliseconds since 1970. */
   readonly expiresAt: number;
-  /** The number of failed fetches in a row. */
+  /** Fetches in a row that failed. */
   readonly failures: number;
 }
 
 export interface HostRow {
   readonly host: string;
   readonly delayMs: number;
-  /** The settings of the host's topic, as JSON. Null: none were set yet. */
+  /** The settings its topic was given, as JSON; null before. */
   readonly settings: string | null;
-  /** 1 if the host is in scope because a start page redirects to it. */
+  /** Taken into the scope because a seed redirected there. */
   readonly admitted: number;
 }
 
@@ -82,7 +79,7 @@ const SCHEMA = `
   ) WITHOUT ROWID;
   PRAGMA user_version = 1;`;
 
-/** The longest chain of aliases and redirects that is checked. */
+/** Aliases and redirects in a row that are looked through. */
 const CHAIN = 10;
 
 const columns = (names: string): string => `(${names}) VALUES (${names.replace(/\w+/g, '@$&')})`;
@@ -100,7 +97,7 @@ export class Pages {
       this.#db.close();
       throw new Error(`${path}: ${(error as Error).message}`);
     }
-    // The queue forgets a task after its acknowledgement. So the row must survive a power failure.
+    // The queue forgets a task once it is acknowledged, so its row must outlast a power cut as well.
     this.#db.pragma('synchronous = FULL');
     this.#db.pragma('busy_timeout = 10000');
     const version = this.#db.pragma('user_version', { simple: true });
@@ -113,8 +110,8 @@ export class Pages {
   }
 
   /**
-   * Writes the row of a page and the end of its fetch, in one transaction.
-   * @returns the change of the number of stored pages: -1, 0 or 1
+   * Writes a page's row and the end of its fetch in one transaction.
+   * @returns by how many the number of stored pages changed: -1, 0 or 1
    */
   record(row: PageRow, fetchId: number | null): number {
     return this.#db.transaction(() => {
@@ -128,9 +125,9 @@ export class Pages {
   }
 
   /**
-   * Repairs wrong canonical links, so that no page is lost. If a chain of canonical links and redirects is a circle or
-   * ends with an error, one alias in it becomes `stored`. That page was fetched, so its row is complete. Returns its
-   * URL.
+   * A page must not get lost because its canonical link is wrong. Where the chain of canonical links and redirects
+   * from this row, or to it, runs in a circle or ends in an error, one alias on it is stored after all: it was fetched,
+   * all of its columns are there. Returns its URL.
    */
   #settleChain(row: PageRow): string | null {
     const gone = row.state === 'failed' || row.state === 'refused';
@@ -181,7 +178,7 @@ export class Pages {
     ).run(row);
   }
 
-  /** The number of rows in each state, and their size. */
+  /** Rows by state, and what they weigh. */
   totals(): { readonly states: Readonly<Record<PageState, number>>; readonly bytes: number; readonly hosts: number } {
     const states = { stored: 0, alias: 0, redirect: 0, noindex: 0, failed: 0, refused: 0 };
     let bytes = 0;
@@ -196,8 +193,8 @@ export class Pages {
   }
 
   /**
-   * Records a fetch before it begins. So the log shows how often each URL was fetched. The record must survive a killed
-   * process, but not a power failure. So it is not synced to the disk, which would slow down the crawl by a third.
+   * Notes a fetch before it is made: the log shows afterwards how often each address was asked for. It has to outlast
+   * a killed process, which takes no sync (NORMAL: at a checkpoint only); waiting for the disk here would cost a third of the crawl's speed.
    */
   beginFetch(url: string, startedAt: number): number {
     this.#prepare('PRAGMA synchronous = NORMAL').run();
@@ -223,7 +220,7 @@ export class Pages {
     ).run(row);
   }
 
-  /** Forgets refused and unreachable origins. A new run may have other flags, so it tries them again. */
+  /** Forgets that origins were refused or given up: a new run, perhaps with other flags, tries them again. */
   forgetUnreached(tries: number): void {
     this.#prepare("DELETE FROM robots WHERE state = 'refused' OR failures >= ?").run(tries);
   }

@@ -7,24 +7,24 @@ import type { Frontier } from './frontier.ts';
 import type { HostRow, Pages } from './pages.ts';
 
 export interface PolitenessOptions {
-  /** The pause between two fetches from a host, in milliseconds. 0: no pause. */
+  /** Pause between two fetches from a host, in milliseconds; 0: none, and no limit on fetches at the same time. */
   readonly delayMs: number;
-  /** The most fetches from one host at the same time. Null: 1 if there is a pause, otherwise no limit. */
+  /** Fetches from one host at the same time. Null: 1 where there is a pause, any number where there is none. */
   readonly perHost: number | null;
   readonly leaseMs: number;
   readonly maxAttempts: number;
-  /** The pause before the second attempt, in milliseconds. It doubles with each further one. */
+  /** Before the second attempt, in milliseconds; doubles with every further one. */
   readonly backoffMs: number;
 }
 
-/** The settings of a host's topic. */
+/** Settings of a host's topic. */
 export const topicSettings = (options: PolitenessOptions, delayMs: number): SettingsPatch => ({
   leaseMs: options.leaseMs,
   maxAttempts: options.maxAttempts,
   backoffMs: options.backoffMs,
   maxInFlight: options.perHost ?? (delayMs > 0 ? 1 : null),
   cooldownMs: delayMs > 0 ? delayMs : null,
-  // A crawl fetches each page only once, however long it takes.
+  // A crawl asks for each page once, however long it takes.
   dedupWindowMs: null,
 });
 
@@ -41,14 +41,14 @@ export class Politeness {
     this.#options = options;
   }
 
-  /** Applies the current limits to all hosts of earlier runs. */
+  /** Gives all hosts known from an earlier run the limits that hold now. */
   async restore(): Promise<void> {
     for (const row of this.#pages.hosts()) if (row.settings !== null) await this.prepare(row.host);
   }
 
-  /** Sets the limits of a host's topic. Call this before enqueuing tasks in it. */
+  /** Makes sure that a host's topic has its settings; to be called before anything is put into it. */
   async prepare(host: string): Promise<void> {
-    // The settings may change again during a call.
+    // A change may come up while another is on its way.
     for (;;) {
       const row = this.#row(host);
       const delayMs = Math.max(this.#options.delayMs, row.delayMs);
@@ -68,22 +68,22 @@ export class Politeness {
     return running;
   }
 
-  /** Applies the Crawl-delay of a robots.txt. It can only make the pause of a host longer. */
+  /**
+   * The pause that a host's robots.txt asks for. It never shortens the crawler's own, and never what another origin
+   * on the host asked for.
+   */
   async slowDown(host: string, crawlDelayMs: number): Promise<void> {
     const row = this.#row(host);
     if (crawlDelayMs > row.delayMs) this.#pages.putHost({ ...row, delayMs: crawlDelayMs });
     await this.prepare(host);
   }
 
-  /** Whether there is a pause between fetches from a host. */
+  /** Whether fetches from a host are spaced. */
   isSpaced(host: string): boolean {
     return Math.max(this.#options.delayMs, this.#row(host).delayMs) > 0;
   }
 
-  /**
-   * Stops fetches from a host until this time, in milliseconds since 1970. An earlier time than the current one has no
-   * effect.
-   */
+  /** Nothing is fetched from a host before this time, in milliseconds since 1970. A later time given before stands. */
   async block(host: string, until: number): Promise<void> {
     if ((this.#blocked.get(host) ?? 0) >= until) return;
     this.#blocked.set(host, until);

@@ -2,7 +2,7 @@ import { Presets, SingleBar } from 'cli-progress';
 import type { FrontierCounts } from './frontier.ts';
 import type { PageState } from './pages.ts';
 
-/** Counters of this run. Only `stored` includes earlier runs. */
+/** Counters of this run; `stored` alone counts earlier runs too. */
 export interface Stats {
   stored: number;
   fetched: number;
@@ -12,7 +12,7 @@ export interface Stats {
   enqueued: number;
   /** Links that the queue refused. */
   unqueued: number;
-  /** Leases that were lost during the work. */
+  /** Leases lost while their task was worked on. */
   lost: number;
 }
 
@@ -31,20 +31,20 @@ export interface Progress {
   readonly stats: Readonly<Stats>;
   readonly counts: FrontierCounts;
   readonly inHand: number;
-  /** The time since the start of this run. */
+  /** Since the start of this run. */
   readonly elapsedMs: number;
-  /** Fetches per second since the last report. */
+  /** Fetches a second since the report before. */
   readonly rate: number;
   readonly maxPages: number | null;
 }
 
 export interface CrawlSummary {
-  /** `empty`: no pages are left. `max-pages`: the limit was reached. `stopped`: the caller stopped the crawl. */
+  /** `empty`: nothing is left; `max-pages`: as many are stored as were asked for; `stopped`: asked to stop. */
   readonly reason: 'empty' | 'max-pages' | 'stopped';
-  /** The rows of the pages file, including earlier runs. */
+  /** Rows of the pages file, earlier runs counted. */
   readonly states: Readonly<Record<PageState, number>>;
   readonly hosts: number;
-  /** Counters of this run. */
+  /** Of this run. */
   readonly stats: Readonly<Stats>;
   readonly elapsedMs: number;
 }
@@ -55,7 +55,7 @@ export interface Reporter {
   end(): void;
 }
 
-/** A progress bar on a terminal, otherwise a line now and then. */
+/** A bar on a terminal, else a line from time to time. */
 export function newReporter(stream: NodeJS.WriteStream): Reporter {
   if (!stream.isTTY) return { update: (progress) => stream.write(`${lineOf(progress)}\n`), end: () => {} };
   const bar = new SingleBar(

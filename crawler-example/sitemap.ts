@@ -1,21 +1,16 @@
 /**
- * Parses sitemaps (https://www.sitemaps.org/protocol.html): lists of pages, indexes of sitemaps, and plain text with one URL on each
- * line. All can be compressed with gzip.
- *
- * XML entities can be an attack. So the parser only knows the five entities of XML and numeric characters, and refuses a DOCTYPE. The
- * protocol does not need one.
+ * Sitemaps (https://www.sitemaps.org/protocol.html): lists of pages, indexes of lists, plain lists of lines, each also
+ * gzipped. Read as a stream of tags by a parser that knows no document types: it expands no entities but XML's own
+ * five and characters by number, and whatever brings a DOCTYPE is refused, as the protocol has none.
  */
 import { promisify } from 'node:util';
 import { gunzip } from 'node:zlib';
 import { Parser } from 'htmlparser2';
 import { normaliseUrl, URL_BYTES } from './url.ts';
 
-/**
- * The deepest nesting. A sitemap has three levels, and extensions add a few. The parser's time grows with the square of
- * the depth.
- */
+/** A sitemap has three levels, extensions a few more; the parser's time grows with the square of the depth. */
 const DEPTH = 100;
-/** The most entries of a sitemap, according to the protocol. */
+/** The protocol's limit for one list. */
 const ENTRIES = 50_000;
 
 export interface SitemapEntry {
@@ -23,13 +18,13 @@ export interface SitemapEntry {
   readonly url: string;
   /** Milliseconds since 1970. */
   readonly lastModified: number | null;
-  /** From 0 to 1. Null: the sitemap has none. */
+  /** 0 to 1; null where the sitemap has none. */
   readonly priority: number | null;
 }
 
 export interface Sitemap {
   readonly pages: readonly SitemapEntry[];
-  /** Other sitemaps, if this is an index. */
+  /** Other sitemaps that an index names. */
   readonly sitemaps: readonly SitemapEntry[];
 }
 
@@ -40,10 +35,10 @@ export class SitemapError extends Error {
 const unzip = promisify(gunzip);
 
 /**
- * @param body the body after HTTP decompression
- * @param url the URL of the sitemap
- * @param maxBytes the largest size after decompression
- * @throws SitemapError if the sitemap is too large or invalid
+ * @param body as it came, after content codings
+ * @param url where it was found
+ * @param maxBytes after decompression
+ * @throws SitemapError where it is too large or no sitemap
  */
 export async function parseSitemap(body: Buffer, url: string, maxBytes: number): Promise<Sitemap> {
   let plain = body;
@@ -59,7 +54,7 @@ export async function parseSitemap(body: Buffer, url: string, maxBytes: number):
   return text.trimStart().startsWith('<') ? parseXml(text, url) : parseLines(text, url);
 }
 
-/** Parses plain text with one URL on each line. */
+/** One address a line. */
 function parseLines(text: string, url: string): Sitemap {
   const pages: SitemapEntry[] = [];
   for (const line of text.split(/[\r\n]+/)) {
@@ -72,7 +67,7 @@ function parseLines(text: string, url: string): Sitemap {
 
 function parseXml(text: string, url: string): Sitemap {
   const found: { readonly url: SitemapEntry[]; readonly sitemap: SitemapEntry[] } = { url: [], sitemap: [] };
-  // Extensions have elements with the same names, such as image:loc. Only elements with the prefix of the root count.
+  // Extensions have elements of the same names (image:loc): only the root's own prefix counts.
   let prefix: string | null = null;
   let depth = 0;
   let entry: 'url' | 'sitemap' | null = null;

@@ -1,8 +1,7 @@
 /**
- * Creates a queue that gets a message for each new object in a bucket, and prints the address of the queue:
- * `npx tsx examples/s3-notifications.ts BUCKET`
+ * A queue that hears of each new object of a bucket: `npx tsx examples/s3-notifications.ts BUCKET` prints its address.
  *
- * After five failed deliveries, a message goes to a second queue for dead letters.
+ * After five deliveries without success, a message goes to a second queue, the dead letters.
  */
 import { S3 } from '@aws-sdk/client-s3';
 import { SQS } from '@aws-sdk/client-sqs';
@@ -34,7 +33,7 @@ await sqs.setQueueAttributes({
   },
 });
 
-// S3 replaces the whole configuration, so the existing one must be sent again.
+// S3 replaces the whole configuration, so what the bucket has goes along.
 const {
   $metadata,
   QueueConfigurations = [],
