@@ -120,12 +120,12 @@ module.exports = {
     },
     {
       name: 'dashboard-is-a-client',
-      comment: 'The dashboard speaks to a server over HTTP. It shares types, core, and how numbers are written.',
+      comment: 'The dashboard speaks to a server over HTTP. It shares types and core.',
       severity: 'error',
       from: { path: '^src/dashboard/' },
       to: {
         path: '^(src|crawler-example)/',
-        pathNot: ['^src/(dashboard|core)/', '^src/http/text\\.ts$'],
+        pathNot: ['^src/(dashboard|core)/'],
         dependencyTypesNot: ['type-only'],
       },
     },

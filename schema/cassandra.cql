@@ -127,6 +127,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   ttl_ms bigint,
   max_attempts bigint,
   catch_up_ms bigint,
+  paused bigint,
   created_at bigint,
   updated_at bigint,
   fired_up_to bigint,

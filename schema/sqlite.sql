@@ -138,6 +138,7 @@ CREATE TABLE "schedule" (
   "ttl_ms" INTEGER,
   "max_attempts" INTEGER,
   "catch_up_ms" INTEGER NOT NULL,
+  "paused" INTEGER NOT NULL,
   "created_at" INTEGER NOT NULL,
   "updated_at" INTEGER NOT NULL,
   "fired_up_to" INTEGER NOT NULL,

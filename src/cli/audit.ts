@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import type { AuditReport, Finding } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
 import { type Environment, type Flags, readStoreSettings, type StoreAddress } from '../config.ts';
-import { columns, count, safeText } from '../http/text.ts';
+import { columns, count, safeText } from '../core/text.ts';
 import type { QueueLogger } from '../open.ts';
 import { StoreInUseError } from '../storage/store.ts';
 import { CommandError, EXIT, noStore, storeFailure } from './failure.ts';

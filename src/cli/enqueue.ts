@@ -3,7 +3,7 @@ import { open, readFile } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
 import { type Command, Option } from 'commander';
 import { show } from '../core/errors.ts';
-import { safeText } from '../http/text.ts';
+import { safeText } from '../core/text.ts';
 import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, TaskPayload } from '../queue/api.ts';
 import { durationMs, instant, integer, json, pair, positive, topicName } from './arguments.ts';
 import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue } from './command.ts';
@@ -31,7 +31,7 @@ interface EnqueueFlags extends QueueOptions {
 /** Most lines of one call, and most characters: far below the server's limit on a body. */
 const CALL_LINES = 200;
 const CALL_CHARACTERS = 1024 * 1024;
-/** The command lists at most this many refused lines, and counts the others. */
+/** Refused lines that the command names; it only counts further ones. */
 const TOLD_REFUSALS = 20;
 
 export function addEnqueueCommand(program: Command, surroundings: Surroundings): void {

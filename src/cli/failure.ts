@@ -4,7 +4,7 @@ import { dirname, resolve } from 'node:path';
 import type { ConnectionError } from '../client/errors.ts';
 import type { StoreAddress } from '../config.ts';
 import type { ErrorCode, QueueError } from '../core/errors.ts';
-import { safeText } from '../http/text.ts';
+import { safeText } from '../core/text.ts';
 import { StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
 import { word } from './output.ts';
 import { readServerRecord } from './server-record.ts';
@@ -96,7 +96,7 @@ export const noStore = ({ path, text }: { readonly path: string; readonly text: 
 const createFirstKey = (store: string): string =>
   `  ebbmark keys create me --role admin --role produce --role consume --store ${word(store)}`;
 
-/** Without a valid key, nobody could call a server that requires keys. So it does not start. */
+/** A server that needs keys would start without one: nobody could call it. */
 export const noKey = (store: string): CommandError =>
   new CommandError(
     [
@@ -106,10 +106,7 @@ export const noKey = (store: string): CommandError =>
     ].join('\n'),
   );
 
-/**
- * A server without keys does not create any. Otherwise any caller could create one now, and keep its rights when keys
- * are required.
- */
+/** A server that needs no keys makes none, because any caller could then keep its rights once keys are needed. */
 export const keysAreOff = (url: string, store: string): CommandError =>
   new CommandError(
     [
@@ -120,7 +117,7 @@ export const keysAreOff = (url: string, store: string): CommandError =>
     ].join('\n'),
   );
 
-/** Why a store was to be opened: to run a server, to make calls, to change keys, or to work on the file itself. */
+/** What a store was to be opened for: to run a server, to make calls, to change keys, or to work on the file itself. */
 export type Purpose = 'serve' | 'calls' | 'keys' | 'file';
 
 /** Another process has the store open: says which one, and what to do. */

@@ -10,7 +10,7 @@ interface Started {
   readonly needsKeys: boolean;
 }
 
-/** The text that a person at a terminal sees when the server has started. */
+/** What a person at a terminal reads once the server runs: where to look, and the command to try next. */
 export function greeting({ url, status, store, needsKeys }: Started): string {
   const places = facts([
     ['Server', url],

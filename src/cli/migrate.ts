@@ -1,5 +1,5 @@
 import { type Environment, type Flags, readStoreSettings, type StoreAddress } from '../config.ts';
-import { count, safeText } from '../http/text.ts';
+import { count, safeText } from '../core/text.ts';
 import { migrateStore, type QueueLogger } from '../open.ts';
 import { StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
 import { convertStore } from '../upgrade/convert.ts';

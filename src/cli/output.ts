@@ -1,6 +1,6 @@
 /** What commands print: data to standard output, everything else to standard error. */
 import { shellWord } from '../core/shell-word.ts';
-import { columns, count, safeText, time } from '../http/text.ts';
+import { columns, count, safeText, time } from '../core/text.ts';
 import type { TaskPayload } from '../queue/api.ts';
 
 export interface OutputOptions {

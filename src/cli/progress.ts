@@ -1,4 +1,4 @@
-import { count, duration, size } from '../http/text.ts';
+import { count, duration, size } from '../core/text.ts';
 
 /** Shortest time between two changes of the line, in milliseconds. */
 const REDRAW_MS = 100;

@@ -1,6 +1,7 @@
-/** Commands on schedules: set, show, list, delete. */
+/** Commands on schedules: set, show, list, pause, resume, delete. */
 import type { Command } from 'commander';
-import { safeText, time } from '../http/text.ts';
+import { scheduleInputOf } from '../core/schedule.ts';
+import { safeText, time } from '../core/text.ts';
 import type { JsonValue, ScheduleInfo, ScheduleInput, ScheduleSummary } from '../queue/api.ts';
 import { durationMs, durationText, integer, json, pair, positive, topicName } from './arguments.ts';
 import { examples, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
@@ -18,7 +19,7 @@ const BRIEF = 200;
 export function addScheduleCommands(program: Command, surroundings: Surroundings): void {
   const schedule = program
     .command('schedule')
-    .description('Enqueue tasks at the times of a cron pattern: set, show, list, delete.')
+    .description('Enqueue tasks at the times of a cron pattern: set, show, list, pause, resume, delete.')
     .helpCommand(false);
 
   const set = schedule
@@ -71,6 +72,23 @@ export function addScheduleCommands(program: Command, surroundings: Surroundings
     .option('--after <name>', 'Continue the list behind this schedule.');
   withQueue(withWide(list), surroundings, listSchedules);
   examples(list, 'ebbmark schedule list');
+
+  for (const verb of ['pause', 'resume'] as const) {
+    const change = schedule
+      .command(verb)
+      .description(
+        verb === 'pause'
+          ? 'Enqueue nothing until the schedule is resumed.'
+          : 'Go on with a paused schedule. Runs in between are not made up for.',
+      )
+      .argument('<name>', NAME);
+    withQueue(change, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+      const input = scheduleInputOf(await queue.schedule(name));
+      const info = await queue.setSchedule(name, { ...input, paused: verb === 'pause' });
+      print(options, info, () => scheduleText(info));
+    });
+    examples(change, `ebbmark schedule ${verb} nightly-report`);
+  }
 
   const remove = schedule
     .command('delete')
@@ -148,7 +166,7 @@ async function listSchedules(
           shortTime(one.nextAt),
           one.fired,
           one.missed,
-          one.refusal === null ? '' : 'refused',
+          one.paused ? 'paused' : one.refusal === null ? '' : 'refused',
         ]),
       },
       options,
@@ -164,6 +182,7 @@ function scheduleText(info: ScheduleInfo): string {
     ['pattern', safeText(info.pattern)],
     ['time zone', safeText(info.timeZone)],
     ...info.next.map((at, nth) => [nth === 0 ? 'next runs' : '', time(at)] as const),
+    ['paused', info.paused ? 'yes' : null],
     ['last run', info.lastFiredFor === null ? null : time(info.lastFiredFor)],
     ['its task', info.lastTask === null ? null : shortId(info.lastTask)],
     ['runs', info.fired],

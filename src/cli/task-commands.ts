@@ -1,7 +1,7 @@
 /** Commands on tasks: look at, list, lease, settle, cancel. */
 import { type Command, Option } from 'commander';
 import { QueueError } from '../core/errors.ts';
-import { duration, safeText, time } from '../http/text.ts';
+import { duration, safeText, time } from '../core/text.ts';
 import {
   type JsonValue,
   type LeasedTask,

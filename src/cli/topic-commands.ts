@@ -1,7 +1,7 @@
 /** Commands on topics: list, look at, change, operate. */
 import type { Command } from 'commander';
+import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/status-page.ts';
-import { duration, safeText, time } from '../http/text.ts';
 import type { Explanation, Obstacle, TopicCursors, TopicInfo, TopicSummary } from '../queue/api.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
 import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';

@@ -1,7 +1,7 @@
 /** Settings of a topic, as people type and read them: `leaseMs=30s`, `rate=10/s`. */
 import { QueueError } from '../core/errors.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../core/settings.ts';
-import { safeText, time } from '../http/text.ts';
+import { safeText, time } from '../core/text.ts';
 import type { JsonValue, SettingsPatch, TopicInfo } from '../queue/api.ts';
 import { durationText, parseDuration, parseInstant } from './arguments.ts';
 import { usage } from './failure.ts';
@@ -14,7 +14,7 @@ const SETTINGS: Readonly<Record<Settable, readonly [about: string, example: stri
   leaseMs: ['how long a worker may keep a task without extending its lease', '30s'],
   maxAttempts: ['attempts before a task becomes a dead letter', '5'],
   maxRunMs: ['longest run of one attempt, extensions included', '1h'],
-  backoffMs: ['pause before the second attempt. It doubles with each further one', '1s'],
+  backoffMs: ['pause before the second attempt; it doubles with each further one', '1s'],
   maxBackoffMs: ['longest pause between two attempts', '1h'],
   maxInFlight: ['most tasks that workers hold at the same time', '1'],
   minIntervalMs: ['shortest time between two leases', '1s'],
@@ -23,15 +23,15 @@ const SETTINGS: Readonly<Record<Settable, readonly [about: string, example: stri
   blockedUntil: ['no leases before this time', '2030-01-31T08:00:00Z'],
   retentionMs: ['how long finished tasks can be looked up', '1h'],
   deadRetentionMs: ['how long dead letters are kept', '14d'],
-  dedupWindowMs: ['how long a message id stays taken after its task has ended (null: for ever)', '1d'],
+  dedupWindowMs: ['how long a message id stays taken after its task ended. Null: for ever', '1d'],
   bands: ['lowest value of each priority, if your priorities are not 0–9', '[1,101,1001]'],
-  buckets: ['spread tasks over this many priorities, which are served in turn', '4'],
+  buckets: ['spread tasks over so many priorities, served in turn', '4'],
   ordered: ['true: a task is leased only when all before it are settled', 'true'],
   stopAtDead: ['true: a dead letter stops an ordered topic', 'true'],
   weight: ['turns of this topic when a lease covers several topics', '3'],
   tierShare: ['percentage of leases for the priority that has waited longest', '10'],
-  maxWaiting: ['the most waiting tasks. The topic refuses more', '100000'],
-  maxWaitingBytes: ['the most bytes of waiting tasks. The topic refuses more', '1073741824'],
+  maxWaiting: ['most waiting tasks; the topic refuses more', '100000'],
+  maxWaitingBytes: ['most bytes of waiting tasks; the topic refuses more', '1073741824'],
   paused: ['true: no leases until false', 'true'],
 };
 

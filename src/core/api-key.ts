@@ -47,8 +47,11 @@ export const mayUse = (prefixes: readonly string[], topic: string): boolean =>
   prefixes.some((prefix) => topic.startsWith(prefix));
 
 /** Sorts prefixes and removes those that another prefix covers: `a/b` goes if there is `a/`. */
-export const minimalPrefixes = (prefixes: readonly string[]): readonly string[] =>
-  [...new Set(prefixes)].filter((one, _, all) => !all.some((other) => other !== one && one.startsWith(other))).sort();
+export function minimalPrefixes(prefixes: readonly string[]): readonly string[] {
+  const kept: string[] = [];
+  for (const one of [...prefixes].sort()) if (kept.length === 0 || !one.startsWith(kept.at(-1)!)) kept.push(one);
+  return kept;
+}
 
 /** The part of a prefix that a key may see: of `mail/`, a key for `mail/eu/` sees `mail/eu/`. */
 export const narrowPrefix = (prefixes: readonly string[], asked: string): readonly string[] =>

@@ -17,6 +17,28 @@ export interface ScheduleDefinition {
   readonly maxAttempts: number | null;
   /** A firing that is late by more than this is skipped if a later one is due. In milliseconds. */
   readonly catchUpMs: number;
+  /** 1: the schedule enqueues nothing. It does not make up for the firings in between. */
+  readonly paused: number;
+}
+
+/** A schedule as the API shows it. */
+interface ShownSchedule<P> {
+  readonly topic: string;
+  readonly pattern: string;
+  readonly timeZone: string;
+  readonly payload: P;
+  readonly metadata: Readonly<Record<string, string>>;
+  readonly priority: number | null;
+  readonly ttlMs: number | null;
+  readonly maxAttempts: number | null;
+  readonly catchUpMs: number;
+}
+
+/** The input that sets a schedule again as it is. */
+export function scheduleInputOf<P>(schedule: ShownSchedule<P>) {
+  const { topic, pattern, timeZone, payload, metadata, catchUpMs, priority, ttlMs, maxAttempts } = schedule;
+  const limits = Object.entries({ priority, ttlMs, maxAttempts }).filter(([, value]) => value !== null);
+  return { topic, pattern, timeZone, payload, metadata, catchUpMs, ...Object.fromEntries(limits) };
 }
 
 /** The progress of a schedule. */

@@ -3,7 +3,7 @@ import { useEffect, useState } from 'preact/hooks';
 
 /** A refused call, or a server that does not answer. */
 export class CallError extends Error {
-  /** The code of the problem document, or `unreachable` if no server has answered. */
+  /** The code of the problem document; `unreachable`: nobody has answered. */
   readonly code: string;
   constructor(code: string, message: string) {
     super(message);
@@ -11,10 +11,13 @@ export class CallError extends Error {
   }
 }
 
-/** The API key is stored until the tab is closed. */
+/** The API key lives as long as the tab. */
 const KEY = 'ebbmark-key';
 export const storedKey = (): string | null => sessionStorage.getItem(KEY);
-export function storeKey(key: string | null): void {
+/** Whether the last key was refused. */
+export let isRefused = false;
+export function storeKey(key: string | null, refused = false): void {
+  isRefused = refused;
   if (key === null) sessionStorage.removeItem(KEY);
   else sessionStorage.setItem(KEY, key);
   window.dispatchEvent(new Event('key'));
@@ -51,12 +54,13 @@ export async function call<T = unknown>(method: string, path: string, body?: obj
     throw error.name === 'AbortError' ? error : new CallError('unreachable', 'The server does not answer.');
   });
   const answer = response.status === 204 ? null : await response.json().catch(() => null);
-  if (response.ok) return answer as T;
-  if (response.status === 401) storeKey(null);
+  // A server that is not ready says why.
+  if (response.ok || answer?.ready === false) return answer as T;
+  if (response.status === 401 && key !== null) storeKey(null, true);
   throw new CallError(answer?.code ?? 'unreachable', answer?.detail ?? `The server has answered ${response.status}.`);
 }
 
-/** Called after a change, so that the page reads all of its data again. */
+/** After a change, all that is shown is read again. */
 export const refresh = (): boolean => window.dispatchEvent(new Event('refresh'));
 
 export interface Live<T> {
@@ -67,9 +71,9 @@ export interface Live<T> {
 }
 
 /**
- * Reads a path repeatedly: again after each answer, with some jitter, and never while the tab is hidden. When the path changes, the
- * old data stay until the first answer arrives.
- * @param path null: read nothing
+ * Reads again and again: each time after the last answer, with some jitter, and never while the tab is hidden. While another
+ * path is read for the first time, the data of the one before stays.
+ * @param path null: nothing
  */
 export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
   const [live, setLive] = useState<Live<T>>({ data: null, error: null, at: 0 });
@@ -87,7 +91,10 @@ export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
         const data = await call<T>('GET', path, undefined, stop.signal);
         setLive({ data, error: null, at: Date.now() });
       } catch (error) {
-        if (!stop.signal.aborted) setLive((last) => ({ ...last, error: error as CallError }));
+        if (stop.signal.aborted) return;
+        const { code } = error as CallError;
+        // What is gone does not stay on the page.
+        setLive(({ data, at }) => ({ data: code.endsWith('-found') ? null : data, error: error as CallError, at }));
       }
       isLoading = false;
       if (stop.signal.aborted) return;

@@ -1,8 +1,9 @@
-/** The frame around all pages. It shows who the caller is, the menu, and the current page. */
+/** The frame around all pages: who the caller is, where to go, and the page of the present address. */
 import { type ComponentType, render } from 'preact';
 import { useContext, useEffect, useState } from 'preact/hooks';
 import type { Role } from '../core/api-key.ts';
-import { path, storedKey, storeKey, useLive } from './api.ts';
+import type { Readiness } from '../queue/api.ts';
+import { isRefused, path, storedKey, storeKey, useLive } from './api.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';
 import { Overview } from './pages/overview.tsx';
@@ -19,7 +20,7 @@ const isFor = (me: Me, ...roles: readonly Role[]): boolean => roles.some((role) 
 const seesTopics = (me: Me): boolean => isFor(me, 'observe', 'admin');
 const seesAll = (me: Me): boolean => seesTopics(me) && me.prefixes === null;
 
-/** The pages, and who can open them. */
+/** The pages, and who can see something there. */
 const PAGES = [
   { name: '', title: 'Overview', Page: Overview, isOpen: seesTopics },
   { name: 'topics', title: 'Topics', Page: Topics, isOpen: () => true },
@@ -43,7 +44,7 @@ function App() {
     window.addEventListener('key', follow);
     return () => window.removeEventListener('key', follow);
   }, []);
-  // With another key, the page starts from the beginning.
+  // Another key is another caller, who begins anew.
   return <Frame key={key} route={route} />;
 }
 
@@ -51,7 +52,7 @@ function Frame({ route }: { readonly route: Route }) {
   const me = useLive<Me>(path('me'), 60_000);
   if (me.error?.code === 'unauthenticated') return <Login />;
   if (me.data === null && (me.error !== null || storedKey() !== null)) return <Missing live={me} />;
-  // Without a key, the page can be shown before the answer. Until then, it has no buttons.
+  // Without a key, the page need not wait for the answer. Until then, it has no buttons.
   const caller = me.data ?? NOBODY;
   const { name, roles } = caller;
   return (
@@ -78,11 +79,25 @@ function Frame({ route }: { readonly route: Route }) {
           </span>
         )}
       </header>
+      <Health />
       <main>
         <Page route={route} />
       </main>
       <Said />
     </MeContext.Provider>
+  );
+}
+
+/** Says on every page that the server does not answer, or cannot hand out tasks. */
+function Health() {
+  const { data, error, at } = useLive<Readiness>('readyz');
+  if (error === null && data?.ready !== false) return null;
+  return (
+    <p class="alarm" role="alert">
+      {error === null
+        ? `Workers get no tasks from this server: ${data!.reasons.join('; ')}.`
+        : `This server does not answer.${at === 0 ? '' : ` All numbers are from ${new Date(at).toLocaleTimeString()}.`}`}
+    </p>
   );
 }
 
@@ -97,12 +112,12 @@ function Page({ route }: { readonly route: Route }) {
   if (page === 'topics' && topic !== undefined) return <TopicPage key={topic} topic={topic} query={route.query} />;
   const found = PAGES.find(({ name }) => name === page);
   if (found === undefined) return <p>There is no such page.</p>;
-  // All pages are open until the server says who the caller is.
+  // Before the answer comes who the caller is, all are open.
   if (me === NOBODY || found.isOpen(me)) return <found.Page query={route.query} />;
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
 }
 
-/** The search for topics, on every page. The key `/` moves the focus here. */
+/** Finds a topic from every page. `/` leads here. */
 function Search() {
   useEffect(() => {
     const focus = (event: KeyboardEvent): void => {
@@ -148,6 +163,11 @@ function Login() {
             onInput={({ currentTarget }) => setKey(currentTarget.value)}
           />
         </label>
+        {isRefused && (
+          <p class="problem" role="alert">
+            The server does not accept this key. It is mistyped, revoked or expired.
+          </p>
+        )}
         <button type="submit" class="main">
           Log in
         </button>

@@ -2,14 +2,14 @@
 import { type ComponentChildren, createContext } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import type { Role } from '../core/api-key.ts';
-import { count, duration } from '../http/text.ts';
+import { count, duration } from '../core/text.ts';
 import type { TaskState } from '../queue/api.ts';
 import { type CallError, type Live, refresh } from './api.ts';
 import { toTopic } from './route.ts';
 
-export { count, size } from '../http/text.ts';
+export { count, size } from '../core/text.ts';
 
-/** The rights of the caller's key. */
+/** What the caller's key allows. */
 export interface Me {
   readonly requiresKeys: boolean;
   readonly name: string | null;
@@ -23,19 +23,19 @@ export const useMay = (...roles: readonly Role[]): boolean => {
   return roles.some((role) => me.roles.includes(role));
 };
 
-/** Whether the caller may see obstacles and cursors of topics. */
+/** Whether the caller can see why topics are not served, and how far they are. */
 export const useSight = (): boolean => {
   const me = useContext(MeContext);
   return me === NOBODY || me.roles.some((role) => role === 'observe' || role === 'admin');
 };
 
-/** Whether the caller's key is valid for all topics with this prefix. */
+/** Whether the caller's key is for all topics that begin with this. */
 export const useReach = (prefix: string): boolean => {
   const { prefixes } = useContext(MeContext);
   return prefixes?.some((one) => prefix.startsWith(one)) ?? true;
 };
 
-/** Shows a message, and lets screen readers read it. */
+/** Says something to everybody, also to those who do not see the page. */
 export const say = (text: string): boolean => window.dispatchEvent(new CustomEvent('say', { detail: text }));
 
 export function Said() {
@@ -59,15 +59,15 @@ export function Said() {
 
 interface ActionProps {
   readonly children: ComponentChildren;
-  /** Who may use the button. Others do not see it. */
+  /** Who may do it. Others do not see the button. */
   readonly roles?: readonly Role[];
-  /** @returns the message after success */
+  /** @returns what is said when it is done */
   readonly run: () => Promise<string>;
-  /** The question before the action. It names the topic and the count. */
+  /** What is asked before. It names the topic and the count. */
   readonly ask?: ComponentChildren;
-  /** A text that the user must type first, if the action deletes very much. */
+  /** Has to be typed before, because very much would be lost. */
   readonly typed?: string | undefined;
-  readonly kind?: 'main' | 'danger';
+  readonly kind?: 'main' | 'danger' | undefined;
 }
 
 /** A button that changes something. */
@@ -118,7 +118,7 @@ export function Action({ children, roles = ['admin'], run, ask, typed, kind }: A
   );
 }
 
-/** Shown until the data arrive. */
+/** What is shown until there is something to show. */
 export function Missing({ live: { error } }: { readonly live: Live<unknown> }) {
   return error === null ? <p class="quiet">Loading…</p> : <Problem error={error} />;
 }
@@ -131,16 +131,15 @@ export const Problem = ({ error }: { readonly error: CallError }) => (
 
 export const State = ({ state }: { readonly state: TaskState }) => <span class={`state ${state}`}>{state}</span>;
 
-/** A number that is grey if it is zero. */
+/** A number that is easy to overlook if it is zero. */
 export const Count = ({ of }: { readonly of: number }) => (
   <span class={of === 0 ? 'zero' : undefined}>{count(of)}</span>
 );
 
-/** A duration in one or two units, without fractions. Those would change all the time. */
-export const brief = (ms: number): string =>
-  duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000).replace('.0 s', ' s');
+/** A duration in one unit or two, without fractions: those would change all the time. */
+export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);
 
-/** How long ago a time was. */
+/** A time, as long ago. */
 export function Ago({ at }: { readonly at: number }) {
   const ms = Date.now() - at;
   return (
@@ -156,5 +155,5 @@ export const TopicLink = ({ topic }: { readonly topic: string }) => (
   </a>
 );
 
-/** The numbers of tasks in each state, as table cells. */
+/** Counts of tasks for each state, as cells of a table. */
 export const COUNTED = ['ready', 'leased', 'delayed', 'dead'] as const;

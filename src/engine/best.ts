@@ -17,8 +17,13 @@ export class Best<T> {
     this.#limit = limit;
   }
 
+  /** Whether an item with this rank would be among them. */
+  wants(rank: number): boolean {
+    return rank > this.#bound;
+  }
+
   add(item: T, rank: number): void {
-    if (rank <= this.#bound) return;
+    if (!this.wants(rank)) return;
     this.#items.push({ item, rank });
     if (this.#items.length > this.#limit) this.#items.pop();
     if (this.#items.length === this.#limit) this.#bound = this.#items.peek()!.rank;

@@ -114,7 +114,7 @@ export class Engine {
     );
     this.survey = new Survey(this.state, this.following, env);
     this.looks = new Looks(env.monotonic);
-    this.rankings = new Rankings(this.survey, this.looks);
+    this.rankings = new Rankings(this.survey, this.looks, env, this.following.workers);
     this.following.watch((name) => this.state.topics.get(name));
   }
 

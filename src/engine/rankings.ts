@@ -1,6 +1,8 @@
 /** Finds the topics with the most tasks, the longest waits or the most failures, among all or below a prefix. */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { SURVEY_ORDERS, type SurveyOrder, type TopicCounts, type TopicFolder } from '../queue/api.ts';
+import type { Clock } from '../queue/environment.ts';
+import type { Workers } from '../queue/workers.ts';
 import { Best } from './best.ts';
 import type { Looks } from './looks.ts';
 import type { Survey } from './survey.ts';
@@ -22,10 +24,14 @@ export interface Ranking {
 export class Rankings {
   readonly #survey: Survey;
   readonly #looks: Looks;
+  readonly #env: Clock;
+  readonly #workers: Workers;
 
-  constructor(survey: Survey, looks: Looks) {
+  constructor(survey: Survey, looks: Looks, env: Clock, workers: Workers) {
     this.#survey = survey;
     this.#looks = looks;
+    this.#env = env;
+    this.#workers = workers;
   }
 
   /** @param only the topics that the caller may see begin with one of these; null: all */
@@ -41,15 +47,18 @@ export class Rankings {
     let folder = new Sum('');
     let since = Number.POSITIVE_INFINITY;
     const seen = glance();
+    const areWorkersThere = this.#workers.inOrder(this.#env.now());
+    /** Other topics only wait for their turn. */
+    const isStuck = (topic: Topic): boolean => topic.gate(this.#env).allowed === 0 || !areWorkersThere(topic.name);
     await this.#survey.each((topic) => {
       const { name } = topic;
       if (only !== null && !only.some((one) => name.startsWith(one))) return;
       look(topic, seen);
       if (seen.readySince < since) since = seen.readySince;
       sum.add(seen);
-      for (const { rankOf, best } of first) {
+      for (const { order, rankOf, best } of first) {
         const rank = rankOf(seen, topic);
-        if (rank > 0) best.add(topic, rank);
+        if (rank > 0 && best.wants(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
       }
       if (folder.prefix === '' || !name.startsWith(folder.prefix)) {
         if (folder.topics > 0) folders.add(folder.toFolder(), folder.topics);
@@ -135,7 +144,8 @@ const byAge = (since: number): number => Number.MAX_SAFE_INTEGER - since;
 
 /** Higher comes first. 0: the topic is not in this order. */
 const RANKS: Readonly<Record<SurveyOrder, (seen: Glance, topic: Topic) => number>> = {
-  stuck: ({ ready, readySince, leasedAt }) => (ready === 0 ? 0 : byAge(Math.max(readySince, leasedAt))),
+  stuck: ({ ready, readySince, leasedAt }, { settings }) =>
+    ready === 0 || settings.paused ? 0 : byAge(Math.max(readySince, leasedAt)),
   oldest: ({ ready, readySince }) => (ready === 0 ? 0 : byAge(readySince)),
   ready: ({ ready }) => ready,
   delayed: ({ delayed }) => delayed,

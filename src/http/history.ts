@@ -1,13 +1,16 @@
 import type { Queue, QueueStatus } from '../queue/api.ts';
 
-/** What there is now: sums over all servers, or the longest wait. */
+/** What there is now, summed up over all servers. */
 const STATES = [
   'ready',
   'delayed',
   'leased',
   'dead',
   'oldestReadyMs',
+  'servers',
 ] as const satisfies readonly (keyof QueueStatus)[];
+/** Of these, the largest number counts. */
+const LARGEST: readonly string[] = ['oldestReadyMs', 'servers'];
 /** What has happened so far. */
 const COUNTERS = [
   'enqueued',
@@ -75,7 +78,7 @@ export class History {
     this.#counted = counted;
     const states = STATES.map((name) => {
       const values = servers.map(({ status }) => status?.[name] ?? 0);
-      return name === 'oldestReadyMs' ? Math.max(...values) : values.reduce((sum, value) => sum + value, 0);
+      return LARGEST.includes(name) ? Math.max(...values) : values.reduce((sum, value) => sum + value, 0);
     });
     return [Date.now(), ...states, ...this.#totals];
   }

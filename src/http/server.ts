@@ -23,6 +23,7 @@ import { Cursors, Topic } from './contract/topics.ts';
 import { describeApi } from './docs.ts';
 import { answerError, answersClientErrors, handleErrors } from './errors.ts';
 import { metricsOf } from './metrics.ts';
+import { logOperators } from './operators.ts';
 import { parseQuery } from './query.ts';
 import { adminRoutes } from './routes/admin.ts';
 import { backupRoute } from './routes/backup.ts';
@@ -174,6 +175,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   controlAccess(app, queue, keys);
   admitRequests(app, surroundings, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
+  if (log !== null) logOperators(app, log);
   await describeApi(app, keys !== null);
   for (const routes of [taskRoutes, leaseRoutes, topicRoutes, scheduleRoutes]) routes(app, surroundings);
   adminRoutes(app, queue);

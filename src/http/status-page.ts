@@ -1,7 +1,7 @@
 import { QueueError } from '../core/errors.ts';
+import { columns, count, duration, safeText, size } from '../core/text.ts';
 import type { BusyTopic, Queue, QueueStatus } from '../queue/api.ts';
 import type { BudgetUsage } from './budgets.ts';
-import { columns, count, duration, safeText, size } from './text.ts';
 import { VERSION } from './version.ts';
 
 /** The content of the status page. */

@@ -246,6 +246,7 @@ export interface TopicPage {
 
 /**
  * How a survey sorts topics: by `stuckMs`, by `oldestReadyMs`, by counts, by bytes. `paused` has paused topics only.
+ * `stuck` has others, whose ready tasks cannot go out: a limit or the order forbids it, or no worker asks for them.
  */
 export const SURVEY_ORDERS = ['stuck', 'oldest', 'ready', 'delayed', 'leased', 'dead', 'bytes', 'paused'] as const;
 export type SurveyOrder = (typeof SURVEY_ORDERS)[number];
@@ -456,6 +457,8 @@ export interface ScheduleInput {
    * is made up for, and the others count as missed. Default 60,000, at most a day.
    */
   readonly catchUpMs?: number;
+  /** It enqueues nothing until you set it to false. Runs in between are not made up for. */
+  readonly paused?: boolean;
 }
 
 export interface ScheduleSummary {
@@ -468,6 +471,7 @@ export interface ScheduleSummary {
   readonly ttlMs: number | null;
   readonly maxAttempts: number | null;
   readonly catchUpMs: number;
+  readonly paused: boolean;
   readonly createdAt: number;
   /** When the schedule was last changed. Runs do not count as changes. */
   readonly updatedAt: number;

@@ -43,7 +43,7 @@ const RULES: { readonly [K in Exclude<keyof TopicSettings, 'purgedAt'>]: Check }
   paused: checkBoolean,
 };
 
-function checkBoolean(value: unknown, path: string): unknown {
+export function checkBoolean(value: unknown, path: string): unknown {
   if (typeof value !== 'boolean') throw invalid(path, value, 'true or false', 'true');
   return value;
 }

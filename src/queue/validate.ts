@@ -22,6 +22,7 @@ import { defaultPriority, priorityFault } from '../core/priority.ts';
 import { SCHEDULE_METADATA, type ScheduleDefinition } from '../core/schedule.ts';
 import type { TopicSettings } from '../core/settings.ts';
 import type { LeaseOrder, LeaseRequest, OnDuplicate, ScheduleInput, TaskInput } from './api.ts';
+import { checkBoolean } from './check-settings.ts';
 import { timetableOf } from './cron.ts';
 
 /** A task that has passed all checks. */
@@ -176,6 +177,7 @@ const SCHEDULE_FIELDS = new Set([
   'ttlMs',
   'maxAttempts',
   'catchUpMs',
+  'paused',
 ]);
 /** Metadata names that begin with this belong to the queue. */
 const OWN_METADATA = 'ebbmark-';
@@ -197,7 +199,7 @@ export function checkSchedule(
   now: number,
 ): ScheduleDefinition {
   checkFields(input, '', 'a schedule', SCHEDULE_FIELDS, '"pattern"');
-  const { topic, pattern, timeZone = 'UTC', catchUpMs, ...taskInput } = input;
+  const { topic, pattern, timeZone = 'UTC', catchUpMs, paused = false, ...taskInput } = input;
   timetableOf(pattern, timeZone);
   const task = checkTask(taskInput, settings, now, '');
   for (const own of Object.keys(input.metadata ?? {})) {
@@ -217,6 +219,7 @@ export function checkSchedule(
     ttlMs: input.ttlMs ?? null,
     maxAttempts: task.maxAttempts,
     catchUpMs: optionalInteger(catchUpMs, '/catchUpMs', CATCH_UP_MS.min, CATCH_UP_MS.max) ?? CATCH_UP_MS.default,
+    paused: checkBoolean(paused, '/paused') ? 1 : 0,
   };
 }
 

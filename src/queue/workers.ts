@@ -1,4 +1,5 @@
 import { LRUCache } from 'lru-cache';
+import { minimalPrefixes } from '../core/api-key.ts';
 import type { CheckedLease } from './validate.ts';
 
 /** A worker counts as present for this time after it got a task or asked for one, in milliseconds. */
@@ -26,6 +27,18 @@ export class Workers {
     if (isRecent(topic)) return true;
     for (let end = 0; end <= topic.length; end++) if (isRecent(`${topic.slice(0, end)}*`)) return true;
     return false;
+  }
+
+  /** The same for very many topics. The caller asks for them in the order of their names. */
+  inOrder(now: number): (topic: string) => boolean {
+    const recent = [...this.#asked].flatMap(([selector, at]) => (now - at < SEEN_MS ? [selector] : []));
+    const names = new Set(recent);
+    const prefixes = minimalPrefixes(recent.filter((one) => one.endsWith('*')).map((one) => one.slice(0, -1)));
+    let next = 0;
+    return (topic) => {
+      while (next < prefixes.length && prefixes[next]! < topic && !topic.startsWith(prefixes[next]!)) next++;
+      return names.has(topic) || (next < prefixes.length && topic.startsWith(prefixes[next]!));
+    };
   }
 
   noteLease(worker: string, topic: string, now: number): void {

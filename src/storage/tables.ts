@@ -342,6 +342,7 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
       ttlMs: 'integer?',
       maxAttempts: 'integer?',
       catchUpMs: 'integer',
+      paused: 'integer',
       createdAt: 'integer',
       updatedAt: 'integer',
       firedUpTo: 'integer',

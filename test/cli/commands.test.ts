@@ -192,7 +192,9 @@ describe('the way of a task, against a running server', () => {
     await ebbmark(['set', 'reasons', 'maxInFlight=1']);
     const { tasks } = await json(['lease', 'reasons']);
     const shown = await ebbmark(['why', 'reasons']);
-    expect(shown.out).toMatch(/^reasons is not handed out now:\n\n {2}in-flight-limit: 1 of 1 /);
+    expect(shown.out).toMatch(
+      /^reasons is not handed out now:\n\n {2}in-flight-limit: The limit of tasks in flight is reached: 1 of 1/,
+    );
     expect(shown.out).toContain(tasks[0].id);
     expect((await json(['why', 'reasons', id])).obstacles[0]).toMatchObject({ code: 'leased' });
   });
@@ -317,6 +319,9 @@ describe('schedules', () => {
     await json(['schedule', 'set', 'bytes', 'reports', '@daily', '--file', '-', '--bytes'], { input: 'x' });
     expect((await server.queue.schedule('bytes')).payload).toEqual(new Uint8Array([120]));
 
+    expect(await json(['schedule', 'pause', 'nightly'])).toMatchObject({ paused: true, metadata: made.metadata });
+    expect((await ebbmark(['schedule', 'list'])).out).toContain('paused');
+    expect(await json(['schedule', 'resume', 'nightly'])).toMatchObject({ paused: false, payload: made.payload });
     const { schedules } = await json(['schedule', 'list']);
     expect(schedules.map((one: { name: string }) => one.name)).toEqual(['bytes', 'nightly']);
     const listed = await run(['--url', server.url, 'schedule', 'list', '--limit', '1']);
@@ -353,11 +358,11 @@ describe('with --store', () => {
     expect(missing).toMatchObject({ code: 1, err: expect.stringContaining(`ebbmark migrate --store ${store}`) });
     expect(await run(['migrate', '--store', store])).toMatchObject({
       code: 0,
-      out: `${store} was created: schema 0 → 4 (tables).\n`,
+      out: `${store} was created: schema 0 → 5 (tables).\n`,
     });
     expect(await run(['migrate', '--store', store])).toMatchObject({
       code: 0,
-      out: `${store} is up to date (schema 4).\n`,
+      out: `${store} is up to date (schema 5).\n`,
     });
 
     const with_ = (args: readonly string[]) => run([...args, '--store', store, '--json']);

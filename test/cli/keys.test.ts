@@ -209,8 +209,13 @@ describe('commands', () => {
       err: expect.stringContaining('key-not-found'),
     });
 
+    expect(await ask(['pause', 'mail/*'])).toMatchObject({ code: 0 });
+
     server.child.kill('SIGTERM');
     const { out } = await server.ended;
+    expect(out).toMatch(
+      /"operation":"pauseTopic","topic":"mail\/\*","by":"[0-9a-f]{12}","msg":"changed by an operator"/,
+    );
     expect(out).toMatch(new RegExp(`"key":"${shown.id}","name":"mailer","by":"[0-9a-f]{12}","msg":"made an API key"`));
     expect(out).toMatch(
       new RegExp(`"key":"${shown.id}","name":"mailer","by":"[0-9a-f]{12}","msg":"revoked an API key"`),

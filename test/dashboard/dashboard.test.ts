@@ -1,22 +1,11 @@
 /** The dashboard in a real browser, against a real server. */
-import { readFileSync } from 'node:fs';
 import { createServer, request } from 'node:http';
-import { createRequire } from 'node:module';
-import type { AxeResults } from 'axe-core';
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { startServer } from '../http/support/server.ts';
+import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { startScene } from './support/scene.ts';
-
-const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
-const WCAG = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
-
-async function violations(page: Page): Promise<readonly string[]> {
-  await page.evaluate(AXE);
-  const found = (await page.evaluate(`axe.run({ runOnly: ${JSON.stringify(WCAG)} })`)) as AxeResults;
-  return found.violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
-}
 
 let scene: Awaited<ReturnType<typeof startScene>>;
 let browser: Browser;
@@ -42,7 +31,7 @@ const VIEWS = {
   Overview: ['#/', 'Most ready tasks'],
   Topics: ['#/topics', 'mail/newsletter'],
   'Topics by name': ['#/topics?prefix=crawl%2F&sort=name', 'crawl/host-0.example'],
-  'a folder': ['#/topics?prefix=crawl%2F', 'crawl/*: '],
+  'a folder': ['#/topics?prefix=crawl%2F', '300 active topics: '],
   'a topic': ['#/topics/mail%2Fwelcome', 'Redrive 22 dead letters'],
   'a topic that is held up': ['#/topics/billing%2Finvoices', 'billing-2'],
   'Dead letters': ['#/dead', 'connect ETIMEDOUT'],
@@ -51,20 +40,30 @@ const VIEWS = {
   Servers: ['#/server', 'memory for input'],
 } as const;
 
-it.each(Object.entries(VIEWS))(
-  '%s is accessible (WCAG 2.2, A and AA), in light and in dark, and fits a phone',
-  async (_, view) => {
-    const [hash, text] = view;
-    const page = await open(hash);
+/** The same of a server without any tasks. */
+const EMPTY = {
+  '#/': 'All is quiet',
+  '#/topics': 'No topic has tasks.',
+  '#/dead': 'None. A task that fails too often',
+  '#/workers': 'No worker has a task',
+  '#/schedules': 'ebbmark schedule set',
+} as const;
+
+it.each(Object.entries(VIEWS))('%s is accessible, and fits a phone', async (_, [hash, text]) => {
+  const page = await open(hash);
+  await page.getByText(text).first().waitFor();
+  await expectAccessible(page);
+});
+
+it('is accessible where there is nothing yet', async () => {
+  const server = await startServer();
+  onTestFinished(() => server.close());
+  for (const [hash, text] of Object.entries(EMPTY)) {
+    const page = await open(hash, {}, server.url);
     await page.getByText(text).first().waitFor();
-    for (const colorScheme of ['light', 'dark'] as const) {
-      await page.emulateMedia({ colorScheme });
-      expect(await violations(page), colorScheme).toEqual([]);
-    }
-    await page.setViewportSize({ width: 320, height: 640 });
-    expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(320);
-  },
-);
+    await expectAccessible(page);
+  }
+});
 
 describe('an operator', () => {
   it('finds a topic by the keyboard alone, pauses it, and resumes it', async () => {
@@ -149,6 +148,11 @@ describe('an operator', () => {
     await row.locator('details div').nth(2).waitFor();
     await row.getByRole('button', { name: 'Run now' }).click();
     await page.getByText('Put a task of reports/weekly into reports/weekly.').waitFor();
+    await row.getByRole('button', { name: 'Pause' }).click();
+    await row.getByText('paused', { exact: true }).waitFor();
+    expect(await scene.queue.schedule('reports/weekly')).toMatchObject({ paused: true, payload: { kind: 'weekly' } });
+    await row.getByRole('button', { name: 'Resume' }).click();
+    await page.getByText('reports/weekly goes on.').waitFor();
     expect(await scene.queue.topic('reports/weekly')).toMatchObject({ counts: { ready: 1 } });
   });
 
@@ -156,7 +160,7 @@ describe('an operator', () => {
     const [dead] = (await scene.queue.tasks('mail/welcome', { state: 'dead', limit: 1 })).tasks;
     const page = await open(`#/topics/mail%2Fwelcome/${encodeURIComponent(dead!.id)}`);
     await page.getByRole('row', { name: 'mailer-1' }).getByText('given up').waitFor();
-    expect(await violations(page)).toEqual([]);
+    await expectAccessible(page);
   });
 
   it.each(['a b/ü?#%2F&=+', 'https://example.org/?a=1#b', '<img src=x>', '%'])(
@@ -190,10 +194,7 @@ describe('with keys', () => {
     const made = (await page.locator('.made code').textContent())!;
     const callWith = () => server.call('GET', '/v1/me', { headers: { authorization: `Bearer ${made}` } });
     expect((await callWith()).json).toMatchObject({ name: 'billing', roles: ['produce'] });
-    for (const colorScheme of ['light', 'dark'] as const) {
-      await page.emulateMedia({ colorScheme });
-      expect(await violations(page), colorScheme).toEqual([]);
-    }
+    await expectAccessible(page);
     await page.getByRole('row', { name: 'billing' }).getByRole('button', { name: 'Revoke…' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Revoke…' }).click();
     await page.getByText('Revoked the key billing.').waitFor();
@@ -208,7 +209,7 @@ describe('with keys', () => {
     const { page } = await openPage(browser, `${server.url}/ui/#/topics/mail`);
     onTestFinished(() => page.context().close());
     await page.getByLabel('API key').fill(key);
-    expect(await violations(page)).toEqual([]);
+    await expectAccessible(page);
     await page.keyboard.press('Enter');
     await page.getByText('"hello"').waitFor();
     expect(await page.getByRole('button').allTextContents()).toEqual(['Log out']);

@@ -1,11 +1,11 @@
 /** The status page, which is also asked by many at once, and when something is wrong; and what a full topic is answered. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { Client } from '../../src/client/index.ts';
+import { safeText, size } from '../../src/core/text.ts';
 import { deferred } from '../../src/engine/deferred.ts';
 import { Budgets, type BudgetUsage, limitsFrom } from '../../src/http/budgets.ts';
 import { createStatusServer } from '../../src/http/server.ts';
 import { type Status, StatusDesk, statusText } from '../../src/http/status-page.ts';
-import { safeText, size } from '../../src/http/text.ts';
 import { openQueue } from '../../src/open.ts';
 import {
   connectRaw,

@@ -35,15 +35,20 @@ it('sums up folders', async () => {
 
 it('tells which topics are stuck, and why', async () => {
   await server.lease('mail');
+  await server.queue.configure('crawl/b', { blockedUntil: 4e12 });
+  // A worker asks for this one, too: it only waits for its turn.
+  await server.enqueue('turns/a', { payload: 1 }, { payload: 2 });
+  await server.lease('turns/*');
   const { topics } = (await server.get('/v1/admin/topics?sort=stuck')).json;
-  expect(topics).toContainEqual(
-    expect.objectContaining({
-      topic: 'crawl/a',
+  // Somebody paused crawl/a on purpose.
+  expect(topics).toMatchObject([
+    {
+      topic: 'crawl/b',
       stuckMs: expect.any(Number),
       hasWorkers: false,
-      obstacle: { code: 'paused', detail: expect.any(String), until: null },
-    }),
-  );
+      obstacle: { code: 'blocked', detail: expect.any(String), until: 4e12 },
+    },
+  ]);
 });
 
 it('shows a key with a prefix nothing of other topics', async () => {
@@ -80,7 +85,7 @@ it('sorts dead letters by why they died, and redrives those of one reason', asyn
     dead: 8,
     read: 8,
     groups: [
-      { reason: '… mailbox … is full', count: 4, topicCount: 2, topics: [{ count: 2 }, { count: 2 }] },
+      { reason: '550 mailbox … is full', count: 4, topicCount: 2, topics: [{ count: 2 }, { count: 2 }] },
       { reason: 'connect ETIMEDOUT …', count: 2 },
       { count: 2 },
     ],

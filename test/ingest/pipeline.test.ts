@@ -224,7 +224,7 @@ test('write into SQLite may be async, but must not wait for anything else', asyn
   await eventually(() => hasCounted(pipeline, { done: 1, dead: 1 }));
   expect(texts()).toEqual(['a']);
   const [dead] = (await pipeline.inputs({ state: 'dead' })).inputs;
-  expect(dead!.error).toContain('write awaited something else than the database');
+  expect(dead!.error).toContain('write waited for something else than the database');
 });
 
 test('bad options are refused, with an example', async () => {

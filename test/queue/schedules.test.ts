@@ -24,6 +24,21 @@ async function tempFile(): Promise<string> {
 }
 
 describe('a schedule', () => {
+  test('that is paused puts nothing in, and makes up for nothing when it goes on', async () => {
+    const { queue, env } = await testQueue();
+    await queue.setSchedule('s', EVERY_SECOND);
+    await env.advance(2_000);
+    expect(await queue.setSchedule('s', { ...EVERY_SECOND, paused: true })).toMatchObject({
+      ...{ paused: true, fired: 2, nextAt: null, next: [] },
+    });
+    await env.advance(10_000);
+    expect(await queue.setSchedule('s', EVERY_SECOND)).toMatchObject({
+      ...{ paused: false, fired: 2, missed: 0, nextAt: START + 13_000 },
+    });
+    await env.advance(1_000);
+    expect(await firedFor(queue)).toEqual([1, 2, 13].map((second) => START + 1_000 * second));
+  });
+
   test('puts a task into its topic at each time of its pattern, in its time zone', async () => {
     const { queue, env } = await testQueue();
     const input: ScheduleInput = {

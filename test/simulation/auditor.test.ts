@@ -631,6 +631,7 @@ describe('a schedule that fires', () => {
     ttlMs: null,
     maxAttempts: null,
     catchUpMs: 60_000,
+    paused: false,
     createdAt: MADE_AT,
     updatedAt: MADE_AT,
     firedUpTo: MADE_AT,

@@ -209,7 +209,17 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
     topic: { topic, version: 2, settings: '{"paused":true}', era: 4, purging: 1, generation: 2 },
     schedule: {
       ...{ name: 'nightly', version: 2, incarnation: common.uid, topic, pattern: '0 3 * * *', timeZone: 'Europe/Rome' },
-      ...{ priority: 4, ttlMs: 5, maxAttempts: 6, catchUpMs: 7, createdAt: 8, updatedAt: 9, firedUpTo: 10, nextAt: 11 },
+      ...{
+        priority: 4,
+        ttlMs: 5,
+        maxAttempts: 6,
+        catchUpMs: 7,
+        paused: 0,
+        createdAt: 8,
+        updatedAt: 9,
+        firedUpTo: 10,
+        nextAt: 11,
+      },
       ...{ lastFiredFor: 12, lastTask: 'a task', fired: 13, missed: 14, refusal: 'full', metadata: '{}' },
       payload: new Uint8Array([9]),
     },

@@ -1,4 +1,4 @@
-/** Shows the progress of each priority of a topic: settled, leased and ready tasks. */
+/** Where each priority of a topic stands: what is settled, what is being worked on, what is ready. */
 import type { PriorityCursors, TopicCursors } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, count } from '../parts.tsx';
@@ -32,19 +32,24 @@ export function Cursors({ topic }: { readonly topic: string }) {
         <tbody>
           {logs.map((log) => (
             <tr key={log.priority}>
-              <th scope="row">{log.priority}</th>
+              <th scope="row" data-label="priority">
+                {log.priority}
+              </th>
               <td class="wide">
                 <Picture of={log} />
-                {log.heldBy !== null && log.lag > log.inFlight && (
+                <small>
+                  completed to {count(log.completionCursor)} · handed out to {count(log.scanCursor)} ·{' '}
+                  {count(log.nextId)} in all
+                </small>
+                {log.heldBy !== null && overtaken(log) > 0 && (
                   <p class="quiet">
-                    {count(log.lag - log.inFlight)} later tasks have overtaken{' '}
-                    <a href={toTask(topic, log.heldBy.task)}>the oldest open one</a>
+                    <a href={toTask(topic, log.heldBy.task)}>The oldest open task</a> was overtaken by{' '}
+                    {count(overtaken(log))}.{' '}
                     {log.heldBy.leaseUntil !== null && (
                       <>
-                        ; its lease ends <Ago at={log.heldBy.leaseUntil} />
+                        Its lease ends <Ago at={log.heldBy.leaseUntil} />.
                       </>
                     )}
-                    .
                   </p>
                 )}
               </td>
@@ -74,6 +79,9 @@ export function Cursors({ topic }: { readonly topic: string }) {
   );
 }
 
+/** How many tasks between the cursors are settled. */
+const overtaken = ({ lag, inFlight, open }: PriorityCursors): number => lag - Math.max(inFlight, open.length);
+
 const growing = (logs: readonly PriorityCursors[]): Record<string, number> =>
   Object.fromEntries(
     logs.flatMap(({ priority, nextId, scanCursor, completionCursor }) => [
@@ -83,7 +91,7 @@ const growing = (logs: readonly PriorityCursors[]): Record<string, number> =>
     ]),
   );
 
-/** The part of the picture that settled tasks take at most. Every other kind of task takes at least `LEAST`. */
+/** Settled tasks take at most this part of the picture, and anything else that is there at least `LEAST`. */
 const MOST_SETTLED = 0.3;
 const LEAST = 0.015;
 
@@ -93,7 +101,7 @@ interface Part {
   readonly to: number;
 }
 
-/** A bar with settled, leased and ready tasks. The table next to it has the numbers. */
+/** One bar: settled, handed out, ready. The table beside it has the numbers. */
 function Picture({ of }: { readonly of: PriorityCursors }) {
   const { trimmed, completionCursor, scanCursor, nextId } = of;
   const [settled, unsettled] = [completionCursor - trimmed, nextId - completionCursor];
@@ -120,7 +128,7 @@ function Picture({ of }: { readonly of: PriorityCursors }) {
   );
 }
 
-/** The parts of the bar between the cursors. After the last listed id, all tasks may be open. */
+/** What lies between the cursors, from one kind to the next. Behind the last id that is named, all may be open. */
 function runs(open: readonly number[], from: number, to: number): readonly Part[] {
   const found: { name: 'settled' | 'open'; from: number; to: number }[] = [];
   const add = (name: 'settled' | 'open', end: number): void => {
@@ -138,5 +146,5 @@ function runs(open: readonly number[], from: number, to: number): readonly Part[
   return found;
 }
 
-/** The server lists at most this many open tasks. */
+/** A server names so many open tasks. */
 const NAMED = 100;

@@ -1,4 +1,4 @@
-/** The dead letters of all topics, or of those below a prefix, grouped by reason. */
+/** What fails, and why: the dead letters of all topics, or of those below a prefix, by their reasons. */
 import { useContext } from 'preact/hooks';
 import type { LetterGroup, LetterSurvey, RedriveResult } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
@@ -26,8 +26,8 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
         <table>
           <thead>
             <tr>
-              <th class="number">Letters</th>
-              <th>reason</th>
+              <th class="wide">Reason</th>
+              <th class="number">letters</th>
               <th>topics</th>
               <th>last</th>
               <th />
@@ -36,10 +36,12 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
           <tbody>
             {groups.map((group) => (
               <tr key={group.reason}>
-                <td class="number">{count(group.count)}</td>
-                <th scope="row" class="reason">
+                <th scope="row" class="wide reason">
                   {group.reason || 'no reason given'}
                 </th>
+                <td class="number" data-label="letters">
+                  {count(group.count)}
+                </td>
                 <td>
                   <Topics of={group} />
                 </td>

@@ -1,6 +1,6 @@
-/** The API keys of the store. */
+/** Who may call the server. */
 import { useState } from 'preact/hooks';
-import { type ApiKey, isUsable, ROLES } from '../../core/api-key.ts';
+import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
 import { type CallError, call, path, refresh, useLive, withQuery } from '../api.ts';
 import { Action, Ago, Missing, Problem, say } from '../parts.tsx';
 import { to } from '../route.ts';
@@ -12,6 +12,7 @@ interface Page {
 
 export function Keys({ query }: { readonly query: URLSearchParams }) {
   const live = useLive<Page>(withQuery(path('admin', 'keys'), { after: query.get('after') }));
+  const [made, setMade] = useState<string | null>(null);
   return (
     <>
       <h1>API keys</h1>
@@ -19,8 +20,13 @@ export function Keys({ query }: { readonly query: URLSearchParams }) {
         <Missing live={live} />
       ) : (
         <>
-          <Create />
-          <List keys={live.data.keys} />
+          <Create onMade={setMade} />
+          {made !== null && (
+            <p class="made">
+              Copy it now, it is shown only here: <code>{made}</code>
+            </p>
+          )}
+          <List keys={live.data.keys} onMade={setMade} />
           {live.data.after !== undefined && <a href={to(['keys'], { after: live.data.after })}>Next page</a>}
         </>
       )}
@@ -28,7 +34,10 @@ export function Keys({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-const List = ({ keys }: { readonly keys: readonly ApiKey[] }) => (
+/** Is given the text of a new key. */
+type OnMade = (key: string) => void;
+
+const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onMade: OnMade }) => (
   <table>
     <thead>
       <tr>
@@ -51,13 +60,32 @@ const List = ({ keys }: { readonly keys: readonly ApiKey[] }) => (
           <td>
             <Ago at={key.createdAt} />
           </td>
-          <td>{key.revokedAt !== null ? 'revoked' : key.expiresAt === null ? 'never' : <Ago at={key.expiresAt} />}</td>
-          <td class="actions">{isUsable(key, Date.now()) && <Revoke {...key} />}</td>
+          <td>
+            {key.revokedAt !== null && 'revoked '}
+            {endOf(key) === null ? 'never' : <Ago at={endOf(key)!} />}
+          </td>
+          <td class="actions">
+            {isUsable(key, Date.now()) ? <Revoke {...key} /> : <Renew of={key} onMade={onMade} />}
+          </td>
         </tr>
       ))}
     </tbody>
   </table>
 );
+
+/** Makes a key that may do the same, and does not end. */
+function Renew({ of, onMade }: { readonly of: ApiKey; readonly onMade: OnMade }) {
+  const { name, description, roles, prefixes, rate } = of;
+  const run = async (): Promise<string> => {
+    const set = Object.entries({ description, prefixes, rate }).filter(([, value]) => value !== null);
+    onMade((await create({ name, roles, ...Object.fromEntries(set) })).key);
+    return `Created a new key ${name}.`;
+  };
+  return <Action run={run}>Replace</Action>;
+}
+
+const create = (body: object) =>
+  call<{ readonly key: string; readonly name: string }>('POST', path('admin', 'keys'), body);
 
 function Revoke({ id, name }: ApiKey) {
   const run = async (): Promise<string> => {
@@ -76,10 +104,9 @@ function Revoke({ id, name }: ApiKey) {
   );
 }
 
-function Create() {
-  const [made, setMade] = useState<string | null>(null);
+function Create({ onMade }: { readonly onMade: OnMade }) {
   const [error, setError] = useState<CallError | null>(null);
-  const create = async (form: HTMLFormElement): Promise<void> => {
+  const submit = async (form: HTMLFormElement): Promise<void> => {
     const fields = new FormData(form);
     const prefix = String(fields.get('prefix'));
     const body = {
@@ -88,12 +115,8 @@ function Create() {
       ...(prefix !== '' && { prefixes: [prefix] }),
     };
     try {
-      const { key, name } = await call<{ readonly key: string; readonly name: string }>(
-        'POST',
-        path('admin', 'keys'),
-        body,
-      );
-      setMade(key);
+      const { key, name } = await create(body);
+      onMade(key);
       setError(null);
       form.reset();
       say(`Created the key ${name}.`);
@@ -107,7 +130,7 @@ function Create() {
       class="line-form"
       onSubmit={(event) => {
         event.preventDefault();
-        void create(event.currentTarget);
+        void submit(event.currentTarget);
       }}
     >
       <input name="name" required placeholder="Name" aria-label="Name" autocomplete="off" />
@@ -126,11 +149,6 @@ function Create() {
         Create
       </button>
       {error !== null && <Problem error={error} />}
-      {made !== null && (
-        <p class="made">
-          Copy it now, it is shown only here: <code>{made}</code>
-        </p>
-      )}
     </form>
   );
 }

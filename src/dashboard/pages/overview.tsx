@@ -1,15 +1,15 @@
-/** An overview of the queue, and what needs attention. */
+/** Is all well, and what needs somebody? */
 import { useContext } from 'preact/hooks';
 import type { Recording } from '../../http/history.ts';
 import type { TopicSurvey } from '../../queue/api.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { Chart } from '../chart.tsx';
-import { brief, count, MeContext, Missing, TopicLink } from '../parts.tsx';
+import { Ago, brief, count, MeContext, Missing, TopicLink } from '../parts.tsx';
 import { rate } from '../rates.ts';
 import { to } from '../route.ts';
 import { Reason } from './topics.tsx';
 
-/** A topic is stuck if it has had ready tasks for this time, and workers got none of them. */
+/** A topic with ready tasks is stuck if workers have got none of them for so long. */
 const STUCK_MS = 300_000;
 const SHOWN = 8;
 
@@ -17,16 +17,22 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   const span = query.get('span') === 'days' ? 'days' : 'hour';
   const isForAll = useContext(MeContext).prefixes === null;
   const survey = (sort: string): string => withQuery(path('admin', 'topics'), { sort, limit: SHOWN });
-  const [stuck, dead, ready] = [
+  const [stuck, dead, ready, paused] = [
     useLive<TopicSurvey>(survey('stuck')),
     useLive<TopicSurvey>(survey('dead')),
     useLive<TopicSurvey>(survey('ready')),
+    useLive<TopicSurvey>(survey('paused')),
   ];
   if (stuck.data === null) return <Missing live={stuck} />;
   const late = stuck.data.topics.filter(({ stuckMs }) => (stuckMs ?? 0) > STUCK_MS);
   return (
     <>
-      <h1>{sentence(late, stuck.data)}</h1>
+      <h1 class={late.length > 0 ? 'mark held' : 'mark'}>{sentence(late, stuck.data)}</h1>
+      {stuck.data.count === 0 && (
+        <p class="quiet">
+          This puts a task into the topic mail: <code>npx ebbmark enqueue mail '{'{"to":"ada@example.org"}'}'</code>
+        </p>
+      )}
       {isForAll && <Numbers span={span} />}
       <div class="lists">
         <Tops title="Stuck" sort="stuck" topics={late} show={(one) => brief(one.stuckMs ?? 0)} />
@@ -37,12 +43,13 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
           topics={ready.data?.topics}
           show={(one) => count(one.counts.ready)}
         />
+        <Tops title="Paused" sort="paused" topics={paused.data?.topics} show={(one) => count(one.counts.ready)} />
       </div>
     </>
   );
 }
 
-/** The work of all servers over time. */
+/** What all servers have done. */
 function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
   const history = useLive<Recording>(withQuery(path('admin', 'history'), { span }), span === 'hour' ? 5_000 : 60_000);
   if (history.data === null) return <Missing live={history} />;
@@ -60,6 +67,7 @@ function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
         <Figure name="in/s" value={rate(perSecond('enqueued').at(-1) ?? null)} />
         <Figure name="done/s" value={rate(perSecond('succeeded').at(-1) ?? null)} />
       </dl>
+      <Left recording={recording} />
       <nav class="tabs" aria-label="Time">
         <a href={to([''])} aria-current={span === 'hour' ? 'true' : undefined}>
           Last hour
@@ -86,6 +94,20 @@ function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
   );
 }
 
+/** Says when there were more servers than now. */
+function Left({ recording: { at, servers } }: { readonly recording: Recording }) {
+  const now = servers.at(-1)!;
+  const last = servers.findLastIndex((there) => there > now);
+  if (last < 0) return null;
+  const gone = servers[last]! - now;
+  return (
+    <p class="held">
+      {gone === 1 ? '1 server has' : `${count(gone)} servers have`} gone <Ago at={at[last + 1]!} />.{' '}
+      <a href={to(['server'])}>{now === 1 ? 'The other one has' : `The other ${count(now)} have`} its topics</a>.
+    </p>
+  );
+}
+
 type Surveyed = TopicSurvey['topics'][number];
 
 function sentence(stuck: readonly Surveyed[], survey: TopicSurvey): string {
@@ -98,7 +120,7 @@ function sentence(stuck: readonly Surveyed[], survey: TopicSurvey): string {
   return `${stuck.length === 1 ? '1 topic is' : `${many} topics are`} stuck: workers got nothing for 5 minutes.${letters}`;
 }
 
-/** The growth of a counter per second, for each sample. */
+/** How much a counter has grown in each second from one sample to the next. */
 function growth({ at, ...series }: Recording, name: keyof Recording): readonly (number | null)[] {
   const values = name === 'at' ? at : series[name];
   return values.map((value, nth) =>
@@ -120,22 +142,20 @@ function Tops(props: {
   readonly show: (topic: Surveyed) => string;
 }) {
   const { title, sort, topics, show } = props;
+  if (!topics?.length) return null;
   return (
     <section>
       <h2>
         <a href={to(['topics'], { sort })}>{title}</a>
       </h2>
-      {topics?.length === 0 && <p class="quiet">None</p>}
       <table>
         <tbody>
-          {topics?.map((one) => (
+          {topics.map((one) => (
             <tr key={one.topic}>
               <th scope="row">
                 <TopicLink topic={one.topic} />
               </th>
-              <td class="reason">
-                <Reason of={one} />
-              </td>
+              <td class="reason">{sort !== 'paused' && <Reason of={one} />}</td>
               <td class="number">{show(one)}</td>
             </tr>
           ))}

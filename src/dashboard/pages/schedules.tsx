@@ -1,5 +1,6 @@
-/** Schedules, with their last and next runs. */
+/** Schedules: whether they fired, and when they fire next. */
 import { useState } from 'preact/hooks';
+import { scheduleInputOf } from '../../core/schedule.ts';
 import type { ScheduleInfo, SchedulePage } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, Count, Missing, TopicLink } from '../parts.tsx';
@@ -40,7 +41,13 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                 <td>
                   <TopicLink topic={one.topic} />
                 </td>
-                <td>{one.nextAt === null ? 'never' : <Next name={one.name} at={one.nextAt} />}</td>
+                <td>
+                  {one.nextAt === null ? (
+                    <span class="quiet">{one.paused ? 'paused' : 'never'}</span>
+                  ) : (
+                    <Next name={one.name} at={one.nextAt} />
+                  )}
+                </td>
                 <td>
                   {one.refusal !== null ? (
                     <span class="held">{one.refusal}</span>
@@ -60,6 +67,7 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                 </td>
                 <td class="actions">
                   <RunNow name={one.name} />
+                  <Rest name={one.name} isPaused={one.paused} />
                   <Delete name={one.name} topic={one.topic} />
                 </td>
               </tr>
@@ -72,7 +80,7 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-/** Shows the next three runs when it is opened. */
+/** Opens to the next three runs. */
 function Next({ name, at }: { readonly name: string; readonly at: number }) {
   const [isOpen, setOpen] = useState(false);
   const { data } = useLive<ScheduleInfo>(isOpen ? path('schedules', name) : null, 60_000);
@@ -88,18 +96,30 @@ function Next({ name, at }: { readonly name: string; readonly at: number }) {
   );
 }
 
+/** What sets the schedule again as it is. */
+async function inputOf(name: string) {
+  const info = await call<ScheduleInfo & { readonly payloadBase64?: string }>('GET', path('schedules', name));
+  const { payload, ...input } = scheduleInputOf(info);
+  const { payloadBase64 } = info;
+  return { ...input, ...(payloadBase64 === undefined ? { payload } : { payloadBase64 }) };
+}
+
+function Rest({ name, isPaused }: { readonly name: string; readonly isPaused: boolean }) {
+  const run = async (): Promise<string> => {
+    await call('PUT', path('schedules', name), { ...(await inputOf(name)), paused: !isPaused });
+    return isPaused ? `${name} goes on.` : `${name} rests until it is resumed.`;
+  };
+  return (
+    <Action run={run} roles={['produce']} kind={isPaused ? 'main' : undefined}>
+      {isPaused ? 'Resume' : 'Pause'}
+    </Action>
+  );
+}
+
 function RunNow({ name }: { readonly name: string }) {
   const run = async (): Promise<string> => {
-    const { topic, payload, priority, metadata, ttlMs, maxAttempts, ...rest } = await call<ScheduleInfo>(
-      'GET',
-      path('schedules', name),
-    );
-    const { payloadBase64 } = rest as { readonly payloadBase64?: string };
-    const content = payloadBase64 === undefined ? { payload } : { payloadBase64 };
-    const set = Object.entries({ priority, ttlMs, maxAttempts }).filter(([, value]) => value !== null);
-    await call('POST', path('topics', topic, 'tasks'), {
-      tasks: [{ ...content, metadata, ...Object.fromEntries(set) }],
-    });
+    const { topic, pattern: _, timeZone: __, catchUpMs: ___, ...task } = await inputOf(name);
+    await call('POST', path('topics', topic, 'tasks'), { tasks: [task] });
     return `Put a task of ${name} into ${topic}.`;
   };
   return (

@@ -1,4 +1,4 @@
-/** The settings of a topic, compared with the defaults. */
+/** The settings of a topic beside their defaults. */
 import { useState } from 'preact/hooks';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import type { TopicInfo } from '../../queue/api.ts';
@@ -10,10 +10,10 @@ type Value = TopicSettings[Name];
 const NAMES = (Object.keys(DEFAULT_SETTINGS) as Name[]).filter((name) => name !== 'purgedAt' && name !== 'paused');
 
 export function Settings(props: {
-  /** A topic, or all topics below a prefix, such as `crawl/*`. */
+  /** Or all topics below a prefix, such as `crawl/*`. */
   readonly topic: string;
   readonly settings: TopicSettings;
-  /** For each setting that is not a default: the topic or prefix that has set it. */
+  /** Where each setting was set that is not a default. */
   readonly sources: TopicInfo['sources'];
 }) {
   const { topic, settings, sources = {} } = props;
@@ -58,7 +58,7 @@ export function Settings(props: {
           <label key={name} class={isChanged(name) ? 'changed' : undefined}>
             {name}
             <input
-              // If the value has changed elsewhere, the field shows the new one.
+              // A value that has changed elsewhere replaces what the field shows.
               key={asText(settings[name])}
               name={name}
               defaultValue={asText(settings[name])}
@@ -85,7 +85,7 @@ export function Settings(props: {
 
 const asText = (value: Value): string => (value === null ? '' : JSON.stringify(value));
 
-/** Parses the text as JSON. Invalid text is sent as a string, and the server explains the error. */
+/** As JSON. What is none is passed on as text, and the server says what is wrong with it. */
 function parsed(text: string): unknown {
   if (text.trim() === '') return null;
   try {

@@ -1,10 +1,10 @@
-/** The history and the content of a task. */
-import type { AttemptInfo, Explanation, TaskPayload } from '../../queue/api.ts';
+/** What happened to a task, and what it carries. */
+import type { AttemptInfo, Explanation, TaskPayload, TopicInfo } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, Missing, State, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';
+import { Obstacles } from './obstacles.tsx';
 import type { WireTask } from './tasks.tsx';
-import { Obstacles } from './topic.tsx';
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
   const mayLook = useSight();
@@ -114,12 +114,13 @@ const Fact = ({ name, children }: { readonly name: string; readonly children: pr
 
 function Why({ topic, id }: { readonly topic: string; readonly id: string }) {
   const { data } = useLive<Explanation>(withQuery(path('admin', 'topics', topic, 'why'), { task: id }));
-  if (data === null) return null;
+  const info = useLive<TopicInfo>(path('topics', topic));
+  if (data === null || info.data === null) return null;
   const { servable, obstacles } = data;
   return (
     <section class={`why ${servable ? 'well' : 'held'}`}>
       <h2>{servable ? 'The next worker gets it' : 'Why it is not handed out'}</h2>
-      <Obstacles topic={topic} obstacles={obstacles} dead={0} />
+      <Obstacles info={info.data} obstacles={obstacles} />
     </section>
   );
 }

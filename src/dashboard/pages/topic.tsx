@@ -1,10 +1,12 @@
-/** The state of a topic, why workers get no tasks from it, and how to change that. */
-import type { Explanation, Obstacle, TopicInfo } from '../../queue/api.ts';
-import { call, path, useLive } from '../api.ts';
-import { Action, Ago, count, Missing, useSight } from '../parts.tsx';
-import { toTask, toTopic } from '../route.ts';
+/** What goes on in a topic, why it is not served, and what can be done about it. */
+import type { Explanation, TopicInfo } from '../../queue/api.ts';
+import { path, useLive } from '../api.ts';
+import { brief, count, Missing, useSight } from '../parts.tsx';
+import { toTopic } from '../route.ts';
 import { admin, Pause, Purge, Redrive, Resume } from './change.tsx';
 import { Cursors } from './cursors.tsx';
+import { EndedKeys } from './ended-keys.tsx';
+import { isSoon, Obstacles } from './obstacles.tsx';
 import { Settings } from './settings.tsx';
 import { Tasks } from './tasks.tsx';
 import { Folders } from './topics.tsx';
@@ -25,101 +27,64 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
         {waiting > 0 && <Purge topic={topic} waiting={waiting} />}
       </div>
-      {mayLook && <Why topic={topic} info={live.data} />}
+      {mayLook && <Why info={live.data} />}
+      {settings.maxWaiting !== null && waiting >= settings.maxWaiting && (
+        <section class="why held">
+          <h2>New tasks are refused</h2>
+          <p>The topic is full: {count(settings.maxWaiting)} tasks can wait (maxWaiting).</p>
+        </section>
+      )}
       {mayLook && <Cursors topic={topic} />}
-      <Tasks topic={topic} counts={counts} query={query} />
       <Settings topic={topic} settings={settings} sources={sources} />
+      <Tasks topic={topic} counts={counts} query={query} />
     </>
   );
 }
 
-function Why({ topic, info }: { readonly topic: string; readonly info: TopicInfo }) {
+function Why({ info }: { readonly info: TopicInfo }) {
+  const { topic, counts } = info;
   const { data } = useLive<Explanation>(admin(topic, 'why'));
   if (data === null) return null;
-  const { obstacles, hasWorkers } = data;
-  const isIdle = info.counts.ready === 0 && obstacles.every(({ code }) => code === 'no-ready-task');
-  if (data.servable && hasWorkers === false) {
+  // That no task is ready is the headline, and no obstacle.
+  const obstacles = data.obstacles.filter(({ code }) => code !== 'no-ready-task');
+  if (obstacles.length > 0) {
+    const isHeld = counts.ready > 0 && !obstacles.every(isSoon);
+    return (
+      <section class={`why ${isHeld ? 'held' : 'idle'}`}>
+        <h2>
+          {isHeld ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon'}
+        </h2>
+        <Obstacles info={info} obstacles={obstacles} />
+      </section>
+    );
+  }
+  if (data.servable && data.hasWorkers === false) {
     return (
       <section class="why held">
         <h2>No worker asks for this topic</h2>
         <p>
-          {count(info.counts.ready)} {info.counts.ready === 1 ? 'task is' : 'tasks are'} ready. Start a worker that
-          subscribes to this topic: none has asked for it within the last minute.
+          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this
+          topic within the last minute. Start one that takes it.
         </p>
+        <EndedKeys topic={topic} />
       </section>
     );
   }
-  if (data.servable) {
-    return (
-      <section class="why well">
-        <h2>Workers get tasks</h2>
-      </section>
-    );
-  }
+  const [nothing] = data.obstacles;
   return (
-    <section class={`why ${isIdle ? 'idle' : 'held'}`}>
-      <h2>{isIdle ? 'Nothing to do' : 'Workers get no tasks'}</h2>
-      <Obstacles topic={topic} obstacles={obstacles} dead={info.counts.dead} />
+    <section class={`why ${nothing === undefined ? 'well' : 'idle'}`}>
+      <h2>{nothing === undefined ? 'Workers get tasks' : idle(info, nothing.until)}</h2>
+      {counts.dead > 0 && nothing !== undefined && (
+        <p>
+          <a href={toTopic(topic, { state: 'dead' })}>Look at the dead letters</a>
+        </p>
+      )}
     </section>
   );
 }
 
-/** Obstacles with a button on the page of the task. */
-const HAS_BUTTON: readonly Obstacle['code'][] = ['not-due', 'leased'];
-
-/** Each reason with its remedy, as a button if possible. */
-export function Obstacles(props: {
-  readonly topic: string;
-  readonly obstacles: readonly Obstacle[];
-  readonly dead: number;
-}) {
-  const { topic, obstacles, dead } = props;
-  return (
-    <ul>
-      {obstacles.map(({ code, detail, until, remedy, leases }) => (
-        <li key={code}>
-          <p>
-            {detail}{' '}
-            {until !== null && (
-              <>
-                Ends <Ago at={until} />.
-              </>
-            )}
-          </p>
-          {leases.map((lease) => (
-            <p key={lease.id}>
-              <a href={toTask(topic, lease.id)}>{lease.worker ?? 'A worker'}</a> has a task; its lease ends{' '}
-              <Ago at={lease.until} />.
-            </p>
-          ))}
-          {code === 'paused' ? (
-            <ResumeSource topic={topic} />
-          ) : code === 'blocked' ? (
-            <Change topic={topic} change={{ blockedUntil: null }} title="Unblock" />
-          ) : code === 'in-flight-limit' ? (
-            <Change topic={topic} change={{ maxInFlight: null }} title="Remove the limit" />
-          ) : code === 'no-ready-task' && dead > 0 ? (
-            <a href={toTopic(topic, { state: 'dead' })}>Look at the dead letters</a>
-          ) : HAS_BUTTON.includes(code) ? null : (
-            <p class="quiet">{remedy}</p>
-          )}
-        </li>
-      ))}
-    </ul>
-  );
-}
-
-/** A topic can be paused alone, or together with all others below a prefix. */
-function ResumeSource({ topic }: { readonly topic: string }) {
-  const { data } = useLive<TopicInfo>(path('topics', topic));
-  return data && <Resume topic={data.sources?.paused ?? topic} />;
-}
-
-function Change(props: { readonly topic: string; readonly change: object; readonly title: string }) {
-  const { topic, change, title } = props;
-  const run = async (): Promise<string> => {
-    await call('PUT', path('topics', topic), change);
-    return `Changed the settings of ${topic}.`;
-  };
-  return <Action run={run}>{title}</Action>;
+function idle({ counts: { leased, delayed, dead } }: TopicInfo, until: number | null): string {
+  if (leased > 0) return 'Workers have all tasks that are ready';
+  if (delayed > 0) return `The next task is due${until === null ? ' later' : ` in ${brief(until - Date.now())}`}`;
+  return dead > 0 ? 'Only dead letters are left' : 'All tasks are done';
 }

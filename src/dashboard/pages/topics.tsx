@@ -1,9 +1,11 @@
-/** Finds topics by prefix, by folder, or by the size of their problems. */
-import type { SurveyOrder, TopicCounts, TopicInfo, TopicPage, TopicSurvey } from '../../queue/api.ts';
+/** Finds a topic among millions: by prefix, by folder, or by what hurts. */
+import type { ComponentChildren } from 'preact';
+import type { Obstacle, SurveyOrder, TopicCounts, TopicInfo, TopicPage, TopicSurvey } from '../../queue/api.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { brief, COUNTED, Count, count, Missing, size, TopicLink, useReach, useSight } from '../parts.tsx';
 import { to, toFolder } from '../route.ts';
 import { Pause, Purge, Resume } from './change.tsx';
+import { isSoon } from './obstacles.tsx';
 import { Settings } from './settings.tsx';
 
 const SORTS: readonly (readonly [SurveyOrder | 'name', string])[] = [
@@ -23,28 +25,31 @@ export function Topics({ query }: { readonly query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
   const isSorted = useSight();
   const sort = isSorted ? ((query.get('sort') ?? 'ready') as SurveyOrder | 'name') : 'name';
+  const title = (
+    <h1>
+      <Folders prefix={prefix} />
+    </h1>
+  );
+  const tabs = (
+    <nav class="tabs" aria-label="Order">
+      {SORTS.filter(([name]) => isSorted || name === 'name').map(([name, title]) => (
+        <a key={name} href={to(['topics'], { prefix, sort: name })} aria-current={name === sort ? 'true' : undefined}>
+          {title}
+        </a>
+      ))}
+    </nav>
+  );
+  if (sort !== 'name') return <Sorted prefix={prefix} sort={sort} title={title} tabs={tabs} />;
   return (
     <>
-      <h1>
-        <Folders prefix={prefix} />
-      </h1>
-      <nav class="tabs" aria-label="Order">
-        {SORTS.filter(([name]) => isSorted || name === 'name').map(([name, title]) => (
-          <a key={name} href={to(['topics'], { prefix, sort: name })} aria-current={name === sort ? 'true' : undefined}>
-            {title}
-          </a>
-        ))}
-      </nav>
-      {sort === 'name' ? (
-        <ByName prefix={prefix} after={query.get('after')} />
-      ) : (
-        <Sorted key={sort} prefix={prefix} sort={sort} />
-      )}
+      {title}
+      {tabs}
+      <ByName prefix={prefix} after={query.get('after')} />
     </>
   );
 }
 
-/** The path to a prefix, folder by folder. */
+/** The way to a prefix, folder by folder. */
 export function Folders({ prefix }: { readonly prefix: string }) {
   const steps = prefix.match(/[^/]*\/|[^/]+$/g) ?? [];
   return (
@@ -103,19 +108,36 @@ function ByName({ prefix, after }: { readonly prefix: string; readonly after: st
   );
 }
 
-function Sorted({ prefix, sort }: { readonly prefix: string; readonly sort: SurveyOrder }) {
+function Sorted(props: {
+  readonly prefix: string;
+  readonly sort: SurveyOrder;
+  readonly title: ComponentChildren;
+  readonly tabs: ComponentChildren;
+}) {
+  const { prefix, sort, title, tabs } = props;
   const isFolder = useReach(prefix) && (prefix === '' || prefix.endsWith('/'));
   const live = useLive<TopicSurvey>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
+  const below = useLive<TopicInfo>(isFolder ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, topics, folders } = live.data;
   return (
     <>
-      {isFolder && total > 0 && <All prefix={prefix} total={total} counts={counts} />}
+      <div class="title">
+        {title}
+        {below !== null && total > 0 && <All prefix={prefix} total={total} counts={counts} info={below} />}
+      </div>
+      <p class="quiet">
+        {total === 0
+          ? 'No topic has tasks.'
+          : `${total === 1 ? '1 active topic' : `${count(total)} active topics`}: ${COUNTED.map((state) => `${count(counts[state])} ${state}`).join(', ')}`}
+      </p>
       {folders.length > 0 && folders[0]!.prefix !== prefix && (
         <ul class="folders">
           {folders.map((folder) => (
             <li key={folder.prefix}>
-              <a href={toFolder(folder.prefix)}>{folder.prefix.slice(prefix.length)}</a>{' '}
+              <a class="name" href={toFolder(folder.prefix)}>
+                {folder.prefix.slice(prefix.length)}
+              </a>
               <span class="quiet">
                 {count(folder.topics)} {folder.topics === 1 ? 'topic' : 'topics'}, {count(folder.counts.ready)} ready
               </span>
@@ -123,51 +145,50 @@ function Sorted({ prefix, sort }: { readonly prefix: string; readonly sort: Surv
           ))}
         </ul>
       )}
-      <p class="quiet">
-        {total === 0
-          ? 'No topic is active'
-          : `${topics.length === 0 ? 'None' : count(topics.length)} of ${count(total)} active ${total === 1 ? 'topic' : 'topics'}`}
-        {prefix !== '' && ` below ${prefix}`}
-      </p>
-      {topics.length > 0 && <SurveyTable topics={topics} />}
+      {below !== null && <Settings topic={`${prefix}*`} settings={below.settings} sources={below.sources} />}
+      {tabs}
+      {topics.length > 0 ? <SurveyTable topics={topics} /> : <p class="quiet">None</p>}
+      {topics.length === LIMIT && (
+        <p class="quiet">These are the first {LIMIT}. To find another one, type the beginning of its name above.</p>
+      )}
     </>
   );
 }
 
-/** Buttons for all topics below a prefix. Each dialog says how many tasks are affected. */
-function All(props: { readonly prefix: string; readonly total: number; readonly counts: TopicCounts }) {
-  const { prefix, total, counts } = props;
+/** What can be done with all topics below a prefix at once. Each dialog tells how much that is. */
+function All(props: {
+  readonly prefix: string;
+  readonly total: number;
+  readonly counts: TopicCounts;
+  readonly info: TopicInfo;
+}) {
+  const { prefix, total, counts, info } = props;
   const below = `${prefix}*`;
-  const { data } = useLive<TopicInfo>(path('topics', below));
   const topics = `${count(total)} active ${total === 1 ? 'topic' : 'topics'}`;
-  if (data === null) return null;
   return (
     <>
-      <div class="title">
-        <span class="quiet">
-          {prefix === '' ? 'All topics' : below}: {count(counts.ready)} ready, {count(counts.leased)} leased,{' '}
-          {count(counts.delayed)} delayed, {count(counts.dead)} dead
-        </span>
-        {data.settings.paused ? (
-          <Resume topic={below} />
-        ) : (
-          <Pause
-            topic={below}
-            ask={
-              <p>
-                Pause <b>{below}</b>? Workers get none of the {count(counts.ready)} ready tasks of {topics}, and none of
-                later topics that begin so.
-              </p>
-            }
-          />
-        )}
-        {counts.dead > 0 && <a href={to(['dead'], { prefix })}>{count(counts.dead)} dead letters</a>}
-        {/* Nobody purges all there is by accident. */}
-        {prefix !== '' && counts.ready + counts.delayed > 0 && (
-          <Purge topic={below} waiting={counts.ready + counts.delayed} of={`${topics}, all of ${below}`} />
-        )}
-      </div>
-      <Settings topic={below} settings={data.settings} sources={data.sources} />
+      {info.settings.paused ? (
+        <Resume topic={below} />
+      ) : (
+        <Pause
+          topic={below}
+          ask={
+            <p>
+              Pause {prefix === '' ? <b>all topics</b> : <b>{below}</b>}? Workers get none of the {count(counts.ready)}{' '}
+              ready tasks of {topics}, and none of later topics that begin so.
+            </p>
+          }
+        />
+      )}
+      {counts.dead > 0 && (
+        <a class="button" href={to(['dead'], { prefix })}>
+          {count(counts.dead)} dead {counts.dead === 1 ? 'letter' : 'letters'}
+        </a>
+      )}
+      {/* Nobody purges all there is by accident. */}
+      {prefix !== '' && counts.ready + counts.delayed > 0 && (
+        <Purge topic={below} waiting={counts.ready + counts.delayed} of={`${topics}, all of ${below}`} />
+      )}
     </>
   );
 }
@@ -215,15 +236,25 @@ export function SurveyTable({ topics }: { readonly topics: TopicSurvey['topics']
   );
 }
 
-/** Why workers get no tasks from a topic, in a few words. */
+const BRIEFLY: Partial<Record<Obstacle['code'], string>> = {
+  'no-holder': 'no server',
+  'in-flight-limit': 'limit in flight',
+  interval: 'paced',
+  cooldown: 'cools down',
+  rate: 'rate used up',
+  'in-order': 'ordered, waits',
+};
+
+/** Why a topic is not served, in a few words. */
 export function Reason({ of }: { readonly of: TopicSurvey['topics'][number] }) {
-  if (of.obstacle !== null) {
+  // Somebody wants it so.
+  if (of.obstacle !== null && of.obstacle.code !== 'paused') {
     return (
-      <span class="held" title={of.obstacle.detail}>
-        {of.obstacle.code.replaceAll('-', ' ')}
+      <span class={isSoon(of.obstacle) ? 'quiet' : 'held'} title={of.obstacle.detail}>
+        {BRIEFLY[of.obstacle.code] ?? of.obstacle.code}
       </span>
     );
   }
-  if (of.counts.ready > 0 && !of.hasWorkers) return <span class="held">no worker</span>;
-  return of.paused ? <span class="held">paused</span> : null;
+  if (of.counts.ready > 0 && !of.hasWorkers && !of.paused) return <span class="held">no worker</span>;
+  return of.paused ? <span class="quiet">paused</span> : null;
 }

@@ -1,4 +1,4 @@
-/** Workers, their tasks, and how long they have had them. */
+/** Who works on what, and for how long. */
 import type { LeaseInfo, WorkerSurvey } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, count, Missing, TopicLink } from '../parts.tsx';
@@ -14,7 +14,7 @@ export function Workers() {
       {workers.length === 0 ? (
         <p class="quiet">No worker has a task, and none waits for one.</p>
       ) : (
-        <table>
+        <table class="narrow">
           <thead>
             <tr>
               <th>Worker</th>

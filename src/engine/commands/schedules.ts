@@ -93,7 +93,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
   const { state, env, counters } = engine;
   for (;;) {
     const row = await engine.execute(() => state.get('schedule', { name }));
-    if (row === null) return;
+    if (row === null || row.paused) return;
     const timetable = timetableOf(row.pattern, row.timeZone);
     const now = env.now();
     if (isAhead(row, now)) {
@@ -153,7 +153,7 @@ const arm = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'name' |
 /** What fired up to now has fired for good: another pattern begins now. */
 function stateUnder(
   { env }: Engine,
-  { pattern, timeZone }: ScheduleDefinition,
+  { pattern, timeZone, paused }: ScheduleDefinition,
   row: ScheduleRow | null,
 ): ScheduleState {
   const now = env.now();
@@ -161,13 +161,13 @@ function stateUnder(
   if (row === null) {
     return {
       ...{ incarnation: env.ulid(now), version: 1, createdAt: now, updatedAt: now },
-      ...{ firedUpTo: now, nextAt: timetable.next(now), lastFiredFor: null, lastTask: null },
+      ...{ firedUpTo: now, nextAt: paused ? null : timetable.next(now), lastFiredFor: null, lastTask: null },
       ...{ fired: 0, missed: 0, refusal: null },
     };
   }
-  const keepsTimes = row.pattern === pattern && row.timeZone === timeZone;
+  const keepsTimes = row.pattern === pattern && row.timeZone === timeZone && !row.paused;
   const firedUpTo = keepsTimes ? row.firedUpTo : Math.max(row.firedUpTo, now);
-  const nextAt = timetable.next(firedUpTo);
+  const nextAt = paused ? null : timetable.next(firedUpTo);
   return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, refusal: null };
 }
 
@@ -189,7 +189,7 @@ function infoOf({ env }: Engine, row: ScheduleRow): ScheduleInfo {
   const timetable = timetableOf(row.pattern, row.timeZone);
   const next: number[] = [];
   for (
-    let at = timetable.next(Math.max(row.firedUpTo, env.now()));
+    let at = row.paused ? null : timetable.next(Math.max(row.firedUpTo, env.now()));
     at !== null && next.length < NEXT;
     at = timetable.next(at)
   ) {
@@ -204,9 +204,10 @@ function summaryOf({
   version: __,
   payload: ___,
   metadata: ____,
+  paused,
   ...summary
 }: ScheduleRow): ScheduleSummary {
-  return summary;
+  return { ...summary, paused: paused === 1 };
 }
 
 const isSame = (a: ScheduleRow, b: ScheduleDefinition): boolean =>
@@ -218,5 +219,6 @@ const isSame = (a: ScheduleRow, b: ScheduleDefinition): boolean =>
   a.ttlMs === b.ttlMs &&
   a.maxAttempts === b.maxAttempts &&
   a.catchUpMs === b.catchUpMs &&
+  a.paused === b.paused &&
   typeof a.payload === typeof b.payload &&
   Buffer.compare(Buffer.from(a.payload), Buffer.from(b.payload)) === 0;

@@ -3,6 +3,7 @@
 import { TIERS } from '../../core/bounds.ts';
 import type { Limit } from '../../core/limits.ts';
 import { shellWord } from '../../core/shell-word.ts';
+import { duration } from '../../core/text.ts';
 import type { Explanation, Obstacle, TaskInfo } from '../../queue/api.ts';
 import { DELAYED_TIER, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -134,22 +135,30 @@ function ofLimit(
         remedy: `ebbmark resume ${shellWord(name)}`,
       };
     case 'blockedUntil':
-      return { code: 'blocked', detail: 'The topic is blocked until a time.', remedy: wait };
+      return {
+        code: 'blocked',
+        detail: 'The topic gives no tasks before a certain time (blockedUntil).',
+        remedy: wait,
+      };
     case 'maxInFlight':
       return {
         code: 'in-flight-limit',
-        detail: `${topic.counts().leased} of ${settings.maxInFlight} tasks that may be in flight are leased.`,
+        detail: `The limit of tasks in flight is reached: ${topic.counts().leased} of ${settings.maxInFlight}.`,
         remedy: `It ends when one is settled or its lease runs out, ${set(String(settings.maxInFlight! + 1))}`,
       };
     case 'minIntervalMs':
-      return { code: 'interval', detail: `Two leases are ${settings.minIntervalMs} ms apart at least.`, remedy: wait };
+      return {
+        code: 'interval',
+        detail: `The topic gives one task every ${duration(settings.minIntervalMs!)}.`,
+        remedy: wait,
+      };
     case 'cooldownMs': {
-      const detail = `Between a settlement and the next lease there are ${settings.cooldownMs} ms at least.`;
+      const detail = `The topic rests for ${duration(settings.cooldownMs!)} after each settled task.`;
       return { code: 'cooldown', detail, remedy: wait };
     }
     case 'rate': {
       const { tasks, perMs, burst } = settings.rate!;
-      const detail = `${tasks} tasks may be leased in ${perMs} ms, up to ${burst} at once; they were.`;
+      const detail = `The topic gives ${tasks === 1 ? '1 task' : `${tasks} tasks`} in ${duration(perMs)}, up to ${burst} at once, and has given them.`;
       return { code: 'rate', detail, remedy: wait };
     }
   }

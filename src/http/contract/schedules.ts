@@ -16,6 +16,10 @@ const TIME_ZONE = {
   examples: ['Europe/Berlin'],
 };
 
+const PAUSED = {
+  description: 'Whether it enqueues nothing. Tasks that would have been due meanwhile are not made up for.',
+};
+
 export const ScheduleBody = Strict(
   {
     topic: Type.String({
@@ -37,6 +41,7 @@ export const ScheduleBody = Strict(
         examples: [CATCH_UP_MS.default],
       }),
     ),
+    paused: Type.Optional(Type.Boolean(PAUSED)),
   },
   {
     oneOf: ONE_PAYLOAD,
@@ -55,6 +60,7 @@ const summary = {
   ttlMs: Nullable(Count()),
   maxAttempts: Nullable(Count()),
   catchUpMs: Count(),
+  paused: Type.Boolean(PAUSED),
   createdAt: Time(),
   updatedAt: Time({ description: 'When somebody last changed the schedule.' }),
   firedUpTo: Time({ description: 'All tasks due up to this time were enqueued, or counted as missed.' }),

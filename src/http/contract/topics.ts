@@ -271,7 +271,7 @@ export const SurveyQuery = Strict({
   sort: Type.Optional(
     OneOf(SURVEY_ORDERS, {
       description:
-        'What comes first: the topic from which workers have got nothing for the longest time though tasks are ready (`stuck`), the one whose oldest ready task has waited longest (`oldest`), or the one that has most of these. `paused` lists paused topics only. Default: `ready`.',
+        'What comes first: the topic whose ready tasks workers could not get for the longest time, because of a limit or its order, or because no worker asks for them (`stuck`), the one whose oldest ready task has waited longest (`oldest`), or the one that has most of these. `paused` lists paused topics only, and `stuck` lists none of them. Default: `ready`.',
     }),
   ),
   limit: Type.Optional(

@@ -26,7 +26,7 @@ export const EARLIER_APPLICATION_ID = 0x4562626d;
 export const FORMAT: FileFormat = {
   /** "Ebbn" */
   applicationId: 0x4562626e,
-  schema: 4,
+  schema: 5,
   tables: Object.keys(TABLES),
   refuse: (applicationId, path) => {
     if (applicationId !== EARLIER_APPLICATION_ID) return null;

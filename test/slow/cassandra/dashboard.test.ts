@@ -30,7 +30,7 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     const names = Array.from({ length: 12 }, (_, nth) => `mail/${nth}`);
     for (const name of names) await first.queue.enqueue(name, [{ payload: 1 }]);
     const { page, faults } = await openPage(browser, `${second.url}/ui/#/topics?prefix=mail%2F`);
-    await page.getByText('12 of 12 active topics below mail/').waitFor();
+    await page.getByText('12 active topics: ').waitFor();
     await page.getByRole('button', { name: 'Pause…' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Pause…' }).click();
     await page.getByText('Paused mail/*.').waitFor();
@@ -41,6 +41,8 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     await kill(first);
     // The other one takes its topics, and the page tells so by itself.
     await page.getByText('32 of 32').first().waitFor({ timeout: 60_000 });
+    await page.getByRole('link', { name: 'Overview' }).click();
+    await page.getByText('1 server has gone').waitFor();
     await page.getByRole('searchbox').fill('mail/');
     for (const name of names) await page.getByRole('link', { name, exact: true }).waitFor();
     expect(faults).toEqual([]);

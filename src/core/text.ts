@@ -45,15 +45,15 @@ export function size(bytes: number): string {
   return `${power === 0 ? Math.round(bytes) : (bytes / 1024 ** power).toFixed(1)} ${UNITS[power]}`;
 }
 
-/** `4.2 s`, `3 min 5 s`, `2 h 10 min`, `5 d 3 h`. */
+/** `4.2 s`, `3 min 5 s`, `2 h 10 min`, `5 d`. */
 export function duration(ms: number): string {
   if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;
-  const seconds = ms / 1000;
-  if (seconds < 60) return `${seconds.toFixed(1)} s`;
-  const whole = Math.floor(seconds);
-  if (whole < 3600) return `${Math.floor(whole / 60)} min ${whole % 60} s`;
-  if (whole < 86_400) return `${Math.floor(whole / 3600)} h ${Math.floor((whole % 3600) / 60)} min`;
-  return `${Math.floor(whole / 86_400)} d ${Math.floor((whole % 86_400) / 3600)} h`;
+  if (ms < 60_000) return `${Number((ms / 1000).toFixed(1))} s`;
+  const whole = Math.floor(ms / 1000);
+  const [large, size, small, part] =
+    whole < 3600 ? ['min', 60, 's', 1] : whole < 86_400 ? ['h', 3600, 'min', 60] : ['d', 86_400, 'h', 3600];
+  const rest = Math.floor((whole % size) / part);
+  return `${Math.floor(whole / size)} ${large}${rest === 0 ? '' : ` ${rest} ${small}`}`;
 }
 
 export const time = (ms: number): string => new Date(ms).toISOString();

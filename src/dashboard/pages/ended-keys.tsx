@@ -1,0 +1,24 @@
+import { useContext } from 'preact/hooks';
+import { type ApiKey, endOf, isUsable, mayUse } from '../../core/api-key.ts';
+import { path, useLive } from '../api.ts';
+import { Ago, MeContext, useMay } from '../parts.tsx';
+import { to } from '../route.ts';
+
+/** Keys that let workers have the topic until they ended. Perhaps this is why no worker comes. */
+export function EndedKeys({ topic }: { readonly topic: string }) {
+  const { requiresKeys, prefixes } = useContext(MeContext);
+  const mayAsk = useMay('admin') && requiresKeys && prefixes === null;
+  const { data } = useLive<{ readonly keys: readonly ApiKey[] }>(mayAsk ? path('admin', 'keys') : null, 60_000);
+  const ended = data?.keys.filter(
+    (key) =>
+      !isUsable(key, Date.now()) &&
+      key.roles.includes('consume') &&
+      (key.prefixes === null || mayUse(key.prefixes, topic)),
+  );
+  return ended?.map((key) => (
+    <p key={key.id}>
+      The <a href={to(['keys'])}>key {key.name}</a> {key.revokedAt === null ? 'expired' : 'was revoked'}{' '}
+      <Ago at={endOf(key)!} />. Does the worker use it?
+    </p>
+  ));
+}

@@ -1,0 +1,185 @@
+/** Things that go wrong: the dashboard leads to the cause, says it, and its button helps. */
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import type { Queue, SettingsPatch } from '../../src/queue/api.ts';
+import { systemEnvironment } from '../../src/queue/environment.ts';
+import { startServer, type TestServer } from '../http/support/server.ts';
+import { expectAccessible } from './support/accessible.ts';
+import { openPage, startBrowser } from './support/browser.ts';
+
+const HOUR = 3_600_000;
+
+let browser: Browser;
+beforeAll(async () => {
+  browser = await startBrowser();
+});
+afterAll(() => browser.close());
+
+async function open(url: string): Promise<Page> {
+  const { page } = await openPage(browser, url);
+  onTestFinished(() => page.context().close());
+  return page;
+}
+
+async function leaseOne(queue: Queue, topic: string, leaseMs = HOUR) {
+  const [task] = await queue.lease({ topics: [topic], leaseMs, worker: 'worker-7' });
+  return task!;
+}
+async function completeOne(queue: Queue, topic: string): Promise<void> {
+  const { leaseId } = await leaseOne(queue, topic);
+  await queue.settle({ ack: [{ leaseId }] });
+}
+
+interface Case {
+  /** What somebody did, or what happened. The topic has three ready tasks before. */
+  readonly happens: (queue: Queue, topic: string) => Promise<unknown>;
+  readonly says: string;
+  readonly button: string | RegExp;
+  /** Whether the button asks first. */
+  readonly asks?: boolean;
+}
+const limited =
+  (patch: SettingsPatch): Case['happens'] =>
+  async (queue, topic) => {
+    await queue.configure(topic, patch);
+    await completeOne(queue, topic);
+  };
+
+const CASES: Readonly<Record<string, Case>> = {
+  'somebody blocked it until a time': {
+    happens: (queue, topic) => queue.configure(topic, { blockedUntil: Date.now() + 24 * HOUR }),
+    says: 'The topic gives no tasks before a certain time',
+    button: 'Unblock',
+  },
+  'a worker hangs with the only task that may be in flight': {
+    happens: async (queue, topic) => {
+      await queue.configure(topic, { maxInFlight: 1 });
+      await leaseOne(queue, topic);
+    },
+    says: 'worker-7 has a task.',
+    button: 'Allow 2 at a time',
+  },
+  'it cools down': {
+    happens: limited({ cooldownMs: 2 * HOUR }),
+    says: 'The topic rests for 2 h after each settled task.',
+    button: 'Remove this limit',
+  },
+  'its tasks go out too seldom': {
+    happens: limited({ minIntervalMs: 2 * HOUR }),
+    says: 'The topic gives one task every 2 h.',
+    button: 'Remove this limit',
+  },
+  'its rate is used up': {
+    happens: limited({ rate: { tasks: 1, perMs: 2 * HOUR, burst: 1 } }),
+    says: 'The topic gives 1 task in 2 h',
+    button: 'Remove this limit',
+  },
+  'a dead letter stops an ordered topic': {
+    happens: async (queue, topic) => {
+      await queue.configure(topic, { ordered: true, stopAtDead: true });
+      const { leaseId } = await leaseOne(queue, topic);
+      await queue.settle({ nack: [{ leaseId, dead: true, reason: 'card declined' }] });
+    },
+    says: 'The topic is ordered, and a dead letter stops it.',
+    button: 'Redrive 1 dead letter',
+    asks: true,
+  },
+  'a task of an ordered topic waits for another attempt': {
+    happens: async (queue, topic) => {
+      await queue.configure(topic, { ordered: true });
+      const { leaseId } = await leaseOne(queue, topic);
+      await queue.settle({ nack: [{ leaseId, delayMs: 2 * HOUR, reason: 'timeout' }] });
+    },
+    says: 'a task that failed waits for its next attempt',
+    button: 'Try it again now',
+  },
+};
+
+describe('a topic is stuck', () => {
+  let server: TestServer;
+  let aheadMs = 0;
+  beforeAll(async () => {
+    const { now, monotonic, ...environment } = systemEnvironment();
+    server = await startServer({
+      environment: { ...environment, now: () => now() + aheadMs, monotonic: () => monotonic() + aheadMs },
+    });
+  });
+  afterAll(() => server.close());
+
+  it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks = false }) => {
+    const { queue } = server;
+    await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+    await happens(queue, name);
+    aheadMs += 400_000;
+    const page = await open(`${server.url}/ui/`);
+    await page.getByRole('heading', { name: '1 topic is stuck' }).waitFor();
+    await page.getByRole('link', { name }).first().click();
+    const why = page.locator('.why.held');
+    await why.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
+    await why.getByText(says).waitFor();
+    await expectAccessible(page);
+    await why.getByRole('button', { name: button }).click();
+    if (asks) {
+      await expectAccessible(page);
+      await page.getByRole('dialog').getByRole('button', { name: button }).click();
+    }
+    expect(await queue.lease({ topics: [name], waitMs: 20_000 })).toHaveLength(1);
+    await queue.purge(name);
+  });
+
+  it('since no worker asks for it', async () => {
+    await server.queue.enqueue('nobody', { payload: 1 });
+    aheadMs += 400_000;
+    const page = await open(`${server.url}/ui/`);
+    await page.getByRole('link', { name: 'nobody' }).first().click();
+    await page.getByText('1 task is ready, but no worker has asked for this topic within the last minute.').waitFor();
+    await server.queue.purge('nobody');
+  });
+});
+
+it('a paused topic is not stuck, and stands in a list of its own', async () => {
+  const server = await startServer();
+  onTestFinished(() => server.close());
+  await server.queue.enqueue('mail/a', { payload: 1 });
+  await server.queue.pause('mail/*');
+  const page = await open(`${server.url}/ui/`);
+  await page.getByRole('heading', { name: '1 topic is active, none is stuck.' }).waitFor();
+  await page.getByRole('link', { name: 'Paused' }).waitFor();
+  await page.getByRole('link', { name: 'mail/a' }).first().click();
+  await page.getByText('All topics of mail/* are paused.').waitFor();
+  await page.locator('.why').getByRole('button', { name: 'Resume mail/*' }).click();
+  expect(await server.queue.lease({ waitMs: 20_000 })).toHaveLength(1);
+});
+
+it('the key of the workers has ended: the topic says so, and another key takes its place', async () => {
+  const server = await startServer({ needsKeys: true });
+  onTestFinished(() => server.close());
+  await server.queue.enqueue('billing/a', { payload: 1 });
+  const { key } = await server.newKey({ name: 'operator' });
+  const old = await server.newKey({ name: 'billing-workers', roles: ['consume'], prefixes: ['billing/'] });
+  await server.queue.keys.revokeKey(old.id);
+  const page = await open(`${server.url}/ui/#/topics/billing%2Fa`);
+  const box = page.getByLabel('API key');
+  await box.fill(old.key);
+  await page.keyboard.press('Enter');
+  await page.getByText('The server does not accept this key.').waitFor();
+  await expectAccessible(page);
+  await box.fill(key);
+  await page.keyboard.press('Enter');
+  await page.getByRole('link', { name: 'key billing-workers' }).click();
+  await page.getByRole('row', { name: old.id }).getByRole('button', { name: 'Replace' }).click();
+  const made = (await page.locator('.made code').textContent())!;
+  await expectAccessible(page);
+  const authorization = `Bearer ${made}`;
+  const body = { topics: ['billing/a'] };
+  expect((await server.call('POST', '/v1/leases', { body, headers: { authorization } })).json.tasks).toHaveLength(1);
+});
+
+it('the server dies: the page says from when its numbers are', async () => {
+  const server = await startServer();
+  const page = await open(`${server.url}/ui/`);
+  await page.getByRole('heading', { name: 'All is quiet' }).waitFor();
+  await server.close();
+  await page.getByText('This server does not answer. All numbers are from').waitFor();
+  await expectAccessible(page);
+});
