@@ -180,7 +180,7 @@ module.exports = {
   options: {
     doNotFollow: { path: NOT_OURS },
     // They have packages of their own.
-    exclude: { path: '^examples/frameworks/' },
+    exclude: { path: '^(examples/frameworks|bench/peers/(queues|node_modules))/' },
     tsPreCompilationDeps: true,
     tsConfig: { fileName: 'tsconfig.json' },
     enhancedResolveOptions: { exportsFields: ['exports'], conditionNames: ['import', 'node', 'types'] },

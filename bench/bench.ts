@@ -4,6 +4,7 @@ import { type CassandraPlace, openCassandra } from './cassandra.ts';
 import { type BenchOptions, readOptions, type ScenarioName } from './options.ts';
 import type { Place } from './place.ts';
 import { delayed } from './scenarios/delayed.ts';
+import { handOver } from './scenarios/hand-over.ts';
 import { http } from './scenarios/http.ts';
 import { inProcess } from './scenarios/in-process.ts';
 import { ingest } from './scenarios/ingest.ts';
@@ -43,6 +44,7 @@ const ON_CASSANDRA: Readonly<Partial<Record<ScenarioName, Scenario<CassandraPlac
   http,
   'one-topic': oneTopic,
   'many-topics': manyTopics,
+  'hand-over': handOver,
   stalled,
   delayed,
   servers,

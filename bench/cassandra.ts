@@ -68,8 +68,8 @@ async function startOne(progress: (text: string) => void): Promise<{ readonly ho
 }
 
 async function connect(address: string): Promise<Cluster> {
-  const client = await built<typeof import('../src/storage/cassandra/client.ts')>('store/cassandra/client.js');
-  const addresses = await built<typeof import('../src/storage/cassandra/address.ts')>('store/cassandra/address.js');
+  const client = await built<typeof import('../src/storage/cassandra/client.ts')>('storage/cassandra/client.js');
+  const addresses = await built<typeof import('../src/storage/cassandra/address.ts')>('storage/cassandra/address.js');
   return client.Cluster.connect(addresses.parseCassandraAddress(address), addresses.readAccess({}));
 }
 

@@ -18,7 +18,7 @@ export interface CqlFloors {
 }
 
 export async function cqlFloors(cluster: Cluster): Promise<CqlFloors> {
-  const { bigint } = await built<typeof import('../src/storage/cassandra/values.ts')>('store/cassandra/values.js');
+  const { bigint } = await built<typeof import('../src/storage/cassandra/values.ts')>('storage/cassandra/values.js');
   const ulid = monotonicFactory();
   const payload = Buffer.from(JSON.stringify(PAYLOAD));
   const define = (name: string) =>

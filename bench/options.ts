@@ -19,6 +19,7 @@ const SCENARIOS = {
   soak: ['sqlite'],
   'one-topic': ['cassandra'],
   'many-topics': ['cassandra'],
+  'hand-over': ['cassandra'],
   servers: ['cassandra'],
   politeness: ['cassandra'],
 } as const satisfies Readonly<Record<string, readonly StoreKind[]>>;
@@ -28,7 +29,7 @@ const NAMES = Object.keys(SCENARIOS) as readonly ScenarioName[];
 /** What is measured where none is named: what takes minutes at the most. */
 const BY_DEFAULT: Readonly<Record<StoreKind, readonly ScenarioName[]>> = {
   sqlite: ['in-process', 'http', 'million'],
-  cassandra: ['one-topic', 'many-topics'],
+  cassandra: ['one-topic', 'many-topics', 'hand-over'],
 };
 const ROUNDS: Readonly<Record<StoreKind, number>> = { sqlite: 7, cassandra: 5 };
 

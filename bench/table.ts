@@ -74,7 +74,7 @@ export function figure(
 }
 
 /** Three significant digits are more than a noisy machine can tell. */
-const shown = (value: number): string =>
+export const shown = (value: number): string =>
   value >= 1000 ? Math.round(value).toLocaleString('en') : String(Number(value.toPrecision(3)));
 
 const targetText = ({ of, is, bound }: Target): string =>

@@ -1,0 +1,92 @@
+/** The loads under which all queues are measured. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { PAYLOAD } from '../payload.ts';
+import { median, together } from '../rounds.ts';
+
+interface Payload {
+  readonly text: string;
+  readonly sentAt?: number;
+}
+
+/** Each file in `queues` opens one of these. */
+export interface Contender {
+  enqueue(topic: string, payload: Payload): Promise<unknown>;
+  enqueueAll(topic: string, payloads: readonly Payload[]): Promise<unknown>;
+  /** Runs the handler for each task of all topics. @returns a function that stops the workers */
+  work(handler: (payload: Payload) => Promise<void>, concurrency: number): Promise<() => Promise<unknown>>;
+}
+
+interface Load {
+  readonly unit: 'tasks/s' | 'ms';
+  readonly topics: number;
+  measure(queue: Contender, topics: readonly string[]): Promise<number>;
+}
+
+const CALLERS = 64;
+const BATCH = 200;
+const BATCH_CALLERS = 4;
+const ENQUEUE_MS = 1_000;
+const BACKLOG = 20_000;
+const PACE_MS = 10;
+const PACED_TASKS = 200;
+
+const payloadsOf = (count: number): Payload[] => Array.from({ length: count }, () => ({ text: PAYLOAD }));
+
+export const LOADS: Readonly<Record<string, Load>> = {
+  'enqueue in batches': {
+    unit: 'tasks/s',
+    topics: 1,
+    measure: async (queue, [topic]) =>
+      BATCH * (await callsPerSecond(BATCH_CALLERS, () => queue.enqueueAll(topic!, payloadsOf(BATCH)))),
+  },
+  'enqueue one by one, 64 callers': {
+    unit: 'tasks/s',
+    topics: 1,
+    measure: (queue, [topic]) => callsPerSecond(CALLERS, () => queue.enqueue(topic!, { text: PAYLOAD })),
+  },
+  'work off, one topic': { unit: 'tasks/s', topics: 1, measure: workOff },
+  'work off, 2,000 topics': { unit: 'tasks/s', topics: 2_000, measure: workOff },
+  'enqueue to handler, p50 at 100/s': { unit: 'ms', topics: 1, measure: untilHandled },
+};
+
+async function callsPerSecond(callers: number, call: () => Promise<unknown>): Promise<number> {
+  let calls = 0;
+  const start = performance.now();
+  await together(callers, async () => {
+    for (; performance.now() - start < ENQUEUE_MS; calls++) await call();
+  });
+  return (calls * 1_000) / (performance.now() - start);
+}
+
+/** The time runs from the first handler to the last. So it leaves out how long workers take to connect and to stop. */
+async function workOff(queue: Contender, topics: readonly string[]): Promise<number> {
+  const batch = Math.min(BATCH, BACKLOG / topics.length);
+  let calls = 0;
+  await together(BATCH_CALLERS, async () => {
+    while (calls * batch < BACKLOG) await queue.enqueueAll(topics[calls++ % topics.length]!, payloadsOf(batch));
+  });
+  const times = await handle(queue, BACKLOG, () => performance.now());
+  return (BACKLOG * 1_000) / (times.at(-1)! - times[0]!);
+}
+
+async function untilHandled(queue: Contender, [topic]: readonly string[]): Promise<number> {
+  const waits = handle(queue, PACED_TASKS, ({ sentAt }) => performance.now() - sentAt!);
+  for (let sent = 0; sent < PACED_TASKS; sent++) {
+    await sleep(PACE_MS);
+    void queue.enqueue(topic!, { text: PAYLOAD, sentAt: performance.now() });
+  }
+  return median(await waits);
+}
+
+/** Works on this many tasks, and notes a number for each. */
+async function handle(queue: Contender, tasks: number, note: (payload: Payload) => number): Promise<number[]> {
+  const notes: number[] = [];
+  let finish = (): void => {};
+  const finished = new Promise<void>((resolve) => (finish = resolve));
+  const stop = await queue.work(async (payload) => {
+    if (notes.push(note(payload)) === tasks) finish();
+  }, CALLERS);
+  await finished;
+  await stop();
+  return notes;
+}

@@ -1,0 +1,20 @@
+/** BullMQ has a queue and a worker for each topic. They share a connection, apart from the one in which a worker waits. */
+import { Queue, Worker } from 'bullmq';
+import { Redis } from 'ioredis';
+
+export async function open({ redis }, topics) {
+  const connection = new Redis({ path: redis, maxRetriesPerRequest: null });
+  connection.setMaxListeners(0);
+  await connection.flushall();
+  const options = { connection, defaultJobOptions: { removeOnComplete: true } };
+  const queues = new Map(topics.map((topic) => [topic, new Queue(topic, options)]));
+  return {
+    enqueue: (topic, data) => queues.get(topic).add('task', data),
+    enqueueAll: (topic, all) => queues.get(topic).addBulk(all.map((data) => ({ name: 'task', data }))),
+    work: async (handler, concurrency) => {
+      const each = { connection, concurrency: Math.ceil(concurrency / topics.length) };
+      const workers = topics.map((topic) => new Worker(topic, ({ data }) => handler(data), each));
+      return () => Promise.all(workers.map((worker) => worker.close()));
+    },
+  };
+}

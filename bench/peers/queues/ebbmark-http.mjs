@@ -1,0 +1,13 @@
+/** Ebbmark as a server on a SQLite file. The client combines the publishes of one moment into one request. */
+import { Client } from '../../../dist/client/index.js';
+import { workOf } from './ebbmark.mjs';
+
+export async function open({ ebbmark }) {
+  const client = new Client(ebbmark);
+  const publisher = client.publisher();
+  return {
+    enqueue: (topic, payload) => publisher.publish(topic, payload),
+    enqueueAll: (topic, all) => Promise.all(all.map((payload) => publisher.publish(topic, payload))),
+    work: workOf(client),
+  };
+}
