@@ -65,6 +65,16 @@ it('is accessible where there is nothing yet', async () => {
   }
 });
 
+it('loads at most 45 KB at first', async () => {
+  const page = await open('#/');
+  await page.getByText('Most ready tasks').waitFor();
+  const bytes = await page.evaluate<number>(
+    "performance.getEntries().filter(({ name }) => name.includes('/ui/')).reduce((sum, file) => sum + file.transferSize, 0)",
+  );
+  expect(bytes).toBeGreaterThan(10_000);
+  expect(bytes).toBeLessThanOrEqual(45_000);
+});
+
 describe('an operator', () => {
   it('finds a topic by the keyboard alone, pauses it, and resumes it', async () => {
     const page = await open('#/');
@@ -154,6 +164,29 @@ describe('an operator', () => {
     await row.getByRole('button', { name: 'Resume' }).click();
     await page.getByText('reports/weekly goes on.').waitFor();
     expect(await scene.queue.topic('reports/weekly')).toMatchObject({ counts: { ready: 1 } });
+  });
+
+  it('changes the priority of a task, is told of dead letters before a purge, and cancels one', async () => {
+    const [, second] = await scene.queue.enqueue('urgent', [{ payload: 1 }, { payload: 2 }]);
+    const page = await open(`#/topics/urgent/${second!.id}`);
+    await page.getByRole('button', { name: 'Change priority…' }).click();
+    await page.getByLabel('New priority').fill('7');
+    await page.keyboard.press('Enter');
+    await page.getByText('Changed the priority.').waitFor();
+    const [leased] = await scene.queue.lease({ topics: ['urgent'] });
+    expect(leased).toMatchObject({ payload: 2, priority: 7 });
+    await scene.queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+
+    const topic = await open('#/topics/urgent');
+    await topic.getByRole('button', { name: 'Purge…' }).click();
+    expect(await topic.getByRole('dialog').textContent()).toContain(
+      'Cancel 1 waiting task and 1 dead letter of urgent?',
+    );
+    await page.getByRole('button', { name: 'Redrive' }).waitFor();
+    await page.getByRole('button', { name: 'Cancel…' }).click();
+    await page.getByRole('dialog').getByRole('button', { name: 'Cancel…' }).click();
+    await page.getByText('Cancelled the task.').waitFor();
+    expect(await scene.queue.topic('urgent')).toMatchObject({ counts: { ready: 1, dead: 0 } });
   });
 
   it('sees what happened to a task', async () => {

@@ -1,6 +1,6 @@
 /** Buttons that change a topic, or all topics below a prefix. */
 import type { ComponentChildren } from 'preact';
-import type { RedriveResult } from '../../queue/api.ts';
+import type { RedriveResult, TopicCounts } from '../../queue/api.ts';
 import { call, path } from '../api.ts';
 import { Action, count } from '../parts.tsx';
 
@@ -53,20 +53,27 @@ const letters = (dead: number): string => `${count(dead)} dead letter${dead === 
 /** More tasks than this are purged only if the name of the topic is typed. */
 const MANY = 1_000;
 
-export function Purge(props: { readonly topic: string; readonly waiting: number; readonly of?: string }) {
-  const { topic, waiting, of = null } = props;
+export function Purge(props: { readonly topic: string; readonly counts: TopicCounts; readonly of?: string }) {
+  const { topic, counts, of = null } = props;
+  const waiting = counts.ready + counts.delayed;
   const run = async (): Promise<string> => {
     await call('DELETE', path('topics', topic));
     return `Purged ${topic}.`;
   };
   const ask = (
     <p>
-      Cancel <b>{count(waiting)}</b> waiting {waiting === 1 ? 'task' : 'tasks'} of <b>{of ?? topic}</b>? They do not
-      come back. Leased tasks can finish, but are not retried.
+      Cancel <b>{count(waiting)}</b> waiting {waiting === 1 ? 'task' : 'tasks'}
+      {counts.dead > 0 && (
+        <>
+          {' '}
+          and <b>{letters(counts.dead)}</b>
+        </>
+      )}{' '}
+      of <b>{of ?? topic}</b>? They do not come back. Leased tasks can finish, but are not retried.
     </p>
   );
   return (
-    <Action run={run} ask={ask} kind="danger" typed={waiting > MANY ? topic : undefined}>
+    <Action run={run} ask={ask} kind="danger" typed={waiting + counts.dead > MANY ? topic : undefined}>
       Purge…
     </Action>
   );

@@ -1,5 +1,6 @@
 /** What happened to a task, and what it carries. */
-import type { AttemptInfo, Explanation, TaskPayload, TopicInfo } from '../../queue/api.ts';
+import { useRef } from 'preact/hooks';
+import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, Missing, State, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';
@@ -8,6 +9,7 @@ import type { WireTask } from './tasks.tsx';
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
   const mayLook = useSight();
+  const priority = useRef<HTMLInputElement>(null);
   const at = path('topics', topic, 'tasks', id);
   const live = useLive<WireTask>(at, 2_000);
   if (live.data === null) return <Missing live={live} />;
@@ -23,8 +25,8 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
     return 'Cancelled the task.';
   };
   const redrive = async (): Promise<string> => {
-    await call('POST', path('admin', 'topics', topic, 'redrive'), { ids: [id] });
-    return 'The task is ready again.';
+    const { refused } = await call<RedriveResult>('POST', path('admin', 'topics', topic, 'redrive'), { ids: [id] });
+    return refused[0] === undefined ? 'The task is ready again.' : `Refused: ${refused[0].detail}`;
   };
   const changers = ['produce', 'admin'] as const;
   return (
@@ -41,9 +43,18 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
             Run now
           </Action>
         )}
-        {isWaiting && task.priority !== 9 && (
-          <Action roles={changers} run={change({ priority: 9 }, 'The task comes first now.')}>
-            Run first
+        {isWaiting && (
+          <Action
+            roles={changers}
+            run={() => change({ priority: priority.current!.valueAsNumber }, 'Changed the priority.')()}
+            ask={
+              <label>
+                New priority (higher comes first)
+                <input ref={priority} type="number" required defaultValue={task.priority} />
+              </label>
+            }
+          >
+            Change priority…
           </Action>
         )}
         {task.state === 'dead' && (
@@ -51,7 +62,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
             Redrive
           </Action>
         )}
-        {!isOver && (
+        {(!isOver || task.state === 'dead') && (
           <Action
             roles={changers}
             run={cancel}

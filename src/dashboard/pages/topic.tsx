@@ -25,7 +25,7 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         </h1>
         {settings.paused ? <Resume topic={sources?.paused ?? topic} /> : <Pause topic={topic} />}
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
-        {waiting > 0 && <Purge topic={topic} waiting={waiting} />}
+        {waiting > 0 && <Purge topic={topic} counts={counts} />}
       </div>
       {mayLook && <Why info={live.data} />}
       {settings.maxWaiting !== null && waiting >= settings.maxWaiting && (

@@ -168,7 +168,7 @@ function All(props: {
   return (
     <>
       {info.settings.paused ? (
-        <Resume topic={below} />
+        <Resume topic={info.sources?.paused ?? below} />
       ) : (
         <Pause
           topic={below}
@@ -187,7 +187,7 @@ function All(props: {
       )}
       {/* Nobody purges all there is by accident. */}
       {prefix !== '' && counts.ready + counts.delayed > 0 && (
-        <Purge topic={below} waiting={counts.ready + counts.delayed} of={`${topics}, all of ${below}`} />
+        <Purge topic={below} counts={counts} of={`${topics}, all of ${below}`} />
       )}
     </>
   );
