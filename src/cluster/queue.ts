@@ -563,11 +563,10 @@ export class SharedQueue implements Queue {
 
   async purge(topic: string, options: PurgeOptions = {}): Promise<void> {
     if (!isPrefix(topic)) return this.#of(topic, 'purge', [topic, options]);
-    if (options.forget) {
-      await this.#of(null, 'purge', [topic, options]);
-      await this.#tell(topic);
-    }
     await this.#each('purge', [topic, {}]);
+    if (!options.forget) return;
+    await this.#of(null, 'purge', [topic, options]);
+    await this.#tell(topic);
   }
 
   async redrive(topic: string, request: RedriveRequest = {}): Promise<RedriveResult> {

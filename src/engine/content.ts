@@ -27,6 +27,15 @@ export function replaceContent(engine: Place, key: KeyOf<'content'>, before: Con
   return isLarge ? apart(value.length) : value;
 }
 
+/** Copies the bytes in a caller's input. The caller may use its buffer again while the engine loads rows. */
+export function withOwnBytes<I>(input: I): I {
+  for (const name in input) {
+    const value = input[name];
+    if (value instanceof Uint8Array) return { ...input, [name]: new Uint8Array(value) };
+  }
+  return input;
+}
+
 /** Stands for a value in an answer until that is read. */
 export class Unread {
   readonly key: KeyOf<'content'>;

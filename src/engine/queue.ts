@@ -319,10 +319,11 @@ export class EngineQueue implements Queue {
     };
     return this.#run(async () => {
       if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
-      if (forget) await forgetBelow(engine, name);
       const names = await engine.survey.below(name);
       for (let at = 0; at < names.length; at += PURGES)
         await Promise.all(names.slice(at, at + PURGES).map((name) => purgeTopic(name, false)));
+      // This comes last. Otherwise a task that arrives meanwhile would be cancelled, and its id would stay taken.
+      if (forget) await forgetBelow(engine, name);
     });
   }
 

@@ -121,7 +121,7 @@ class Converter {
       'schedule',
       ['shard', 'name'],
       ({ shard: _, ...row }) => {
-        state.put('schedule', state.get('schedule', row), { ...row, version: 1 });
+        state.put('schedule', state.get('schedule', row), { ...row, version: 1, paused: 0 });
       },
     );
     await this.#each<StoredKey>('api_key', ['id'], (key) => {

@@ -39,3 +39,20 @@ test('a change that breaks a rule leaves the lease as it is', async () => {
   expect(release).toMatchObject([{ ok: false, code: 'invalid-input' }]);
   expect((await queue.settle({ ack: [{ leaseId }] })).ack).toMatchObject([{ ok: true }]);
 });
+
+test('a Buffer that the caller changes while the topic is loaded is stored as it was', async () => {
+  const queue = await new Server().start();
+  const payload = Buffer.from([1, 2]);
+  const enqueued = queue.enqueue('new', { payload });
+  payload.fill(0);
+  await enqueued;
+  expect(await queue.lease()).toMatchObject([{ payload: new Uint8Array([1, 2]) }]);
+});
+
+test('a purge that forgets also forgets the id of a task that arrives meanwhile', async () => {
+  const queue = await new Server().start();
+  await queue.enqueue('crawl/a', { payload: 1 });
+  const late = { payload: 2, messageId: 'late' };
+  await Promise.all([queue.purge('crawl/*', { forget: true }), queue.enqueue('crawl/a', late)]);
+  expect(await queue.enqueue('crawl/a', late)).toMatchObject({ deduplicated: false });
+});

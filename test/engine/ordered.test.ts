@@ -56,6 +56,15 @@ test('gives one task after the other, whatever their priorities, also to a call 
   expect(payloads(await lease(server, { order: 'priority' }))).toEqual([1]);
 });
 
+test('one call cannot complete a task behind one that it fails', async () => {
+  const server = await started();
+  await put(server, 1, 2, 3);
+  const [first, second, third] = ids(await lease(server, SEVERAL));
+  const { ack } = await server.queue.settle({ ack: [third!, first!], nack: [{ ...second!, delayMs: 0 }] });
+  expect(ack).toMatchObject([{ ok: false, code: 'lease-lost' }, { ok: true }]);
+  expect(await drain(server)).toEqual([2, 3]);
+});
+
 test('a failed task keeps its place, also after a restart', async () => {
   const server = await started();
   const [id] = await put(server, 1, 2);

@@ -9,7 +9,7 @@ import type { TopicSettings } from '../../core/settings.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../queue/api.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../queue/validate.ts';
 import type { MessageRow } from '../../storage/tables.ts';
-import { replaceContent, store } from '../content.ts';
+import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../task-id.ts';
@@ -30,9 +30,7 @@ export async function enqueue(
   const { state, env } = engine;
   // All of these stay the same if rows have to be loaded first, also if the caller changes its bytes.
   const now = env.now();
-  const own = inputs.map((input) =>
-    input?.payload instanceof Uint8Array ? { ...input, payload: input.payload.slice() } : input,
-  );
+  const own = inputs.map(withOwnBytes);
   let tasks: readonly Checked[] | null = null;
   const results = await engine.execute(() => {
     const topic = state.topic(name);

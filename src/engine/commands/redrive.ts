@@ -30,7 +30,8 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const refusals: (Refusal | null)[] = [];
   for (const topic of isBelow ? await withLetters(engine, name) : [name]) {
     if (refusals.length >= limit) break;
-    refusals.push(...(await redriveTopic(engine, topic, reason, limit - refusals.length)));
+    // There may be more of them than a call can have arguments.
+    for (const one of await redriveTopic(engine, topic, reason, limit - refusals.length)) refusals.push(one);
   }
   return resultOf(refusals);
 }

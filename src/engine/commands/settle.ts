@@ -4,15 +4,14 @@ import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS, TIERS } from '../../c
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { type AttemptOutcome, withAttempt } from '../../core/history.ts';
-import { parseLeaseToken } from '../../core/lease-token.ts';
+import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { topicNameFault } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
-import { settlementsWith } from '../../core/wire.ts';
 import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../queue/api.ts';
 import { checkCount, checkReason, encodePayload } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
-import { replaceContent, store } from '../content.ts';
+import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { byOrder } from '../order.ts';
 import { changed, type State } from '../state.ts';
@@ -38,47 +37,48 @@ type Act<K extends Kind> = (
 
 const ACTS: { readonly [K in Kind]: Act<K> } = { extend, progress, ack, nack, release };
 
-export function settle(engine: Engine, asked: SettleRequest): Promise<SettleResult> {
-  checkShape(asked);
-  // The caller may use the same buffers again before the decision is made.
-  const request = settlementsWith(withOwnBytes, asked);
+/** One report of a call. */
+interface Item {
+  readonly kind: Kind;
+  /** Its place in the list of its kind. */
+  readonly nth: number;
+  readonly input: Input<Kind>;
+  readonly token: LeaseToken;
+}
+
+export function settle(engine: Engine, request: SettleRequest): Promise<SettleResult> {
+  checkShape(request);
   const { state, env } = engine;
-  const items = KINDS.flatMap((kind) =>
-    (request[kind] ?? []).map((input) => {
+  const results: Record<Kind, SettleItem[]> = { extend: [], progress: [], ack: [], nack: [], release: [] };
+  const items: Item[] = [];
+  for (const kind of KINDS) {
+    request[kind]?.forEach((input, nth) => {
       const token = typeof input.leaseId === 'string' ? parseLeaseToken(input.leaseId) : null;
-      return { kind, input, token: token !== null && topicNameFault(token.place.topic) === null ? token : null };
-    }),
-  );
+      const isValid = token !== null && topicNameFault(token.place.topic) === null;
+      if (isValid) items.push({ kind, nth, input: withOwnBytes(input), token });
+      else results[kind][nth] = refused(String(input.leaseId), 'lease-invalid');
+    });
+  }
+  const places = items.map(({ token }) => token.place);
   return engine.execute(() => {
     const now = env.now();
-    for (const { token } of items) if (token !== null) state.topic(token.place.topic);
-    state.need(
-      'task',
-      items.flatMap(({ token }) => token?.place ?? []),
-    );
-    const results: Record<Kind, SettleItem[]> = { extend: [], progress: [], ack: [], nack: [], release: [] };
-    for (const { kind, input, token } of items) {
-      const { leaseId } = input;
-      const code = token === null ? 'lease-invalid' : null;
-      results[kind].push(code === null ? settleOne(engine, kind, input, token!, now) : refused(String(leaseId), code));
-    }
+    const inTurn = inOrderOfTopics(state, items);
+    state.need('task', places);
+    for (const item of inTurn) results[item.kind][item.nth] = settleOne(engine, item, now);
     return results;
   });
 }
 
-const withOwnBytes = (item: object): object => {
-  for (const [name, value] of Object.entries(item))
-    if (value instanceof Uint8Array) return { ...item, [name]: new Uint8Array(value) };
-  return item;
-};
+/** Tasks of an ordered topic are settled in their order. So no call completes a task behind one that it fails. */
+function inOrderOfTopics(state: State, items: readonly Item[]): readonly Item[] {
+  const isOrdered = ({ token }: Item): boolean => state.topic(token.place.topic).settings.ordered;
+  const ordered = items.filter(isOrdered);
+  if (ordered.length < 2) return items;
+  ordered.sort(({ token: { place: a } }, { token: { place: b } }) => byOrder(a, b) || a.id - b.id);
+  return [...items.filter((item) => !isOrdered(item)), ...ordered];
+}
 
-function settleOne(
-  engine: Engine,
-  kind: Kind,
-  input: Input<Kind>,
-  { leaseId, place }: NonNullable<ReturnType<typeof parseLeaseToken>>,
-  now: number,
-): SettleItem {
+function settleOne(engine: Engine, { kind, input, token: { leaseId, place } }: Item, now: number): SettleItem {
   const { state, env } = engine;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');
@@ -249,6 +249,7 @@ const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[
   detail,
 });
 
+const LISTS: ReadonlySet<string> = new Set(KINDS);
 const ITEM = '{"leaseId": "pBLH0mH7xyzw2OeQ3yIcfA.5.17.mail/welcome"}';
 const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
   ack: new Set(['leaseId', 'result']),
@@ -260,7 +261,7 @@ const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
 
 function checkShape(request: SettleRequest): void {
   if (typeof request !== 'object' || request === null) throw invalid('', request, 'an object of lists', '{"ack": []}');
-  checkFields(request, '', 'a settle request', new Set(Object.keys(FIELDS)), '{"ack": []}');
+  checkFields(request, '', 'a settle request', LISTS, '{"ack": []}');
   let items = 0;
   for (const kind of KINDS) {
     const list = request[kind];

@@ -97,7 +97,7 @@ const settable = {
   }),
   buckets: Nullable(
     Within(B.buckets, {
-      description: 'Ignores priorities, and spreads the tasks over this many logs for more throughput. Null: off.',
+      description: 'Ignores priorities, and spreads the tasks over this many logs, which take turns. Null: off.',
       examples: [4],
     }),
   ),
