@@ -27,6 +27,7 @@ export class Probes {
   constructor(prefix: string, shards: number | readonly number[] = SHARDS) {
     const step = typeof shards === 'number' ? SHARDS / shards : 1;
     const missing = new Set(typeof shards === 'number' ? everyNth(step) : shards);
+    if (missing.size === 0) throw new Error('there is no shard to probe');
     const topics: string[] = [];
     for (let n = 0; missing.size > 0; n++) {
       if (missing.delete(shardOf(`${prefix}${n}`, SHARDS))) topics.push(`${prefix}${n}`);

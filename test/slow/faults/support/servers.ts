@@ -65,13 +65,15 @@ export const untilReady = (server: ServerProcess, timeoutMs = 60_000) =>
   });
 
 /** Resolves once the servers have even shares of all shards, and know of each other. */
-export const untilEven = (servers: readonly Pick<ServerProcess, 'queue'>[], timeoutMs = 60_000) =>
+export const untilEven = (servers: readonly (ServerProcess | Pick<ServerProcess, 'queue'>)[], timeoutMs = 60_000) =>
   until(timeoutMs, async () => {
     const all = await Promise.all(servers.map(async ({ queue }) => (await queue.status()).queue));
     const held = all.map(({ shards }) => shards.held);
     const of = all[0]!.shards.of;
     const isEven = Math.max(...held) - Math.min(...held) <= 1 && held.reduce((sum, one) => sum + one, 0) === of;
-    if (isEven && all.every((one) => one.servers === servers.length)) return held;
+    // A server logs its shards after it has loaded their topics.
+    const isLoaded = servers.every((server, nth) => !('out' in server) || shardsOf(server).length >= held[nth]!);
+    if (isEven && isLoaded && all.every((one) => one.servers === servers.length)) return held;
     throw new Error(
       `shares are ${held.join(', ')} of ${of}; servers known: ${all.map((one) => one.servers).join(', ')}`,
     );
