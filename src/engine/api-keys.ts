@@ -2,11 +2,14 @@
 import type { KeyRow } from '../core/api-key.ts';
 import type { KeyStore, KeysChange, StoredKeys } from '../queue/keys.ts';
 import type { Engine } from './engine.ts';
-import { toldToCallers } from './errors.ts';
+import { forCallers } from './errors.ts';
 
 /** The row that counts the changes of all keys. */
 const COUNT = { id: '' };
 const PAGE = 1_000;
+
+const toldToCallers = <T>(call: () => Promise<T>): Promise<T> =>
+  call().catch((error: unknown) => Promise.reject(forCallers(error)));
 
 export function apiKeys(engine: Engine): KeyStore {
   const { state, store } = engine;

@@ -48,8 +48,12 @@ export class Unread {
 type Answer = { readonly payload: unknown; readonly result?: unknown };
 
 /** The same answers with the values that were stored apart. One is read at a time, so that others have their turn. */
-export async function readLarge<A extends Answer>(store: Store, answers: readonly A[]): Promise<readonly A[]> {
-  if (!answers.some(({ payload, result }) => payload instanceof Unread || result instanceof Unread)) return answers;
+export function readLarge<A extends Answer>(store: Store, answers: readonly A[]): readonly A[] | Promise<readonly A[]> {
+  const isWhole = !answers.some(({ payload, result }) => payload instanceof Unread || result instanceof Unread);
+  return isWhole ? answers : fillIn(store, answers);
+}
+
+async function fillIn<A extends Answer>(store: Store, answers: readonly A[]): Promise<readonly A[]> {
   const whole: A[] = [];
   for (const answer of answers) {
     let filled = answer;

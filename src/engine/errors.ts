@@ -1,16 +1,12 @@
 import { QueueError } from '../core/errors.ts';
 import { DeposedError, OutcomeUnknownError, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 
-/** Makes a call whose errors callers are told. */
-export async function toldToCallers<T>(call: () => Promise<T>): Promise<T> {
-  try {
-    return await call();
-  } catch (error) {
-    if (error instanceof OutcomeUnknownError) throw new QueueError('outcome-unknown', error.message, [], error);
-    if (error instanceof StoreUnavailableError) throw new QueueError('store-unavailable', error.message, [], error);
-    if (error instanceof DeposedError) throw new QueueError('not-holder', error.message, [], error);
-    throw error;
-  }
+/** Turns an error of the store into one of the API. Other errors stay as they are. */
+export function forCallers(error: unknown): unknown {
+  if (error instanceof OutcomeUnknownError) return new QueueError('outcome-unknown', error.message, [], error);
+  if (error instanceof StoreUnavailableError) return new QueueError('store-unavailable', error.message, [], error);
+  if (error instanceof DeposedError) return new QueueError('not-holder', error.message, [], error);
+  return error;
 }
 
 /** What may be told to anybody. */

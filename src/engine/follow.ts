@@ -91,7 +91,8 @@ export class Following implements Follower {
   /** Attempts that the present decision has ended. */
   readonly #failures: { readonly task: TaskRow; readonly isLost: boolean }[] = [];
   readonly #changed: (topic: Topic) => void;
-  readonly #touched = new Set<Topic>();
+  /** Topics that the present decision has changed. A topic may occur several times. */
+  #touched: Topic[] = [];
   /** The tasks for which an alarm was set last: the others of a lease join them. */
   #armed: DueTasks | null = null;
 
@@ -135,11 +136,15 @@ export class Following implements Follower {
       topic.row = row;
       // A shorter retention counts from now on.
       this.trimming.arm(topic);
-      this.#touched.add(topic);
+      this.#touch(topic);
     } else if (table === 'prefix') {
       const row = after as Rows['prefix'] | null;
       state.folders.configure((row ?? (before as Rows['prefix'])).prefix, row);
     }
+  }
+
+  #touch(topic: Topic): void {
+    if (this.#touched.at(-1) !== topic) this.#touched.push(topic);
   }
 
   /** A decision is over: only now it is clear what the topics that it touched have to give. */
@@ -148,7 +153,8 @@ export class Following implements Follower {
       this.offer(topic);
       state.weighTopic(topic);
     }
-    this.#touched.clear();
+    this.#touched = [];
+    if (this.#failures.length === 0) return;
     for (const { task, isLost } of this.#failures.splice(0)) this.#failed(task, isLost);
   }
 
@@ -156,12 +162,12 @@ export class Following implements Follower {
     const now = this.#env.now();
     this.trimming.restored(log, trimmed, now, now + AGAIN_MS);
     // It is not at rest any more.
-    this.#touched.add(log.topic);
+    this.#touch(log.topic);
   }
 
   /** Nothing has changed, so no call is woken. Otherwise a call that lacks rows would wake itself, again and again. */
   givenUp(): void {
-    this.#touched.clear();
+    this.#touched = [];
     this.#failures.length = 0;
   }
 
@@ -247,7 +253,7 @@ export class Following implements Follower {
     else if (before?.status === 'leased' && after?.status !== 'leased') log.settledAt = row.changedAt;
     moveCursors(log, before, after);
     this.trimming.mark(log, row.changedAt);
-    this.#touched.add(topic);
+    this.#touch(topic);
     const isOver = after !== null && after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER);
     if (isOver) this.#settled(row.uid);
     if (!isTakenBack && before?.status === 'leased' && after !== null && hasFailed(before, after))
@@ -269,7 +275,7 @@ export class Following implements Follower {
       const run = this.runs.get(topic.name);
       if (run !== undefined) run.nextAt = Math.min(run.nextAt, after.dueAt);
     }
-    this.#touched.add(topic);
+    this.#touch(topic);
   }
 
   /** Sets a timer for the next thing that happens to the task by itself, but not before `earliest`. */
@@ -295,14 +301,24 @@ function count(state: State, log: Log, row: TaskRow, by: 1 | -1): void {
   }
   if (isSettled(row)) return;
   const where = row.status === 'leased' ? 'leased' : row.dueAt === null ? 'ready' : 'delayed';
-  log[where] += by;
+  add(log, where, by);
   sum(log.topic, log.tier === DEAD_TIER ? 'dead' : where, by);
   if (where !== 'leased') log.bytes += by * taskBytes(row);
 }
 
 /** Adds to the sums of all folders around a topic. */
 function sum(topic: Topic, where: 'ready' | 'delayed' | 'leased' | 'dead', by: number): void {
-  for (let folder: Folder | null = topic.folder; folder !== null; folder = folder.around) folder[where] += by;
+  for (let folder: Folder | null = topic.folder; folder !== null; folder = folder.around) {
+    if (where === 'dead') folder.dead += by;
+    else add(folder, where, by);
+  }
+}
+
+/** With `counts[where]`, V8 would look up the name at each call. */
+function add(counts: Log | Folder, where: 'ready' | 'delayed' | 'leased', by: number): void {
+  if (where === 'ready') counts.ready += by;
+  else if (where === 'leased') counts.leased += by;
+  else counts.delayed += by;
 }
 
 export const nextTick = (at: number): number => Math.ceil(at / DUE_TICK_MS) * DUE_TICK_MS;
@@ -338,7 +354,8 @@ function moveCursors(log: Log, before: TaskRow | null, after: TaskRow | null): v
   const { id } = (after ?? before)!;
   if (before === null) log.nextId = id + 1;
   else if (after === null) log.nextId = Math.min(log.nextId, id);
-  const [wasOpen, isNowOpen] = [before !== null && isOpen(before), after !== null && isOpen(after)];
+  const wasOpen = before !== null && isOpen(before);
+  const isNowOpen = after !== null && isOpen(after);
   if (isNowOpen && !wasOpen) {
     log.open ??= new Set();
     log.open.add(id);

@@ -53,7 +53,7 @@ import { why } from './commands/why.ts';
 import { endLeases, workers } from './commands/workers.ts';
 import { readLarge } from './content.ts';
 import { Engine, type Surroundings } from './engine.ts';
-import { reasonOf, toldToCallers } from './errors.ts';
+import { forCallers, reasonOf } from './errors.ts';
 import { Signals } from './signals.ts';
 
 /** After so long, what failed without a caller is tried again. */
@@ -247,9 +247,7 @@ export class EngineQueue implements Queue {
   }
 
   settle(request: SettleRequest) {
-    return traceSettle(request, () =>
-      this.#run(async () => settle(this.#engine, request), this.#engine.measures.settle),
-    );
+    return traceSettle(request, () => this.#run(() => settle(this.#engine, request), this.#engine.measures.settle));
   }
 
   task(name: string, id: string, options: { readonly waitMs?: number; readonly signal?: AbortSignal } = {}) {
@@ -484,10 +482,13 @@ export class EngineQueue implements Queue {
     this.#running++;
     const startedAt = seconds === undefined ? 0 : this.#engine.env.monotonic();
     try {
-      return await toldToCallers(call);
+      return await call();
+    } catch (error) {
+      throw forCallers(error);
     } finally {
       // A store in this process answers at once: a loop of calls would never let timers and signals through.
-      await this.#engine.env.yieldToEventLoop?.();
+      const turn = this.#engine.env.yieldToEventLoop?.();
+      if (turn) await turn;
       seconds?.observe((this.#engine.env.monotonic() - startedAt) / 1000);
       this.#running--;
       if (this.#running === 0) this.#idle();

@@ -11,6 +11,8 @@ import type { Topic } from './topics.ts';
 /** Which topics a lease asks for. */
 export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>;
 
+const FRONT_TOPICS = 256;
+
 /**
  * Weighted round robin: each topic has as many turns in a row as it weighs. A topic that leaves amid its turns, and comes
  * back, goes on with them.
@@ -18,31 +20,42 @@ export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>;
 class Rounds {
   /** A Map keeps the order of insertion: the first is next. */
   readonly #amid = new Map<string, Topic>();
-  readonly #next = new Map<string, Topic>();
+  /** The line has two parts, because V8 finds the first entry of a Map by stepping over all that were deleted. */
+  readonly #front = new Map<string, Topic>();
+  readonly #back = new Map<string, Topic>();
 
   get(name: string): Topic | undefined {
-    return this.#next.get(name) ?? this.#amid.get(name);
+    return this.#back.get(name) ?? this.#front.get(name) ?? this.#amid.get(name);
   }
 
   get size(): number {
-    return this.#next.size + this.#amid.size;
+    return this.#back.size + this.#front.size + this.#amid.size;
   }
 
   has(name: string): boolean {
-    return this.#next.has(name) || this.#amid.has(name);
+    return this.get(name) !== undefined;
   }
 
   add(topic: Topic): void {
-    (topic.turnsTaken === 0 ? this.#next : this.#amid).set(topic.name, topic);
+    (topic.turnsTaken === 0 ? this.#back : this.#amid).set(topic.name, topic);
   }
 
   delete(name: string): boolean {
-    return this.#next.delete(name) || this.#amid.delete(name);
+    return this.#back.delete(name) || this.#front.delete(name) || this.#amid.delete(name);
   }
 
   *values(): Generator<Topic> {
-    yield* this.#amid.values();
-    yield* this.#next.values();
+    if (this.#front.size === 0 && this.#back.size > FRONT_TOPICS) this.#fillFront();
+    if (this.#amid.size > 0) yield* this.#amid.values();
+    if (this.#front.size > 0) yield* this.#front.values();
+    yield* this.#back.values();
+  }
+
+  #fillFront(): void {
+    for (const topic of this.#back.values()) {
+      this.#back.delete(topic.name);
+      if (this.#front.set(topic.name, topic).size === FRONT_TOPICS) return;
+    }
   }
 }
 
@@ -81,7 +94,7 @@ export class Ring {
   }
 
   delete(topic: Topic): void {
-    this.#all.delete(topic.name);
+    if (!this.#all.delete(topic.name) || this.#views.size === 0) return;
     for (const view of this.#viewsOf(topic.name)) if (view.rounds.delete(topic.name)) this.#places--;
   }
 

@@ -33,6 +33,7 @@ export class Signals {
   }
 
   happened(what: string): void {
+    if (this.isIdle) return;
     for (const end of [...(this.#waiting.get(what) ?? [])]) end();
   }
 

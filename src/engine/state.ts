@@ -12,6 +12,7 @@
  * A row that is held is newer than any row that is read, so a read never replaces it. A row that changed while a read was
  * under way is not forgotten until that read has ended: otherwise the older row could take its place.
  */
+import { COLUMNS } from '../storage/columns.ts';
 import type { Change } from '../storage/store.ts';
 import type { KeyOf, Rows, Table, TaskRow } from '../storage/tables.ts';
 import { type Folder, Folders } from './folders.ts';
@@ -25,12 +26,11 @@ export type Want =
   /** So many tasks of a log, from an id on. */
   | { readonly log: Log; readonly from: number; readonly limit: number };
 
-/** What a decision needs and memory lacks. */
-export class Missing extends Error {
+/** Rows that a decision needs and memory lacks. It is no Error, because a stack trace costs more than the decision. */
+export class Missing {
   readonly wants: readonly Want[];
 
   constructor(wants: readonly Want[]) {
-    super('rows have to be loaded first');
     this.wants = wants;
   }
 }
@@ -290,20 +290,20 @@ export class State {
 
   /** Null: the topic of a task is not in memory any more, so its tasks cannot be. */
   #hold<T extends HeldTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): Held | null {
-    const place =
-      table === 'task' ? this.#placeOf(key as KeyOf<'task'>) : { home: this.#held, name: nameOf(table, key) };
-    if (place === null) return null;
-    const held: Held = { table, ...place, row, stored: row, isChanged: false, changedNth: this.#changes, bytes: 0 };
-    held.home.set(held.name, held);
+    const home = table === 'task' ? this.#tasksOf(key as KeyOf<'task'>) : this.#held;
+    if (home === null) return null;
+    const name = table === 'task' ? (key as KeyOf<'task'>).id : nameOf(table, key);
+    const held: Held = { table, home, name, row, stored: row, isChanged: false, changedNth: this.#changes, bytes: 0 };
+    held.home.set(name, held);
     this.#weigh(held);
     return held;
   }
 
-  #placeOf({ topic, tier, id }: KeyOf<'task'>): Pick<Held, 'home' | 'name'> | null {
+  #tasksOf({ topic, tier }: KeyOf<'task'>): Held['home'] | null {
     const log = this.topics.get(topic)?.log(tier);
     if (log === undefined) return null;
     log.held ??= new Map();
-    return { home: log.held, name: id };
+    return log.held;
   }
 
   #drop(held: Held): void {
@@ -411,6 +411,14 @@ export const changed = <R extends { readonly version: number }>(row: R, patch: P
   ...patch,
   version: row.version + 1,
 });
+
+/**
+ * The next version of a task, for the caller to fill in. Leases and acknowledgements use it instead of `changed`. V8 gives
+ * a spread copy another shape than its original, which slows down all code that reads tasks.
+ */
+export function successor(row: TaskRow): { -readonly [C in keyof TaskRow]: TaskRow[C] } {
+  return COLUMNS.task.nextVersion(row);
+}
 
 /** A row's name in memory. Its parts that hold no line break come first, so that no two rows have the same. */
 function nameOf<T extends HeldTable>(table: T, key: KeyOf<T>): string {

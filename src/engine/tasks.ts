@@ -5,7 +5,7 @@ import { QueueError } from '../core/errors.ts';
 import { dedupWindowOf, messageIdKey, uidKey } from '../core/message.ts';
 import { tierOf } from '../core/priority.ts';
 import type { DelayedRow, MessageRow, Task, TaskRow, TaskStatus } from '../storage/tables.ts';
-import { changed, type State } from './state.ts';
+import { changed, type State, successor } from './state.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeOf, taskIdOf } from './task-id.ts';
 import type { Topic } from './topics.ts';
 
@@ -128,7 +128,12 @@ export function end(
     ? (move(state, task, { tier: tierIn(state.topic(task.topic), task.priority) }, {}, now) as TaskRow)
     : task;
   const { retentionMs } = state.topic(row.topic).settings;
-  const ended = changed<TaskRow>(row, { ...patch, status, dueAt: null, changedAt: now, keepUntil: now + retentionMs });
+  const ended = successor(row);
+  Object.assign(ended, patch);
+  ended.status = status;
+  ended.dueAt = null;
+  ended.changedAt = now;
+  ended.keepUntil = now + retentionMs;
   state.put('task', row, ended);
   settlePointer(state, ended, now);
   return ended;

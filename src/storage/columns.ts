@@ -8,10 +8,14 @@ export type Value = string | number | Uint8Array | null;
 
 export interface Columns<T extends Table> {
   readonly names: readonly string[];
-  /** The values of a row, in the order of the columns. */
-  readonly valuesOf: (row: Rows[T]) => Value[];
   /** A row with these values. */
   readonly rowOf: (values: readonly Value[]) => Rows[T];
+  /** A copy of a row, with its version raised. */
+  readonly nextVersion: (row: Rows[T]) => Rows[T];
+  /** The columns of a row that are not null, as a bit set. */
+  readonly filled: (row: Rows[T]) => number;
+  /** Makes a function that returns the values of some columns. */
+  readonly reader: (columns: readonly string[]) => (row: Rows[T]) => Value[];
   /** The columns in which two rows differ, as a bit set. */
   readonly differences: (before: Rows[T], after: Rows[T]) => number;
 }
@@ -21,8 +25,13 @@ function make<T extends Table>(table: T): Columns<T> {
   const list = (text: (name: string, nth: number) => string, by: string): string => names.map(text).join(by);
   return {
     names,
-    valuesOf: compile('row', `[${list((name) => `row.${name}`, ',')}]`),
     rowOf: compile('values', `({${list((name, nth) => `${name}:values[${nth}]`, ',')}})`),
+    nextVersion: compile('row', `({${list((name) => `${name}:row.${name}${name === 'version' ? '+1' : ''}`, ',')}})`),
+    filled: compile(
+      'row',
+      list((name, nth) => `(row.${name}===null?0:${1 << nth})`, '|'),
+    ),
+    reader: (columns) => compile('row', `[${columns.map((name) => `row.${name}`)}]`),
     differences: compile(
       'before, after',
       list((name, nth) => `(before.${name}===after.${name}?0:${1 << nth})`, '|'),

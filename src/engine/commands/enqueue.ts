@@ -8,7 +8,7 @@ import { isFiringId } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../queue/api.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../queue/validate.ts';
-import type { MessageRow } from '../../storage/tables.ts';
+import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
@@ -35,13 +35,13 @@ export async function enqueue(
   const results = await engine.execute(() => {
     const topic = state.topic(name);
     tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
-    const ids = tasks.flatMap((task) =>
-      task instanceof QueueError || task.messageId === null ? [] : [task.messageId],
-    );
-    state.need(
-      'message',
-      ids.map((messageId) => ({ topic: name, key: messageIdKey(messageId) })),
-    );
+    const ids: KeyOf<'message'>[] = [];
+    for (const task of tasks) {
+      if (!(task instanceof QueueError) && task.messageId !== null)
+        ids.push({ topic: name, key: messageIdKey(task.messageId) });
+    }
+    state.need('message', ids);
+    const isStoreFull = engine.store.isFull();
     return tasks.map((task): EnqueueResult => {
       if (task instanceof QueueError) return refusal(task);
       const owner =
@@ -53,9 +53,7 @@ export async function enqueue(
           ? { ...known, replaced: replace(engine, topic, owner, task, now) }
           : known;
       }
-      const full = engine.store.isFull()
-        ? new QueueError('store-full')
-        : fullness(topic, taskBytes({ ...task, history: null }));
+      const full = isStoreFull ? new QueueError('store-full') : fullness(topic, task);
       return full === null ? { id: put(engine, topic, task, owner, now), deduplicated: false } : refusal(full);
     });
   });
@@ -161,7 +159,10 @@ function replace(engine: Engine, topic: Topic, owner: MessageRow, task: CheckedT
   return true;
 }
 
-function fullness(topic: Topic, size: number): QueueError | null {
+function fullness(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {
+  const { maxWaiting, maxWaitingBytes } = topic.settings;
+  if (maxWaiting === null && maxWaitingBytes === null) return null;
+  const size = taskBytes({ payload, metadata, messageId, history: null });
   const { ready, delayed } = topic.counts();
   return refusalOf(topic.settings, { tasks: ready + delayed, bytes: topic.waitingBytes }, size);
 }

@@ -11,7 +11,7 @@ import { deferred } from '../deferred.ts';
 import type { Engine } from '../engine.ts';
 import { passOver } from '../follow.ts';
 import { byOrder } from '../order.ts';
-import { Missing, type State, taskIn, type Want } from '../state.ts';
+import { Missing, type State, successor, taskIn, type Want } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
 import { end, expire } from '../tasks.ts';
 import { type Log, type Topic, taskBytes } from '../topics.ts';
@@ -64,68 +64,68 @@ export async function leaseOrWait(
   request: CheckedLease,
   signal: AbortSignal | undefined,
 ): Promise<readonly LeasedTask[]> {
-  engine.following.workers.noteRequest(request, engine.env.now());
+  const { following, env } = engine;
+  following.workers.noteRequest(request, env.now());
   let leased: readonly LeasedTask[] = [];
-  const take = (): readonly LeasedTask[] => {
+  let since = env.monotonic();
+  let wait = null as Wait | null;
+  const takeLater = (): readonly LeasedTask[] => {
+    since = env.monotonic();
     leased = lease(engine, request);
     return leased;
   };
+  const takeNow = (): boolean => {
+    leased = lease(engine, request);
+    // The call begins to wait in the step that found nothing for it, so that no task can come in between.
+    if (leased.length === 0 && request.waitMs > 0) wait = beginWait(engine, request, signal, takeLater);
+    return leased.length > 0;
+  };
   try {
-    return await takeOrWait(engine, request, signal, take);
+    await engine.execute(takeNow, (hasTasks) => hasTasks);
+    const tasks = wait === null ? leased : await wait.tasks;
+    if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
+    return tasks;
   } catch (error) {
     // The store may have the leases, and no worker has the tasks.
     if (leased.length > 0) settle(engine, { release: leased.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
     throw error;
+  } finally {
+    wait?.end();
   }
 }
 
-function takeOrWait(
+interface Wait {
+  /** Empty if the time is over, or the caller has gone. */
+  readonly tasks: Promise<readonly LeasedTask[]>;
+  end(): void;
+}
+
+function beginWait(
   engine: Engine,
   request: CheckedLease,
   signal: AbortSignal | undefined,
   take: () => readonly LeasedTask[],
-): Promise<readonly LeasedTask[]> {
+): Wait {
   const { waiters } = engine.following;
-  const wait = deferred<readonly LeasedTask[]>();
-  // It may fail while the first look is still on its way, and nobody listens yet.
-  wait.promise.catch(() => {});
-  let since = engine.env.monotonic();
-  const measured = (tasks: readonly LeasedTask[]): readonly LeasedTask[] => {
-    if (tasks.length > 0) engine.measures.lease.observe((engine.env.monotonic() - since) / 1000);
-    return tasks;
+  const answer = deferred<readonly LeasedTask[]>();
+  // The wait may fail before the caller listens.
+  answer.promise.catch(() => {});
+  const waiter: Waiter = { request, serve: () => engine.serve(waiter, take, answer), end: () => answer.resolve([]) };
+  const giveUp = (): void => {
+    if (waiters.delete(waiter)) waiter.end();
   };
-  const waiter: Waiter = {
-    request,
-    serve: () => {
-      since = engine.env.monotonic();
-      return engine.serve(waiter, take, wait);
-    },
-    end: () => wait.resolve([]),
-  };
-  // The call begins to wait in the step that found nothing for it, so that no task can come in between.
-  const first = engine.execute(
-    () => {
-      const tasks = take();
-      if (tasks.length === 0 && request.waitMs > 0) waiters.add(waiter);
-      return tasks;
-    },
-    (tasks) => tasks.length > 0,
-  );
-  first.catch(() => waiters.delete(waiter));
-  return first.then((tasks) => {
-    if (tasks.length > 0 || request.waitMs === 0) return measured(tasks);
-    const giveUp = (): void => {
-      if (waiters.delete(waiter)) waiter.end();
-    };
-    // The caller may have gone while the first look was on its way.
-    if (signal?.aborted) giveUp();
-    const cancel = engine.env.timer(request.waitMs, giveUp);
-    signal?.addEventListener('abort', giveUp, { once: true });
-    return wait.promise.then(measured).finally(() => {
+  waiters.add(waiter);
+  const cancel = engine.env.timer(request.waitMs, giveUp);
+  if (signal?.aborted) giveUp();
+  signal?.addEventListener('abort', giveUp, { once: true });
+  return {
+    tasks: answer.promise,
+    end: () => {
+      giveUp();
       cancel();
       signal?.removeEventListener('abort', giveUp);
-    });
-  });
+    },
+  };
 }
 
 /** If a server that was told of tasks does not lease them within this time, others are told as well. */
@@ -314,18 +314,14 @@ function nextAgain(state: State, log: Log): TaskRow | null {
 function handOut({ state }: Engine, call: Call, { settings }: Topic, row: TaskRow): void {
   const { leaseId, now, request } = call;
   const leaseMs = Math.min(request.leaseMs ?? settings.leaseMs, settings.maxRunMs ?? Number.POSITIVE_INFINITY);
-  // Not by `changed`, which takes three times as long.
-  const leased: TaskRow = {
-    ...row,
-    version: row.version + 1,
-    status: 'leased',
-    attempt: row.attempt + 1,
-    leaseId,
-    worker: request.worker,
-    leasedAt: now,
-    leaseUntil: now + leaseMs,
-    changedAt: now,
-  };
+  const leased = successor(row);
+  leased.status = 'leased';
+  leased.attempt++;
+  leased.leaseId = leaseId;
+  leased.worker = request.worker;
+  leased.leasedAt = now;
+  leased.leaseUntil = now + leaseMs;
+  leased.changedAt = now;
   state.put('task', row, leased);
   call.bytes += taskBytes(row);
   call.tasks.push({

@@ -23,12 +23,17 @@ interface Pages {
   readonly next: Statement;
 }
 
+/** A statement, and a function that takes its values from a row. */
+interface Write {
+  readonly statement: Statement;
+  readonly valuesOf: (row: never) => Value[];
+}
+
 export class TableRows<T extends Table> {
   readonly #db: Database;
   readonly #table: T;
   readonly #columns: Columns<T>;
   readonly #key: readonly string[];
-  readonly #insert: Statement;
   readonly #delete: Statement;
   readonly #find: Statement;
   /** Null: rows of this table are not read in ranges. */
@@ -36,20 +41,19 @@ export class TableRows<T extends Table> {
   readonly #shown: Pages;
   /** Like `#shown`, but with the rows that `readPage` leaves out. Prepared at first use. */
   #all: Pages | null = null;
-  /** Statements that update some columns. The key is the set of columns, as bits. */
-  readonly #updates = new Map<number, Statement>();
+  /** By the set of their columns, as bits. Passing a value to SQLite costs more than storing it, so they leave out all others. */
+  readonly #inserts = new Map<number, Write>();
+  readonly #updates = new Map<number, Write>();
 
   constructor(db: Database, table: T) {
     this.#db = db;
     this.#table = table;
     const { key, within } = TABLES[table];
-    const { names } = COLUMNS[table];
     this.#columns = COLUMNS[table];
     this.#key = key;
     const isKey = this.#isKey();
     const parts = key.map(sqlName);
     const select = this.#select();
-    this.#insert = db.prepare(`INSERT INTO "${table}" VALUES (${names.map(() => '?').join(', ')})`);
     this.#delete = db.prepare(`DELETE FROM "${table}" WHERE ${isKey} AND version = ?`);
     this.#find = db.prepare(`${select} ${isKey}`).raw();
     const same = parts.slice(0, within).map((part) => `${part} = ? AND`);
@@ -103,7 +107,7 @@ export class TableRows<T extends Table> {
   write(changes: readonly RowChange[], at: number, now: number): number {
     const { before, after } = changes[at]!;
     if (before === null) {
-      this.#insert.run(this.#columns.valuesOf(after as never));
+      this.#insert(after!);
       return 1;
     }
     const [count, written] = after === null ? [1, this.#remove(before)] : this.#update(changes, at);
@@ -113,8 +117,26 @@ export class TableRows<T extends Table> {
       const key = JSON.stringify(this.#keyOf(before));
       throw new StoreDamagedError(`${this.#table} ${key}: no row has the version ${before.version}`);
     }
-    if (after !== null) this.#insert.run(this.#columns.valuesOf(after as never));
+    if (after !== null) this.#insert(after);
     return 1;
+  }
+
+  #insert(row: Row): void {
+    const filled = this.#columns.filled(row as never);
+    const { statement, valuesOf } = this.#inserts.get(filled) ?? this.#prepareInsert(filled);
+    statement.run(...valuesOf(row as never));
+  }
+
+  #prepareInsert(filled: number): Write {
+    const names = this.#namesOf(filled);
+    const sql = `INSERT INTO "${this.#table}" (${names.map(sqlName)}) VALUES (${names.map(() => '?')})`;
+    const write = { statement: this.#db.prepare(sql), valuesOf: this.#columns.reader(names) };
+    this.#inserts.set(filled, write);
+    return write;
+  }
+
+  #namesOf(columns: number): readonly string[] {
+    return this.#columns.names.filter((_, nth) => columns & (1 << nth));
   }
 
   #remove(row: Row): number {
@@ -127,24 +149,22 @@ export class TableRows<T extends Table> {
     const changed = this.#columns.differences(before as never, after as never);
     let count = 1;
     if (this.#table === 'task') while (this.#isAlike(changes[at]!, changes[at + count], count, changed)) count++;
-    const values: Value[] = [];
-    const { names } = this.#columns;
-    for (let nth = 0; nth < names.length; nth++) if (changed & (1 << nth)) values.push(after[names[nth]!]!);
-    for (const part of this.#key) values.push(before[part]!);
+    const { statement, valuesOf } = this.#updates.get(changed) ?? this.#prepareUpdate(changed);
+    const values = valuesOf(after as never);
     if (this.#table === 'task') values.push((before.id as number) + count);
     values.push(before.version);
-    return [count, this.#updateOf(changed).run(values).changes];
+    return [count, statement.run(...values).changes];
   }
 
-  #updateOf(changed: number): Statement {
-    const known = this.#updates.get(changed);
-    if (known !== undefined) return known;
-    const set = this.#columns.names.filter((_, nth) => changed & (1 << nth)).map((column) => `${sqlName(column)} = ?`);
+  #prepareUpdate(changed: number): Write {
+    const names = this.#namesOf(changed);
+    const set = names.map((column) => `${sqlName(column)} = ?`);
     const isOne = this.#table === 'task' ? 'topic = ? AND tier = ? AND id >= ? AND id < ?' : this.#isKey();
-    const sql = `UPDATE "${this.#table}" SET ${set.join(', ')} WHERE ${isOne} AND version = ?`;
-    const statement = this.#db.prepare(sql);
-    this.#updates.set(changed, statement);
-    return statement;
+    // Any error undoes the whole transaction. Without OR FAIL, SQLite copies each page, to undo this statement alone.
+    const sql = `UPDATE OR FAIL "${this.#table}" SET ${set.join(', ')} WHERE ${isOne} AND version = ?`;
+    const write = { statement: this.#db.prepare(sql), valuesOf: this.#columns.reader([...names, ...this.#key]) };
+    this.#updates.set(changed, write);
+    return write;
   }
 
   /** Whether `other` is the same change, for the task whose id is `distance` higher. */
