@@ -62,6 +62,8 @@ export class Members {
   #address: string | null = null;
   #isAnnounced = false;
   #isChanging = false;
+  /** Shards of this server whose topics are not all in memory yet. */
+  readonly #loading = new Set<number>();
   /** How often shards have changed hands because of this server. */
   #changes = 0;
   #lookedAt = Number.NEGATIVE_INFINITY;
@@ -121,9 +123,13 @@ export class Members {
     return this.#pulses.get(name)?.isSilent ?? false;
   }
 
+  get isLoading(): boolean {
+    return this.#loading.size > 0;
+  }
+
   /** Whether every shard has a holder, and this server has loaded its own. */
   get isComplete(): boolean {
-    if (this.#isChanging) return false;
+    if (this.#isChanging || this.isLoading) return false;
     return this.#view.shards.length > 0 && this.#view.shards.every(({ shard }) => this.holderOf(shard) !== null);
   }
 
@@ -284,10 +290,14 @@ export class Members {
     this.#isChanging = true;
     try {
       for (const shards of take) {
+        const from = shards[0]!.holder;
+        if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
         const taken = await store.shardTable.take(shards);
         if (taken.length > 0) await this.#enter(taken);
       }
       for (const [heir, shards] of give) {
+        // To leave a shard discards all reads that are under way. Their topics would never be served.
+        if (this.isLoading) return;
         const left = leave(() => store.shardTable.leave(shards));
         if (left.length === 0) continue;
         log.info({ shards, heir }, 'giving topics to another server');
@@ -323,12 +333,13 @@ export class Members {
 
   async #enter(shards: readonly number[]): Promise<void> {
     const { enter, env, log } = this.#context;
+    for (const shard of shards) this.#loading.add(shard);
     try {
       await enter(shards);
+      for (const shard of shards) this.#loading.delete(shard);
       log.info({ shards }, 'serving more topics');
     } catch (error) {
-      const isLeft = error instanceof QueueError && error.code === 'not-holder';
-      if (this.#isStopped || isLeft) return;
+      if (this.#isStopped) return;
       log.warn({ err: error, shards }, 'failed to load topics; will retry');
       env.timer(LOOK_MS, () => void this.#enter(shards));
     }
