@@ -42,10 +42,14 @@ try {
 
   await kill(dies);
   const killedAt = performance.now();
+  const detected = Promise.race(others.map((server) => server.until(/taking over topics/))).then(
+    () => performance.now() - killedAt,
+  );
+  let failedCalls = 0;
   /** Calls once more and more until it works. @returns when that was, since the kill */
   const until = async (call: () => Promise<boolean>): Promise<number> => {
     for (;;) {
-      const isDone = await call().catch(() => false);
+      const isDone = await call().catch(() => void failedCalls++);
       const since = performance.now() - killedAt;
       if (isDone || since > GIVE_UP_MS) return since;
       await new Promise((resolve) => setTimeout(resolve, EVERY_MS));
@@ -63,6 +67,7 @@ try {
   const [enqueues, leases] = [times.map(([enqueue]) => enqueue), times.map(([, lease]) => lease)];
   note('all probes are through');
   console.log(`${topics} topics, one of three servers killed; since the kill:`);
+  console.log(`  the death is detected:  ${share([await detected], 1)}; calls that had to be repeated: ${failedCalls}`);
   console.log(`  an enqueue is accepted: median ${share(enqueues, 0.5)}, p99 ${share(enqueues, 0.99)}`);
   console.log(
     `  a topic is leased:      median ${share(leases, 0.5)}, p99 ${share(leases, 0.99)}, all ${share(leases, 1)}`,

@@ -182,8 +182,7 @@ export const SETTINGS = {
     flag: 'max-payload-bytes',
     placeholder: 'size',
     fallback: '',
-    about:
-      'Largest payload or result on SQLite; without this, 1m. Units: `k`, `m` (powers of 1024); a plain number is bytes.',
+    about: 'Largest payload or result; without this, 1m. Units: `k`, `m` (powers of 1024); a plain number is bytes.',
     rule: 'a size from 1k to 16m',
     example: '16m',
     read: (text) => (text === '' ? { value: null } : readSize(text, MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max)),

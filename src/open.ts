@@ -52,7 +52,7 @@ export interface OpenOptions {
    * limit. The log beside the file (`-wal`) needs about 16 MB more.
    */
   readonly maxStoreBytes?: number;
-  /** Largest payload or result in a SQLite store, up to 16 MiB. Default: 1 MiB. */
+  /** Largest payload or result, up to 16 MiB. Default: 1 MiB. */
   readonly maxPayloadBytes?: number;
   /** Logger for problems in the background. Default: none. */
   readonly log?: QueueLogger;
@@ -110,13 +110,14 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const maxBytes = optionalInteger(options.maxStoreBytes, 'maxStoreBytes', MAX_STORE_BYTES.min, MAX_STORE_BYTES.max);
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
+  const surroundings = { ...environment, maxPayloadBytes, soon: setImmediate };
   if (isCassandra(options.store)) {
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');
     }
     const [{ openKeyspace }, { SharedQueue }] = await Promise.all([cassandraDriver(), import('./cluster/queue.ts')]);
     const { tls, reachMs } = options;
-    return SharedQueue.start(() => openKeyspace(cassandraOptions(options)), environment, log, { tls, reachMs });
+    return SharedQueue.start(() => openKeyspace(cassandraOptions(options)), surroundings, log, { tls, reachMs });
   }
   const store = new SqliteStore(pathOf(options.store), {
     now: environment.now,
@@ -124,9 +125,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     ...(migrate === undefined ? {} : { migrate }),
     ...(maxBytes === null ? {} : { maxBytes }),
   });
-  const queue = await EngineQueue.start(store, { ...environment, soon: setImmediate }, log);
-  if (maxPayloadBytes !== null) queue.maxPayloadBytes = maxPayloadBytes;
-  return queue;
+  return EngineQueue.start(store, surroundings, log);
 }
 
 const isCassandra = (address: string): boolean => address.startsWith('cassandra:');

@@ -11,6 +11,7 @@ import { isPrefix } from '../core/names.ts';
 import type { TlsSource } from '../core/tls.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
+import type { Surroundings } from '../engine/engine.ts';
 import { reasonOf } from '../engine/errors.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import type {
@@ -40,6 +41,7 @@ import type { Environment } from '../queue/environment.ts';
 import { Keyring, type KeyStore } from '../queue/keys.ts';
 import type { QueueLogger } from '../queue/logger.ts';
 import { Measures, measured } from '../queue/measures.ts';
+import { traceLease } from '../queue/spans.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
@@ -99,7 +101,7 @@ interface Session {
 export class SharedQueue implements Queue {
   readonly keys: Keyring;
   readonly #present: string[] = [];
-  readonly #env: Environment;
+  readonly #env: Environment & Pick<Surroundings, 'maxPayloadBytes'>;
   readonly #log: QueueLogger;
   readonly #peers: Peers;
   readonly #leasing: Leasing;
@@ -140,7 +142,7 @@ export class SharedQueue implements Queue {
    */
   static async start(
     open: () => Promise<Keyspace>,
-    env: Environment,
+    env: Environment & Pick<Surroundings, 'maxPayloadBytes'>,
     log: QueueLogger,
     { tls = {}, reachMs }: { readonly tls?: TlsSource | undefined; readonly reachMs?: number | undefined },
   ): Promise<SharedQueue> {
@@ -264,25 +266,14 @@ export class SharedQueue implements Queue {
     await this.reachableAt(url);
   }
 
-  /** What answers other servers. */
-  get peers(): PeerAnswers {
-    return { present: this.#present, knows: (secret) => this.knows(secret), answer: (...call) => this.answer(...call) };
-  }
+  /** Answers calls of other servers. */
+  readonly peers: PeerAnswers = {
+    present: this.#present,
+    knows: (secret) => secret === this.#session?.members.secret,
+    answer: (...call) => this.#answerPeer(...call),
+  };
 
-  /** Whether a caller shows what this server has told the others. */
-  knows(secret: string): boolean {
-    return secret === this.#session?.members.secret;
-  }
-
-  /**
-   * Answers another server.
-   * @returns the answer, and what to do if it does not arrive
-   */
-  async answer(
-    method: string,
-    body: Uint8Array,
-    signal: AbortSignal,
-  ): Promise<{ readonly body: Uint8Array; readonly unsent: () => void }> {
+  async #answerPeer(method: string, body: Uint8Array, signal: AbortSignal): ReturnType<PeerAnswers['answer']> {
     const { queue, members } = this.#joined;
     const args = fromWire(body) as readonly unknown[];
     const value = await this.#answer(method, args, signal);
@@ -360,6 +351,8 @@ export class SharedQueue implements Queue {
 
   /** Answers for all shards that this server holds. */
   async #share(method: Method, args: readonly unknown[]): Promise<Share<unknown>> {
+    // Counts would be too low, and a crawl would look finished.
+    if (this.#joined.members.isLoading) throw new QueueError('not-holder');
     const before = this.#held().join();
     const answer = await this.#here(method, args);
     const held = this.#held();
@@ -406,7 +399,7 @@ export class SharedQueue implements Queue {
   }
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
-    const tasks = await this.#leasing.lease(request, () => this.#stopped !== null);
+    const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#stopped !== null));
     if (tasks.length > 0 && request.signal?.aborted) {
       await this.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
       return [];

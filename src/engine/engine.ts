@@ -10,11 +10,8 @@
  * arrives while a worker waits is stored and leased in the same commit.
  *
  * If the store refuses a commit, the engine undoes it and all that was decided since, and tells the callers.
- *
- * Known limits: a start reads each active topic by itself, which takes long with a million of them. A payload of 16 MiB is
- * written with one commit, and other calls wait meanwhile.
  */
-import { MAX_PAYLOAD_BYTES, PAYLOAD_BYTES } from '../core/bounds.ts';
+import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import type { Queue } from '../queue/api.ts';
 import type { Environment } from '../queue/environment.ts';
@@ -36,6 +33,8 @@ import type { Waiter } from './waiters.ts';
 
 /** Tasks that are read ahead of those that a lease asks for. */
 const READ_AHEAD = 200;
+/** Fewer are read if tasks of the log's average size would take more than this. */
+const READ_BYTES = 8 * 1024 * 1024;
 const LOGS_PER_TOPIC = 100;
 
 /** After so long it is tried again to read what the store did not give. */
@@ -60,6 +59,8 @@ export interface Surroundings
   soon(call: () => void): void;
   /** The queue over all servers. Absent: this one holds all topics. */
   readonly everywhere?: Pick<Queue, 'enqueue' | 'topic'>;
+  /** The largest payload or result; 1 MiB when absent. */
+  readonly maxPayloadBytes?: number | null;
   /** Memory for rows that the store has as well; 64 MiB when absent. */
   readonly heldBytes?: number;
   /** Topics at rest that stay in memory; 10,000 when absent. */
@@ -79,8 +80,7 @@ export class Engine {
   readonly rankings: Rankings;
   readonly counters = new Counters();
   readonly measures = new Measures();
-  /** The largest payload or result. */
-  maxPayloadBytes: number;
+  readonly maxPayloadBytes: number;
   /** When each schedule fires next. */
   readonly schedules: AlarmClock<string>;
   /** The commit that collects changes now; null: there is none. */
@@ -97,8 +97,7 @@ export class Engine {
     env: Surroundings,
     on: Omit<Listeners, 'woken'> & { schedulesDue(names: readonly string[]): void },
   ) {
-    const isSmall = store.largeBytes === Number.POSITIVE_INFINITY;
-    this.maxPayloadBytes = isSmall ? PAYLOAD_BYTES : MAX_PAYLOAD_BYTES.default;
+    this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
     this.store = measuredStore(store, this.measures, env.monotonic);
     this.env = env;
     this.following = new Following(env, store, this, {
@@ -320,7 +319,8 @@ export class Engine {
   async #loadTasks({ log, from, limit }: Extract<Want, { readonly from: number }>): Promise<void> {
     this.#check('topic', { topic: log.topic.name });
     const { topic, tier } = { topic: log.topic.name, tier: log.tier };
-    const count = Math.min(Math.max(limit, READ_AHEAD), log.nextId - from);
+    const fitting = Math.ceil((READ_BYTES * (log.ready + 1)) / (log.bytes + 1));
+    const count = Math.min(Math.max(limit, READ_AHEAD), fitting, log.nextId - from);
     return this.state.load(
       () => this.store.readRange('task', { topic, tier, id: from }, count),
       (rows) => {

@@ -117,11 +117,6 @@ export class EngineQueue implements Queue {
     return queue;
   }
 
-  /** The largest payload or result that the queue takes. */
-  set maxPayloadBytes(bytes: number) {
-    this.#engine.maxPayloadBytes = bytes;
-  }
-
   /** Takes up all topics of some shards in which there is something to do. */
   async enter(shards: readonly number[]): Promise<void> {
     const { store, state } = this.#engine;

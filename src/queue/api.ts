@@ -16,7 +16,7 @@ export type TaskPayload = JsonValue | Uint8Array;
 export type OnDuplicate = 'keep' | 'again' | 'replace';
 
 export interface TaskInput {
-  /** JSON or bytes: at most 1 MiB on SQLite (see `maxPayloadBytes`), and 256 KiB on Cassandra. */
+  /** JSON or bytes: at most 1 MiB (see `maxPayloadBytes`). */
   readonly payload: TaskPayload;
   /** 0–9, and 9 is the most urgent. Default 5. If the topic has `bands`, any integer. */
   readonly priority?: number;

@@ -56,3 +56,16 @@ test('a purge that forgets also forgets the id of a task that arrives meanwhile'
   await Promise.all([queue.purge('crawl/*', { forget: true }), queue.enqueue('crawl/a', late)]);
   expect(await queue.enqueue('crawl/a', late)).toMatchObject({ deduplicated: false });
 });
+
+test('a purge that forgets resets the count of a prefix whose topics have left memory', async () => {
+  const server = new Server();
+  await (await server.start()).enqueue('crawl/a', { payload: 1 });
+  const [task] = await server.queue.lease();
+  await server.queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+  await server.pass(2 * 3_600_000);
+  await server.queue.stop();
+  const queue = await server.start();
+  expect(await queue.topic('crawl/*')).toMatchObject({ done: 1 });
+  await queue.purge('crawl/*', { forget: true });
+  expect(await queue.topic('crawl/*')).toMatchObject({ done: 0 });
+});

@@ -80,7 +80,8 @@ const RIGHT_BODIES: Readonly<Record<string, unknown>> = {
   pauseTopic: {},
   resumeTopic: {},
   redriveTopic: {},
-  scanTopic: {},
+  // Without `returnAfterMs`: the answer to a right call never ends.
+  presence: { worker: 'secrets' },
   setSchedule: {
     topic: 'secrets',
     pattern: '* * * * * *',

@@ -7,6 +7,7 @@ import { optionalInteger } from '../../core/numbers.ts';
 import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, TopicSummary } from '../../queue/api.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { prefixesOf } from '../folders.ts';
 import { taskIdOf } from '../task-id.ts';
 import type { Log, Topic } from '../topics.ts';
 
@@ -36,10 +37,12 @@ export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
   const rows = await store.read('folder', away);
   return engine.execute(() => {
     const sum = { ready: 0, delayed: 0, leased: 0, dead: 0 };
+    const generation = prefixesOf(name).reduce((sum, one) => sum + folders.generationOf(one), 0);
     let done = 0;
     for (const key of keys) {
       const folder = folders.find(key);
-      done += folder?.done ?? rows[away.indexOf(key)]?.done ?? 0;
+      const row = rows[away.indexOf(key)];
+      done += folder?.done ?? (row?.generation === generation ? row.done : 0);
       for (const where of COUNTS) sum[where] += folder?.[where] ?? 0;
     }
     const sources = folders.sourcesOf(name.slice(0, -1));

@@ -25,7 +25,7 @@ export const payloadOrBytes = {
   payload: Type.Optional(
     AnyJson({
       description:
-        'Any JSON value, at most 1 MiB by default (`EBBMARK_MAX_PAYLOAD_BYTES`), and 256 KiB on Cassandra. Numbers are 64-bit floats: an integer beyond 2^53 that would lose digits is refused, as is a number beyond ±1.8e308. Send such numbers as strings.',
+        'Any JSON value, at most 1 MiB by default (`EBBMARK_MAX_PAYLOAD_BYTES`). Numbers are 64-bit floats: an integer beyond 2^53 that would lose digits is refused, as is a number beyond ±1.8e308. Send such numbers as strings.',
       examples: [{ url: 'https://example.org/' }],
     }),
   ),

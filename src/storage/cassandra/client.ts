@@ -18,7 +18,7 @@ const CONNECT_MS = 5_000;
 /** A change of the schema waits until all nodes have it. */
 const DEFINE_MS = 30_000;
 /** The delay between attempts to reconnect to a node. */
-const RECONNECT_MS = { first: 250, most: 2_000 } as const;
+const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** How many nodes get a read, or a write that is safe to repeat, before it fails. */
 const TRIES = 3;
 /** The most requests at the same time. Others wait. The driver refuses more than 2,048 on a connection. */

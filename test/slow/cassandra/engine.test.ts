@@ -1,6 +1,7 @@
 /** The engine on a real node. */
 import { isDeepStrictEqual } from 'node:util';
 import { afterEach, describe, expect, it, onTestFinished } from 'vitest';
+import { openQueue, type Queue } from '../../../src/index.ts';
 import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
@@ -12,7 +13,9 @@ const database = await testDatabase();
 
 describe.skipIf(database === null)('a queue on Cassandra', () => {
   const addresses: string[] = [];
+  const embedded: Queue[] = [];
   afterEach(async () => {
+    await Promise.all(embedded.splice(0).map((queue) => queue.stop()));
     for (const address of addresses.splice(0)) await database!.drop(address);
   });
   const newAddress = (): string => {
@@ -91,6 +94,42 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
       const { state, result } = await queue.task(topics.get(id)!, id);
       expect([id, state, asked.has(id), result]).toEqual([id, 'done', true, null]);
     }
+  });
+
+  const embed = async (store: string, more: { readonly maxPayloadBytes?: number } = {}): Promise<Queue> => {
+    const queue = await openQueue({ store, ...more });
+    embedded.push(queue);
+    return queue;
+  };
+
+  it('takes payloads and results of 1 MiB, and of 16 MiB by a setting', async () => {
+    const address = newAddress();
+    const [large, largest] = [new Uint8Array(2 ** 20).fill(1), new Uint8Array(2 ** 24).fill(2)];
+    const first = await embed(address);
+    const [taken, refused] = await first.enqueue('images', [{ payload: large }, { payload: largest }]);
+    expect(refused).toMatchObject({ code: 'payload-too-large' });
+    await first.stop();
+    const second = await embed(address, { maxPayloadBytes: 2 ** 24 });
+    const [task] = await second.lease({ waitMs: 10_000 });
+    await second.settle({ ack: [{ leaseId: task!.leaseId, result: largest }] });
+    await second.enqueue('images', { payload: largest });
+    await second.stop();
+    const third = await embed(address);
+    const [next] = await third.lease({ waitMs: 10_000 });
+    const { result } = await third.task('images', taken!.id!);
+    expect(isDeepStrictEqual([task!.payload, result, next!.payload], [large, largest, largest])).toBe(true);
+  });
+
+  it('counts all tasks of a prefix, also while servers join and load their topics', async () => {
+    const [address, topics] = [newAddress(), 2_000];
+    const first = await embed(address);
+    await Promise.all(Array.from({ length: topics }, (_, nth) => first.enqueue(`crawl/${nth}`, { payload: nth })));
+    const joined = embed(address).then(() => embed(address));
+    const counts = new Set<number>();
+    do counts.add((await first.topic('crawl/*')).counts.ready);
+    while (embedded.length < 3 || embedded.some((queue) => queue.status().shards.held < 10));
+    counts.add((await (await joined).topic('crawl/*')).counts.ready);
+    expect([...counts]).toEqual([topics]);
   });
 
   it('takes a batch that is larger than what Cassandra takes at once', async () => {

@@ -39,6 +39,7 @@ const TOPICS = 40;
 const HEAP_MB = 512;
 /** What is promised of a server that dies, and time for a machine that is busy with something else. */
 const SERVE_MS = 60_000;
+const AWAY_MS = 60_000;
 const SLOW_DATABASE_MS = 150;
 
 /** Nodes, and servers on a keyspace with as many copies as there are nodes. */
@@ -212,7 +213,7 @@ const serverKilled = (servers: number): CassandraScenario => ({
 
 const serverPaused = (servers: number): CassandraScenario => ({
   name: servers === 2 ? 'server-paused' : 'one-of-three-paused',
-  about: `one of ${servers} servers paused beyond its shard leases, and on`,
+  about: `one of ${servers} servers paused until it is presumed dead, and on`,
   nodes: 3,
   servers,
   run(rig, measure) {
@@ -324,6 +325,31 @@ const onlyNodeKilled: CassandraScenario = {
   },
 };
 
+const databaseAway: CassandraScenario = {
+  name: 'database-away',
+  about: `the only node paused for ${AWAY_MS / 1_000} s, and on`,
+  nodes: 1,
+  servers: 2,
+  run(rig, measure) {
+    return rig.under(this, measure, async (_, note) => {
+      await untilEven(rig.servers, PHASE_MS);
+      const { queue } = rig.servers[0]!;
+      await queue.enqueue('held', [{ payload: 1 }]);
+      const [held] = await queue.lease({ topics: ['held'], leaseMs: 10_000, waitMs: 10_000 });
+      const began = Date.now();
+      await rig.pauseNode(0, AWAY_MS);
+      const { tookMs } = await until(PHASE_MS, () => queue.enqueue('back', [{ payload: 1, messageId: 'back' }]));
+      const { value } = await until(PHASE_MS, () => queue.settle({ ack: [{ leaseId: held!.leaseId }] }));
+      if (!value.ack![0]!.ok) throw new Error('a lease ran out while the database was away');
+      await untilEven(rig.servers, PHASE_MS);
+      if (lastHandedOutAt(rig.servers, began) > began) throw new Error('shards moved because the database was away');
+      note(
+        `no shard moved; a lease of 10 s still counted; an enqueue was accepted ${shownMs([tookMs])} after the return`,
+      );
+    });
+  },
+};
+
 const slowDatabase: CassandraScenario = {
   name: 'slow-database',
   about: `each answer of the database ${SLOW_DATABASE_MS} ms late`,
@@ -353,4 +379,5 @@ export const CASSANDRA_SCENARIOS: readonly CassandraScenario[] = [
   serversRestarted(3),
   onlyNodeKilled,
   slowDatabase,
+  databaseAway,
 ];
