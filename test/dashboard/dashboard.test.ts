@@ -189,6 +189,20 @@ describe('an operator', () => {
     expect(await scene.queue.topic('urgent')).toMatchObject({ counts: { ready: 1, dead: 0 } });
   });
 
+  it('changes the settings of a prefix after being told how many topics it has, and takes one back', async () => {
+    await scene.queue.enqueue('shops/a', { payload: 1 });
+    await scene.queue.configure('shops/*', { weight: 3 });
+    const page = await open('#/topics?prefix=shops%2F');
+    await page.getByRole('heading', { name: 'Settings' }).click();
+    await page.getByLabel('maxInFlight').fill('2');
+    await page.getByLabel('weight').fill('default');
+    const asked = page.waitForEvent('dialog').then((dialog) => dialog.accept().then(() => dialog.message()));
+    await page.getByRole('button', { name: 'Save' }).click();
+    expect(await asked).toContain('of shops/*? Active topics: 1.');
+    await page.getByText(/^Changed /).waitFor();
+    expect((await scene.queue.topic('shops/a')).sources).toEqual({ maxInFlight: 'shops/*' });
+  });
+
   it('sees what happened to a task', async () => {
     const [dead] = (await scene.queue.tasks('mail/welcome', { state: 'dead', limit: 1 })).tasks;
     const page = await open(`#/topics/mail%2Fwelcome/${encodeURIComponent(dead!.id)}`);

@@ -9,14 +9,19 @@ type Name = keyof typeof DEFAULT_SETTINGS;
 type Value = TopicSettings[Name];
 const NAMES = (Object.keys(DEFAULT_SETTINGS) as Name[]).filter((name) => name !== 'purgedAt' && name !== 'paused');
 
+/** The same word as on the command line. */
+const INHERIT = 'default';
+
 export function Settings(props: {
   /** Or all topics below a prefix, such as `crawl/*`. */
   readonly topic: string;
+  /** For a prefix: how many active topics a change concerns. */
+  readonly topics?: number;
   readonly settings: TopicSettings;
   /** Where each setting was set that is not a default. */
   readonly sources: TopicInfo['sources'];
 }) {
-  const { topic, settings, sources = {} } = props;
+  const { topic, topics, settings, sources = {} } = props;
   const [error, setError] = useState<CallError | null>(null);
   const mayChange = useMay('admin');
   const isChanged = (name: Name): boolean => JSON.stringify(settings[name]) !== JSON.stringify(DEFAULT_SETTINGS[name]);
@@ -25,13 +30,15 @@ export function Settings(props: {
   const save = async (form: HTMLFormElement): Promise<void> => {
     try {
       const texts = [...new FormData(form)] as [Name, string][];
-      const patch = texts
-        .filter(([name, text]) => text !== asText(settings[name]))
-        .map(([name, text]) => [name, parsed(text)]);
-      if (patch.length === 0) return;
-      await call('PUT', path('topics', topic), Object.fromEntries(patch));
+      const edited = texts.filter(([name, text]) => text !== asText(settings[name]));
+      if (edited.length === 0) return;
+      const names = edited.map(([name]) => name).join(', ');
+      if (topics !== undefined && !confirm(`Change ${names} of ${topic}? Active topics: ${count(topics)}.`)) return;
+      const unset = edited.filter(([, text]) => text === INHERIT).map(([name]) => name);
+      const patch = edited.filter(([, text]) => text !== INHERIT).map(([name, text]) => [name, parsed(text)]);
+      await call('PUT', path('topics', topic), { ...Object.fromEntries(patch), unset });
       setError(null);
-      say(`Changed ${patch.map(([name]) => name).join(', ')} of ${topic}.`);
+      say(`Changed ${names} of ${topic}.`);
       refresh();
     } catch (error) {
       setError(error as CallError);
@@ -48,6 +55,11 @@ export function Settings(props: {
             : changed.map((name) => `${name} ${readable(name, settings[name])}`).join(' · ')}
         </span>
       </summary>
+      {mayChange && (
+        <p class="quiet">
+          To take a setting back, type <code>{INHERIT}</code>.
+        </p>
+      )}
       <form
         onSubmit={(event) => {
           event.preventDefault();

@@ -145,7 +145,9 @@ function Sorted(props: {
           ))}
         </ul>
       )}
-      {below !== null && <Settings topic={`${prefix}*`} settings={below.settings} sources={below.sources} />}
+      {below !== null && (
+        <Settings topic={`${prefix}*`} topics={total} settings={below.settings} sources={below.sources} />
+      )}
       {tabs}
       {topics.length > 0 ? <SurveyTable topics={topics} /> : <p class="quiet">None</p>}
       {topics.length === LIMIT && (
