@@ -5,7 +5,7 @@
  *   npx tsx bench/life.ts --against OTHER       beside the build of another checkout, in turns
  *
  *   --rounds N   rounds of each (5)
- *   --tasks N    tasks of a round (20000)
+ *   --tasks N    tasks of a round (40000)
  */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -59,7 +59,8 @@ async function measure(checkout: string, shape: Shape, tasks: number): Promise<n
   const directory = mkdtempSync(join(tmpdir(), 'ebbmark-life-'));
   const queue = await openQueue({ store: `sqlite:${join(directory, 'queue.db')}` });
   try {
-    await live(queue, tasks / 5, shape);
+    // The first run warms up. After a shorter one, V8's compiler takes an eighth of the time.
+    await live(queue, tasks, shape);
     const before = process.cpuUsage();
     await live(queue, tasks, shape);
     const { user, system } = process.cpuUsage(before);
@@ -92,7 +93,7 @@ const { values, positionals } = parseArgs({
   options: {
     against: { type: 'string' },
     rounds: { type: 'string', default: '5' },
-    tasks: { type: 'string', default: '20000' },
+    tasks: { type: 'string', default: '40000' },
   },
 });
 const [command, checkout, name, tasks] = positionals;

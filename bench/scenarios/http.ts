@@ -16,7 +16,9 @@ const BATCHES: readonly Batch[] = [1, 200];
 /** Made by server.ts. */
 const EMPTY_ROUTE = '/empty/bench/tasks';
 
-const SINGLE_ENQUEUE: Target = { of: 'ratio', is: 'at least', bound: 0.4 };
+const SINGLE_ENQUEUE: Target = { of: 'ratio', is: 'at least', bound: 0.5 };
+/** A drained task takes two requests. So this is 0.4 of the empty route for each request. */
+const SINGLE_DRAIN: Target = { of: 'ratio', is: 'at least', bound: 0.2 };
 
 type Load = Child<LoadOrder, LoadReport>;
 type Server = Child<ServerOrder, ServerReport>;
@@ -80,8 +82,7 @@ async function throughput(
       reached: target && meets(target, { value, ratio }),
     };
   };
-  // A drained task takes part in two requests, so its ratio can't be above 0.5.
-  return [row('enqueue', batch === 1 ? SINGLE_ENQUEUE : null), row('drain', null)];
+  return [row('enqueue', batch === 1 ? SINGLE_ENQUEUE : null), row('drain', batch === 1 ? SINGLE_DRAIN : null)];
 }
 
 async function latency(batch: Batch, origin: string, load: Load, options: BenchOptions): Promise<readonly Row[]> {

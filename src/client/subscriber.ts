@@ -254,7 +254,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
 
   async #slot(handler: Handler<K>): Promise<void> {
     for (;;) {
-      const delivery = await this.#take(null);
+      const atOnce = this.#context.topics.isOpen ? this.#buffered() : null;
+      const delivery = atOnce ?? (await this.#take(null));
       if (delivery === null) return;
       await this.#work(delivery, handler);
       if (this.#settling >= LEASE_TASKS) await this.#allSettled();

@@ -1,5 +1,5 @@
 import { randomFillSync } from 'node:crypto';
-import { monotonicFactory } from 'ulid';
+import { encodeTime, ulid } from 'ulid';
 
 /** Time, randomness and timers for the queue. The simulator provides its own. */
 export interface Environment {
@@ -47,6 +47,8 @@ export async function within<T>(
   return Promise.race([work, over]).finally(cancel);
 }
 
+const COUNT_DIGITS = 4;
+const IDS_PER_MS = 32 ** COUNT_DIGITS;
 const POOL_BYTES = 8192;
 /** The longest timer in Node: it counts in 32 bits. After a longer wait, the caller must set the timer again. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
@@ -68,8 +70,8 @@ export function systemEnvironment(): Environment {
     used += bytes;
     return used - bytes;
   };
-  // By default, the factory asks the operating system for each character. That takes 72 µs for an id, instead of 1 µs.
-  const nextUlid = monotonicFactory(() => pool[take(1)]! / 256);
+  // By default, the library asks the operating system for each character. That takes 72 µs for an id, instead of 1 µs.
+  const nextUlid = risingUlids(() => pool[take(1)]! / 256);
   return {
     now: steadyClock(Date.now, () => performance.now()),
     monotonic: () => performance.now(),
@@ -87,6 +89,19 @@ export function systemEnvironment(): Environment {
       return () => clearTimeout(timer);
     },
     yieldToEventLoop: eventLoopYielder(),
+  };
+}
+
+/** Ids of one millisecond share 60 random bits, and end in a count. The library would encode each id anew. */
+function risingUlids(random: () => number): (at: number) => string {
+  let [time, start, count] = [0, '', IDS_PER_MS];
+  return (at) => {
+    if (at > time || count === IDS_PER_MS) {
+      time = Math.max(at, time + 1);
+      start = ulid(time, random).slice(0, -COUNT_DIGITS);
+      count = 0;
+    }
+    return start + encodeTime(count++, COUNT_DIGITS);
   };
 }
 

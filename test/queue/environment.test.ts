@@ -1,3 +1,4 @@
+import { decodeTime, isValid } from 'ulid';
 import { describe, expect, it } from 'vitest';
 import { steadyClock, systemEnvironment } from '../../src/queue/environment.ts';
 
@@ -8,6 +9,14 @@ describe('a token', () => {
     for (const one of tokens) expect(one).toMatch(/^\w[\w-]{21}$/);
     expect(new Set(tokens).size).toBe(2_000);
   });
+});
+
+it('ids are ULIDs that rise, also within a millisecond and if the time goes back', () => {
+  const { ulid } = systemEnvironment();
+  const ids = [...Array.from({ length: 2_000 }, () => ulid(1_000)), ulid(999), ulid(1_001)];
+  expect(ids.every(isValid)).toBe(true);
+  expect([...new Set(ids)].sort()).toEqual(ids);
+  expect([ids[0]!, ids.at(-1)!].map(decodeTime)).toEqual([1_000, 1_001]);
 });
 
 describe('the steady clock', () => {
