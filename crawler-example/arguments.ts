@@ -135,6 +135,13 @@ export function buildCommand(): Command {
       DEFAULTS.leaseMs,
     )
     .option('--grace-ms <ms>', 'Time that running fetches have after Ctrl-C.', whole(0), DEFAULTS.graceMs)
+    .addOption(
+      new Option(
+        '--store <address>',
+        'Keep the queue here, such as cassandra://HOST/KEYSPACE (default: queue.db).',
+      ).conflicts('server'),
+    )
+    .option('--peer-address <host:port>', 'On Cassandra: where other crawlers reach this one.', DEFAULTS.peerAddress)
     .option('--server <url>', 'Use this queue server (default: a queue in this process).', serverUrl)
     .addOption(pemFile('--tls-ca <path>', 'CA certificates (PEM) for an https queue server.', 'EBBMARK_TLS_CA'))
     .addOption(
@@ -143,7 +150,7 @@ export function buildCommand(): Command {
     .addOption(
       pemFile('--tls-client-key <path>', 'Private key (PEM) of the client certificate.', 'EBBMARK_TLS_CLIENT_KEY'),
     )
-    .option('--topic-prefix <text>', 'On a queue server: prefix of the topics of this crawl.', DEFAULTS.topicPrefix)
+    .option('--topic-prefix <text>', 'Prefix of the topics of this crawl.', DEFAULTS.topicPrefix)
     .option('--allow-private', 'Also fetch from private and loopback addresses.', DEFAULTS.allowPrivate)
     .addOption(
       new Option(

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { keyFromEnvironment } from '../src/client/index.ts';
 import { REFUSED } from './address-guard.ts';
 import { Fetcher } from './fetch.ts';
-import { EmbeddedFrontier, type Frontier } from './frontier.ts';
+import { type Frontier, openFrontier } from './frontier.ts';
 import { HttpFrontier } from './frontier-http.ts';
 import { Gate } from './gate.ts';
 import { type CrawlOptions, type CrawlSettings, userAgentOf, withDefaults } from './options.ts';
@@ -36,13 +36,15 @@ export async function crawl(options: CrawlOptions): Promise<CrawlSummary> {
   for (const seed of seeds) scope.admit(seed);
 
   mkdirSync(options.dataDir, { recursive: true });
+  const store = settings.store ?? `sqlite:${join(options.dataDir, 'queue.db')}`;
+  const { peerAddress, topicPrefix } = settings;
   const frontier: Frontier =
     settings.server === null
-      ? await EmbeddedFrontier.open(join(options.dataDir, 'queue.db'), options.log)
+      ? await openFrontier({ store, peerAddress, ...(options.log && { log: options.log }) }, topicPrefix)
       : new HttpFrontier({
           server: settings.server,
           key: keyFromEnvironment(),
-          prefix: settings.topicPrefix,
+          prefix: topicPrefix,
           patienceMs: PATIENCE_MS,
           tls: settings.serverTls,
         });
@@ -77,7 +79,7 @@ async function crawlWith(parts: CrawlParts): Promise<CrawlSummary> {
   pages.forgetUnreached(settings.attempts);
   const stats = newStats(pages.totals().states.stored);
   const politeness = new Politeness(pages, frontier, { ...settings, maxAttempts: settings.attempts });
-  const outbox = new Outbox(frontier, politeness, stats);
+  const outbox = new Outbox(frontier, stats);
   const robots = new Robots(pages, fetcher, {
     token: settings.product,
     retryMs: settings.backoffMs,
@@ -87,7 +89,7 @@ async function crawlWith(parts: CrawlParts): Promise<CrawlSummary> {
   const gate = new Gate({ robots, politeness, scope, outbox, sitemaps: settings.sitemaps, ended: ended.signal });
   const worker = new Worker({ settings, pages, fetcher, gate, outbox, politeness, scope, stats });
 
-  await politeness.restore();
+  await politeness.start();
   const seed = { kind: 'page', depth: 0, referrer: null, hops: 0, seed: true, lastModified: null } as const;
   // If a start page failed in an earlier run, the caller has probably removed the cause: try it again.
   const isUnreached = (url: string): boolean => ['failed', 'refused'].includes(pages.page(url)?.state ?? '');

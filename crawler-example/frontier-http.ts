@@ -9,12 +9,13 @@ import type {
   SettleResult,
   TaskInput,
   TlsCredentials,
-  TopicPage,
+  TopicCounts,
+  TopicInfo,
 } from '../src/index.ts';
-import { type Frontier, type FrontierCounts, sumTopics } from './frontier.ts';
+import type { Frontier } from './frontier.ts';
 
-/** A lease call may wait for as long as it asked for, and then some. */
-const GRACE_MS = 10_000;
+/** Longer than any call asks the server to wait. */
+const TIMEOUT_MS = 30_000;
 
 /** One task of an enqueue whose every task was refused. */
 interface TaskRefusal {
@@ -78,7 +79,7 @@ export class HttpFrontier implements Frontier {
     }
   }
 
-  async lease({ signal, ...request }: LeaseRequest): Promise<readonly LeasedTask[]> {
+  async lease({ signal, ...request }: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const topics = [`${this.#options.prefix}*`];
     const { tasks } = await this.#call<{ tasks: LeasedTask[] }>('POST', '/v1/leases', { ...request, topics }, signal);
     return tasks.map((task) => ({ ...task, topic: task.topic.slice(this.#options.prefix.length) }));
@@ -92,12 +93,13 @@ export class HttpFrontier implements Frontier {
     await this.#call('PUT', this.#topic(host), patch);
   }
 
-  counts(): Promise<FrontierCounts> {
-    return sumTopics((after) => {
-      const query = new URLSearchParams({ limit: '1000', prefix: this.#options.prefix });
-      if (after !== undefined) query.set('after', after);
-      return this.#call<TopicPage>('GET', `/v1/topics?${query}`);
-    });
+  async counts(): Promise<TopicCounts> {
+    return (await this.#call<TopicInfo>('GET', this.#topic('*'))).counts;
+  }
+
+  async drained(timeoutMs: number, signal: AbortSignal): Promise<boolean> {
+    const path = `${this.#topic('*')}?drainedWaitMs=${timeoutMs}`;
+    return (await this.#call<{ drained: boolean }>('GET', path, undefined, signal)).drained;
   }
 
   async close(): Promise<void> {
@@ -123,13 +125,12 @@ export class HttpFrontier implements Frontier {
   }
 
   async #once<T>(method: 'GET' | 'POST' | 'PUT', path: string, body?: object, signal?: AbortSignal): Promise<T> {
-    const waitMs = body !== undefined && 'waitMs' in body ? Number(body.waitMs) : 0;
     const response = await this.#agent.request({
       origin: this.#origin,
       path: this.#path + path,
       method,
-      headersTimeout: waitMs + GRACE_MS,
-      bodyTimeout: GRACE_MS,
+      headersTimeout: TIMEOUT_MS,
+      bodyTimeout: TIMEOUT_MS,
       ...(signal && { signal }),
       headers: {
         ...(this.#options.key !== null && { authorization: `Bearer ${this.#options.key}` }),

@@ -1,46 +1,45 @@
 /**
- * The frontier: the addresses still to be fetched, which is to say the queue. A topic a host, so that the queue's
- * limits are the crawler's politeness; the normalised URL as message id, so that no page is enqueued twice.
- * A port with two implementations: the queue inside this process (here), and a server (frontier-http.ts).
+ * The frontier is the queue of pages to fetch. Each host has a topic, so the limits of the queue keep the crawler polite.
+ * The URL is the message id, so no page is enqueued twice.
  */
+import type { Backend } from '../src/client/index.ts';
 import {
   type EnqueueResult,
-  type LeasedTask,
-  type LeaseRequest,
+  type OpenOptions,
   openQueue,
-  type Queue,
-  type QueueLogger,
   type SettingsPatch,
-  type SettleRequest,
-  type SettleResult,
   type TaskInput,
-  type TopicPage,
+  type TopicCounts,
 } from '../src/index.ts';
 
-export interface FrontierCounts {
-  readonly ready: number;
-  readonly delayed: number;
-  readonly leased: number;
-  readonly dead: number;
-  /** Hosts with something to do, or dead letters. */
-  readonly hosts: number;
-}
-
-export interface Frontier {
+/** The topics of one crawl, in this process (`openFrontier`) or on a server (`HttpFrontier`). */
+export interface Frontier extends Pick<Backend, 'lease' | 'settle'> {
   /** Resolves once the tasks are on disk. At most 1,000 at once. */
   enqueue(host: string, tasks: readonly TaskInput[]): Promise<readonly EnqueueResult[]>;
-  /** Up to `max` tasks of any host of this crawl; `topic` of each is the host. */
-  lease(
-    request: Pick<LeaseRequest, 'max' | 'waitMs' | 'leaseMs' | 'worker' | 'signal'>,
-  ): Promise<readonly LeasedTask[]>;
-  settle(request: SettleRequest): Promise<SettleResult>;
-  configure(host: string, patch: SettingsPatch): Promise<void>;
-  /** Over all hosts of this crawl. */
-  counts(): Promise<FrontierCounts>;
+  /** @param host `*` for all hosts, also those that are still unknown */
+  configure(host: string, patch: SettingsPatch): Promise<unknown>;
+  counts(): Promise<TopicCounts>;
+  /** Resolves to true once no crawler has work left, or to false after `timeoutMs`. */
+  drained(timeoutMs: number, signal: AbortSignal): Promise<boolean>;
   close(): Promise<void>;
 }
 
-/** What tells what a frontier's task is; the queue keeps it as JSON. */
+/** Opens the queue in this process. On Cassandra, all processes with the same keyspace and prefix share the crawl. */
+export async function openFrontier(options: OpenOptions, prefix: string): Promise<Frontier> {
+  const queue = await openQueue(options);
+  const all = `${prefix}*`;
+  return {
+    enqueue: (host, tasks) => queue.enqueue(prefix + host, tasks),
+    lease: (request) => queue.lease({ ...request, topics: [all] }),
+    settle: (request) => queue.settle(request),
+    configure: (host, patch) => queue.configure(prefix + host, patch),
+    counts: async () => (await queue.topic(all)).counts,
+    drained: (timeoutMs, signal) => queue.drained(all, { timeoutMs, signal }),
+    close: () => queue.stop(),
+  };
+}
+
+/** The payload of a task. */
 export interface FrontierTask {
   readonly kind: 'page' | 'sitemap';
   readonly url: string;
@@ -76,7 +75,7 @@ export const toInput = (task: FrontierTask, sitemapPriority: number | null = nul
 });
 
 /** Reads a task back; null where it isn't one of ours. */
-export function readTask(payload: LeasedTask['payload']): FrontierTask | null {
+export function readTask(payload: unknown): FrontierTask | null {
   if (payload === null || typeof payload !== 'object') return null;
   const { kind, url, depth, referrer, hops, seed, lastModified } = payload as Readonly<Record<string, unknown>>;
   if ((kind !== 'page' && kind !== 'sitemap') || typeof url !== 'string' || !URL.canParse(url)) return null;
@@ -93,59 +92,3 @@ export function readTask(payload: LeasedTask['payload']): FrontierTask | null {
 }
 
 const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && (value as number) >= 0;
-
-/** Adds up the pages of a list of topics. */
-export async function sumTopics(list: (after: string | undefined) => Promise<TopicPage>): Promise<FrontierCounts> {
-  const sum = { ready: 0, delayed: 0, leased: 0, dead: 0, hosts: 0 };
-  let after: string | undefined;
-  do {
-    const page = await list(after);
-    for (const { counts } of page.topics) {
-      sum.ready += counts.ready;
-      sum.delayed += counts.delayed;
-      sum.leased += counts.leased;
-      sum.dead += counts.dead;
-      if (counts.ready + counts.delayed + counts.leased + counts.dead > 0) sum.hosts++;
-    }
-    after = page.after;
-  } while (after !== undefined);
-  return sum;
-}
-
-/** The queue in this process. */
-export class EmbeddedFrontier implements Frontier {
-  readonly #queue: Queue;
-
-  private constructor(queue: Queue) {
-    this.#queue = queue;
-  }
-
-  /** @param path of the queue's file, which holds this crawl alone */
-  static async open(path: string, log?: QueueLogger): Promise<EmbeddedFrontier> {
-    return new EmbeddedFrontier(await openQueue({ store: `sqlite:${path}`, ...(log && { log }) }));
-  }
-
-  enqueue(host: string, tasks: readonly TaskInput[]): Promise<readonly EnqueueResult[]> {
-    return this.#queue.enqueue(host, tasks);
-  }
-
-  lease(request: LeaseRequest): Promise<readonly LeasedTask[]> {
-    return this.#queue.lease(request);
-  }
-
-  settle(request: SettleRequest): Promise<SettleResult> {
-    return this.#queue.settle(request);
-  }
-
-  async configure(host: string, patch: SettingsPatch): Promise<void> {
-    await this.#queue.configure(host, patch);
-  }
-
-  counts(): Promise<FrontierCounts> {
-    return sumTopics((after) => this.#queue.topics({ limit: 1_000, ...(after !== undefined && { after }) }));
-  }
-
-  close(): Promise<void> {
-    return this.#queue.stop();
-  }
-}

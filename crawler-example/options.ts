@@ -39,11 +39,15 @@ export interface CrawlSettings {
   readonly product: string;
   /** An address at which a site's owner reaches the crawler's; part of the user agent. */
   readonly contact: string | null;
+  /** The store of the queue in this process. Null: `queue.db` in the data directory. */
+  readonly store: string | null;
+  /** On Cassandra: the address and port at which the other crawlers reach this one. */
+  readonly peerAddress: string;
   /** A queue server. Null: the queue runs in this process. */
   readonly server: string | null;
   /** For a server of https: who signed its certificate, and the one to show to it. */
   readonly serverTls: TlsCredentials;
-  /** On a server: what the topics of this crawl begin with. */
+  /** The prefix of the topics of this crawl. */
   readonly topicPrefix: string;
   /** How long tasks in hand may run on once the crawl is asked to stop. */
   readonly graceMs: number;
@@ -82,6 +86,8 @@ export const DEFAULTS: CrawlSettings = {
   resolve: [],
   product: 'ebbmark-crawler',
   contact: null,
+  store: null,
+  peerAddress: '127.0.0.1:0',
   server: null,
   serverTls: {},
   topicPrefix: 'crawl/',

@@ -1,6 +1,5 @@
 import { LRUCache } from 'lru-cache';
 import { type Frontier, type FrontierTask, toInput } from './frontier.ts';
-import type { Politeness } from './politeness.ts';
 import type { Stats } from './progress.ts';
 import { hostOf } from './url.ts';
 
@@ -21,13 +20,11 @@ export interface Link {
 /** Puts links into their hosts' topics. The queue's dedup decides; what is remembered here only spares calls. */
 export class Outbox {
   readonly #frontier: Frontier;
-  readonly #politeness: Politeness;
   readonly #stats: Stats;
   readonly #known = new LRUCache<string, true>({ max: KNOWN });
 
-  constructor(frontier: Frontier, politeness: Politeness, stats: Stats) {
+  constructor(frontier: Frontier, stats: Stats) {
     this.#frontier = frontier;
-    this.#politeness = politeness;
     this.#stats = stats;
   }
 
@@ -46,7 +43,6 @@ export class Outbox {
   }
 
   async #sendTo(host: string, links: readonly (readonly [string, Link])[]): Promise<void> {
-    await this.#politeness.prepare(host);
     for (let i = 0; i < links.length; i += CHUNK) {
       const chunk = links.slice(i, i + CHUNK);
       const inputs = chunk.map(([, { task, sitemapPriority, again }]) => ({

@@ -54,8 +54,6 @@ export interface RobotsRow {
 export interface HostRow {
   readonly host: string;
   readonly delayMs: number;
-  /** The settings its topic was given, as JSON; null before. */
-  readonly settings: string | null;
   /** Taken into the scope because a seed redirected there. */
   readonly admitted: number;
 }
@@ -75,7 +73,7 @@ const SCHEMA = `
     expiresAt INTEGER NOT NULL, failures INTEGER NOT NULL
   ) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS hosts (
-    host TEXT PRIMARY KEY, delayMs INTEGER NOT NULL, settings TEXT, admitted INTEGER NOT NULL DEFAULT 0
+    host TEXT PRIMARY KEY, delayMs INTEGER NOT NULL, admitted INTEGER NOT NULL DEFAULT 0
   ) WITHOUT ROWID;
   PRAGMA user_version = 1;`;
 
@@ -234,7 +232,7 @@ export class Pages {
   }
 
   putHost(row: HostRow): void {
-    this.#prepare(`INSERT OR REPLACE INTO hosts ${columns('host, delayMs, settings, admitted')}`).run(row);
+    this.#prepare(`INSERT OR REPLACE INTO hosts ${columns('host, delayMs, admitted')}`).run(row);
   }
 
   close(): void {

@@ -11,28 +11,15 @@ export interface PolitenessOptions {
   readonly delayMs: number;
   /** Fetches from one host at the same time. Null: 1 where there is a pause, any number where there is none. */
   readonly perHost: number | null;
-  readonly leaseMs: number;
   readonly maxAttempts: number;
   /** Before the second attempt, in milliseconds; doubles with every further one. */
   readonly backoffMs: number;
 }
 
-/** Settings of a host's topic. */
-export const topicSettings = (options: PolitenessOptions, delayMs: number): SettingsPatch => ({
-  leaseMs: options.leaseMs,
-  maxAttempts: options.maxAttempts,
-  backoffMs: options.backoffMs,
-  maxInFlight: options.perHost ?? (delayMs > 0 ? 1 : null),
-  cooldownMs: delayMs > 0 ? delayMs : null,
-  // A crawl asks for each page once, however long it takes.
-  dedupWindowMs: null,
-});
-
 export class Politeness {
   readonly #pages: Pages;
   readonly #frontier: Frontier;
   readonly #options: PolitenessOptions;
-  readonly #configuring = new Map<string, Promise<void>>();
   readonly #blocked = new Map<string, number>();
 
   constructor(pages: Pages, frontier: Frontier, options: PolitenessOptions) {
@@ -41,31 +28,11 @@ export class Politeness {
     this.#options = options;
   }
 
-  /** Gives all hosts known from an earlier run the limits that hold now. */
-  async restore(): Promise<void> {
-    for (const row of this.#pages.hosts()) if (row.settings !== null) await this.prepare(row.host);
-  }
-
-  /** Makes sure that a host's topic has its settings; to be called before anything is put into it. */
-  async prepare(host: string): Promise<void> {
-    // A change may come up while another is on its way.
-    for (;;) {
-      const row = this.#row(host);
-      const delayMs = Math.max(this.#options.delayMs, row.delayMs);
-      const settings = topicSettings(this.#options, delayMs);
-      if (row.settings === JSON.stringify(settings)) return;
-      const running = this.#configuring.get(host) ?? this.#configure(host, settings);
-      await running;
-    }
-  }
-
-  #configure(host: string, settings: SettingsPatch): Promise<void> {
-    const running = this.#frontier
-      .configure(host, settings)
-      .then(() => this.#pages.putHost({ ...this.#row(host), settings: JSON.stringify(settings) }))
-      .finally(() => this.#configuring.delete(host));
-    this.#configuring.set(host, running);
-    return running;
+  /** Sets the limits of all hosts. Call this before the first enqueue. */
+  async start(): Promise<void> {
+    const { delayMs, maxAttempts, backoffMs } = this.#options;
+    // A crawl asks for each page once, however long it takes.
+    await this.#frontier.configure('*', { ...this.#pace(delayMs), maxAttempts, backoffMs, dedupWindowMs: null });
   }
 
   /**
@@ -75,12 +42,15 @@ export class Politeness {
   async slowDown(host: string, crawlDelayMs: number): Promise<void> {
     const row = this.#row(host);
     if (crawlDelayMs > row.delayMs) this.#pages.putHost({ ...row, delayMs: crawlDelayMs });
-    await this.prepare(host);
+    const delayMs = this.#delayMs(host);
+    await this.#frontier.configure(host, this.#pace(delayMs));
+    // This call may have overwritten a longer pause that another origin has just set.
+    if (this.#delayMs(host) > delayMs) await this.slowDown(host, crawlDelayMs);
   }
 
   /** Whether fetches from a host are spaced. */
   isSpaced(host: string): boolean {
-    return Math.max(this.#options.delayMs, this.#row(host).delayMs) > 0;
+    return this.#delayMs(host) > 0;
   }
 
   /** Nothing is fetched from a host before this time, in milliseconds since 1970. A later time given before stands. */
@@ -91,7 +61,15 @@ export class Politeness {
     await this.#frontier.configure(host, { blockedUntil: until });
   }
 
+  #pace(delayMs: number): SettingsPatch {
+    return { maxInFlight: this.#options.perHost ?? (delayMs > 0 ? 1 : null), cooldownMs: delayMs || null };
+  }
+
+  #delayMs(host: string): number {
+    return Math.max(this.#options.delayMs, this.#row(host).delayMs);
+  }
+
   #row(host: string): HostRow {
-    return this.#pages.host(host) ?? { host, delayMs: 0, settings: null, admitted: 0 };
+    return this.#pages.host(host) ?? { host, delayMs: 0, admitted: 0 };
   }
 }

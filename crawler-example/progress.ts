@@ -1,5 +1,5 @@
 import { Presets, SingleBar } from 'cli-progress';
-import type { FrontierCounts } from './frontier.ts';
+import type { TopicCounts } from '../src/index.ts';
 import type { PageState } from './pages.ts';
 
 /** Counters of this run; `stored` alone counts earlier runs too. */
@@ -29,7 +29,7 @@ export const newStats = (stored: number): Stats => ({
 
 export interface Progress {
   readonly stats: Readonly<Stats>;
-  readonly counts: FrontierCounts;
+  readonly counts: TopicCounts;
   readonly inHand: number;
   /** Since the start of this run. */
   readonly elapsedMs: number;
@@ -84,7 +84,6 @@ export function lineOf({ stats, counts, inHand, rate, elapsedMs }: Progress): st
     `${waiting} waiting${counts.delayed > 0 ? ` (${counts.delayed} delayed)` : ''}`,
     `${inHand} in flight`,
     `${stats.errors} errors`,
-    `${counts.hosts} hosts busy`,
   ].join('  ');
 }
 

@@ -1,16 +1,13 @@
-import type { LeasedTask, SettleRequest } from '../src/index.ts';
+import { Client, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../src/client/index.ts';
 import type { Frontier } from './frontier.ts';
-import { LeaseKeeper } from './lease-keeper.ts';
 import type { CrawlOptions, CrawlSettings } from './options.ts';
 import type { CrawlSummary, Stats } from './progress.ts';
 import type { Verdict, Worker } from './worker.ts';
 
-/** How long one lease call waits for a task. The crawl notices its end with this delay. */
-const WAIT_MS = 500;
-/** The wait of the last call, which confirms that no tasks are left. */
-const LAST_WAIT_MS = 50;
+/** How long one call waits for the end of the crawl. */
+const WAIT_MS = 20_000;
 
-/** Leases tasks for the workers, within the limits, until the crawl is over. */
+/** Gives tasks to the worker until the crawl is over. The client leases them, and extends their leases. */
 export class Run {
   readonly #frontier: Frontier;
   readonly #worker: Worker;
@@ -19,10 +16,13 @@ export class Run {
   readonly #options: CrawlOptions;
   /** Ends the fetches that workers share, after the grace time. */
   readonly #ended: AbortController;
-  readonly #keeper: LeaseKeeper;
-  readonly #inHand = new Set<Promise<void>>();
+  /** Aborted when the run takes no further tasks. */
+  readonly #stopping = new AbortController();
+  readonly #inHand = new Set<AbortController>();
   readonly #startedAt = performance.now();
-  #failure: Error | null = null;
+  /** Slots that wait for a task, or work on one. */
+  #busy = 0;
+  #outcome: CrawlSummary['reason'] | Error | null = null;
 
   constructor(
     frontier: Frontier,
@@ -38,7 +38,6 @@ export class Run {
     this.#settings = settings;
     this.#options = options;
     this.#ended = ended;
-    this.#keeper = new LeaseKeeper(frontier, settings.leaseMs);
   }
 
   get elapsedMs(): number {
@@ -46,88 +45,79 @@ export class Run {
   }
 
   async untilEnd(): Promise<CrawlSummary['reason']> {
-    this.#keeper.start();
-    const stopReports = this.#report();
-    try {
-      const reason = await this.#loop();
-      await this.#letFinish();
-      if (this.#failure !== null) throw this.#failure;
-      return reason;
-    } finally {
-      await this.#letFinish();
-      this.#ended.abort();
-      await stopReports();
-      await this.#keeper.stop();
-    }
-  }
-
-  async #loop(): Promise<CrawlSummary['reason']> {
-    const { concurrency, maxPages, leaseMs } = this.#settings;
+    const { concurrency, leaseMs, graceMs } = this.#settings;
     const { signal } = this.#options;
-    let idle = 0;
-    while (!signal?.aborted && this.#failure === null) {
-      const missing = maxPages === null ? Number.POSITIVE_INFINITY : maxPages - this.#stats.stored;
-      if (missing <= 0) return 'max-pages';
-      // Each running task counts as one page, so that the crawl never stores more than `maxPages`.
-      const max = Math.min(concurrency, missing, 1_000) - this.#inHand.size;
-      if (max <= 0) {
-        await Promise.race(this.#inHand);
-        continue;
-      }
-      const request = { max, waitMs: idle > 0 ? LAST_WAIT_MS : WAIT_MS, leaseMs, worker: `crawler ${process.pid}` };
-      const tasks = await this.#lease({ ...request, ...(signal && { signal }) });
-      for (const task of tasks) this.#take(task);
-      idle = tasks.length === 0 && this.#inHand.size === 0 && (await this.#isEmpty()) ? idle + 1 : 0;
-      // Twice, because the counts of many topics are not taken at the same moment.
-      if (idle >= 2) return 'empty';
-    }
-    return 'stopped';
+    if (signal?.aborted) return 'stopped';
+    const client = clientOf(this.#frontier);
+    // A task that is leased ahead would keep other crawlers from its host.
+    const subscriber = client.subscriber('*', { leaseMs, prefetch: 0 });
+    let grace: NodeJS.Timeout | undefined;
+    this.#stopping.signal.addEventListener('abort', () => {
+      subscriber.startDraining();
+      grace = setTimeout(() => this.#abortWork(), graceMs);
+    });
+    signal?.addEventListener('abort', () => this.#stop('stopped'), { signal: this.#stopping.signal });
+
+    const stopReports = this.#report();
+    const fail = (error: Error): void => this.#stop(error);
+    const watching = this.#watch().catch(fail);
+    const tasks = subscriber[Symbol.asyncIterator]();
+    await Promise.all(Array.from({ length: concurrency }, () => this.#slot(tasks).catch(fail)));
+    this.#stop('max-pages');
+    clearTimeout(grace);
+    this.#abortWork();
+    client.close();
+    await Promise.all([watching, stopReports()]);
+    if (this.#outcome instanceof Error) throw this.#outcome;
+    return this.#outcome!;
   }
 
-  async #lease(request: Parameters<Frontier['lease']>[0]): Promise<readonly LeasedTask[]> {
+  /** The first reason counts, unless an error follows it. */
+  #stop(outcome: CrawlSummary['reason'] | Error): void {
+    if (outcome instanceof Error && !(this.#outcome instanceof Error)) this.#outcome = outcome;
+    this.#outcome ??= outcome;
+    this.#stopping.abort();
+  }
+
+  /** Stops the run when no crawler has work left. */
+  async #watch(): Promise<void> {
+    const { signal } = this.#stopping;
     try {
-      return await this.#frontier.lease(request);
+      while (!signal.aborted) if (await this.#frontier.drained(WAIT_MS, signal)) this.#stop('empty');
     } catch (error) {
-      if (request.signal?.aborted) return [];
-      throw error;
+      if (!signal.aborted) throw error;
     }
   }
 
-  async #isEmpty(): Promise<boolean> {
-    const { ready, delayed, leased } = await this.#frontier.counts();
-    return ready + delayed + leased === 0;
+  async #slot(tasks: AsyncIterator<Task>): Promise<void> {
+    // Each busy slot counts as one page, so that the crawl never stores more than `maxPages`.
+    while (this.#stats.stored + this.#busy < (this.#settings.maxPages ?? Number.POSITIVE_INFINITY)) {
+      this.#busy++;
+      const next = await tasks.next();
+      if (next.done) return;
+      await this.#carryOut(next.value);
+      this.#busy--;
+    }
   }
 
-  #take(task: LeasedTask): void {
-    const work = this.#carryOut(task)
-      .catch((error: Error) => {
-        this.#failure ??= error;
-      })
-      .finally(() => this.#inHand.delete(work));
+  async #carryOut(task: Task): Promise<void> {
+    const work = new AbortController();
+    task.signal.addEventListener('abort', () => work.abort());
     this.#inHand.add(work);
-  }
-
-  async #carryOut(task: LeasedTask): Promise<void> {
-    const { leaseId } = task;
-    const signal = this.#keeper.hold(leaseId);
-    let verdict: Verdict;
     try {
-      verdict = await this.#worker.work(task, signal);
+      await settle(task, await this.#worker.work(task, work.signal));
+    } catch (error) {
+      if (!(error instanceof QueueError && error.code === 'lease-lost')) throw error;
+      this.#stats.lost++;
     } finally {
-      this.#keeper.drop(leaseId);
+      this.#inHand.delete(work);
     }
-    const answer = await this.#frontier.settle(toSettle(leaseId, verdict));
-    for (const item of [...answer.ack, ...answer.nack, ...answer.release]) if (!item.ok) this.#stats.lost++;
   }
 
-  /** Waits for running tasks. After the grace time it aborts them, and their workers give them back. */
-  async #letFinish(): Promise<void> {
-    const timer = setTimeout(() => {
-      this.#ended.abort();
-      this.#keeper.abortAll();
-    }, this.#settings.graceMs);
-    await Promise.all(this.#inHand);
-    clearTimeout(timer);
+  /** Aborts all fetches. The worker gives their tasks back. */
+  #abortWork(): void {
+    this.#ended.abort();
+    for (const work of this.#inHand) work.abort();
   }
 
   /** Starts progress reports. @returns a function that sends the last one and stops */
@@ -145,7 +135,7 @@ export class Run {
       const { maxPages } = this.#settings;
       onProgress({ stats: this.#stats, counts, inHand: this.#inHand.size, elapsedMs, rate, maxPages });
     };
-    // The loop meets the same error, and reports it.
+    // The slots meet the same error, and report it.
     const start = (): Promise<void> =>
       (running ??= once()
         .catch(() => {})
@@ -161,17 +151,20 @@ export class Run {
   }
 }
 
-function toSettle(leaseId: string, verdict: Verdict): SettleRequest {
-  switch (verdict.kind) {
-    case 'ack':
-      return { ack: [{ leaseId }] };
-    case 'release':
-      return { release: [{ leaseId }] };
-    case 'dead':
-      return { nack: [{ leaseId, reason: verdict.reason, dead: true }] };
-    case 'retry': {
-      const { delayMs, reason } = verdict;
-      return { nack: [{ leaseId, reason, ...(delayMs !== undefined && { delayMs }) }] };
-    }
-  }
+const clientOf = (frontier: Frontier): Client => {
+  const unused = (): Promise<never> => Promise.reject(new Error('this client only subscribes'));
+  return new Client({
+    lease: (request) => frontier.lease(request),
+    settle: (request) => frontier.settle(request),
+    enqueue: unused,
+    task: unused,
+  });
+};
+
+function settle(task: Task, verdict: Verdict): Promise<void> {
+  if (verdict.kind === 'ack') return task.success();
+  if (verdict.kind === 'release') return task.release();
+  if (verdict.kind === 'dead') return task.fail(new UnrecoverableError(verdict.reason));
+  const { delayMs, reason } = verdict;
+  return task.fail(delayMs === undefined ? reason : new RetryAfterError(delayMs, reason));
 }

@@ -2,7 +2,7 @@
  * Works on one task. It stores the links in the queue first, then the page's row, then acknowledges the task. A crash in
  * between repeats the task, and loses nothing.
  */
-import type { LeasedTask } from '../src/index.ts';
+import type { Task } from '../src/client/index.ts';
 import type { FetchedResponse, Fetcher, FetchFailure } from './fetch.ts';
 import { type FrontierTask, readTask } from './frontier.ts';
 import { type Gate, sitemapTask } from './gate.ts';
@@ -64,7 +64,7 @@ export class Worker {
   }
 
   /** @param signal ends the work: the lease is lost, or the crawl stops */
-  async work(leased: LeasedTask, signal: AbortSignal): Promise<Verdict> {
+  async work(leased: Task, signal: AbortSignal): Promise<Verdict> {
     const { pages, settings, fetcher, gate, stats } = this.#parts;
     const task = readTask(leased.payload);
     if (task === null) return { kind: 'dead', reason: 'not a task of this crawler' };
@@ -170,7 +170,7 @@ export class Worker {
     if (task.hops >= settings.maxRedirects) return this.#fail(job, got, 'failed', 'too many redirects');
     // example.org redirects to www.example.org: the caller means both.
     if (task.seed && !scope.allows(target, task.depth)) {
-      const known = pages.host(hostOf(target)) ?? { host: hostOf(target), delayMs: 0, settings: null };
+      const known = pages.host(hostOf(target)) ?? { host: hostOf(target), delayMs: 0 };
       pages.putHost({ ...known, admitted: 1 });
       scope.admit(target);
     }

@@ -77,7 +77,7 @@ describe('the frontier on a server', () => {
     }
     // Another crawl's topics are none of ours.
     await queue.enqueue('other', { payload: 1 });
-    expect(await it.counts()).toEqual({ ready: 4, delayed: 0, leased: 0, dead: 0, hosts: 4 });
+    expect(await it.counts()).toEqual({ ready: 4, delayed: 0, leased: 0, dead: 0 });
     const leased = await it.lease({ max: 10, waitMs: 1_000, leaseMs: 5_000 });
     expect(leased.map(({ topic }) => topic).sort()).toEqual([...hosts].sort());
     expect(leased.map(({ payload }) => payload)).toContainEqual(pageTask('http://a.org/'));
@@ -105,7 +105,7 @@ describe('the frontier on a server', () => {
     let away = 2;
     const proxy = await serve((request, response) => {
       if (away-- > 0) request.socket.destroy();
-      else send(response, { headers: { 'content-type': 'application/json' }, body: '{"topics": []}' });
+      else send(response, { headers: { 'content-type': 'application/json' }, body: '{"counts": {"ready": 0}}' });
     });
     open.unshift(proxy);
     expect(await frontier(proxy.origin).counts()).toMatchObject({ ready: 0 });

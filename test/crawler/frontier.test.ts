@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type FrontierTask, priorityOf, readTask, sumTopics, toInput } from '../../crawler-example/frontier.ts';
+import { type FrontierTask, priorityOf, readTask, toInput } from '../../crawler-example/frontier.ts';
 
 const TASK: FrontierTask = {
   kind: 'page',
@@ -50,25 +50,5 @@ describe('the frontier', () => {
     { ...TASK, hops: 0.5 },
   ])("takes nobody else's task: %j", (payload) => {
     expect(readTask(payload)).toBeNull();
-  });
-
-  it('adds up the pages of a list of topics', async () => {
-    const topic = (name: string, ready: number) => ({
-      topic: name,
-      paused: false,
-      counts: { ready, delayed: 1, leased: 0, dead: 0 },
-    });
-    const pages = [
-      { topics: [topic('a', 1)], after: 'a' },
-      { topics: [], after: 'b' },
-      { topics: [topic('c', 2), { ...topic('d', 0), counts: { ready: 0, delayed: 0, leased: 0, dead: 0 } }] },
-    ];
-    const asked: (string | undefined)[] = [];
-    const sum = await sumTopics(async (after) => {
-      asked.push(after);
-      return pages[asked.length - 1]!;
-    });
-    expect(sum).toEqual({ ready: 3, delayed: 2, leased: 0, dead: 0, hosts: 2 });
-    expect(asked).toEqual([undefined, 'a', 'b']);
   });
 });

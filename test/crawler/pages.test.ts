@@ -76,8 +76,8 @@ describe('Pages', () => {
     pages.putRobots(robots);
     pages.putRobots({ ...robots, body: 'c' });
     expect(pages.robots('o')?.body).toBe('c');
-    pages.putHost({ host: 'h', delayMs: 1, settings: null, admitted: 1 });
-    expect([...pages.hosts()]).toEqual([{ host: 'h', delayMs: 1, settings: null, admitted: 1 }]);
+    pages.putHost({ host: 'h', delayMs: 1, admitted: 1 });
+    expect([...pages.hosts()]).toEqual([{ host: 'h', delayMs: 1, admitted: 1 }]);
     expect(pages.host('x')).toBeUndefined();
   });
 });

@@ -11,7 +11,7 @@ import {
 
 const PROGRESS: Progress = {
   stats: { ...newStats(120), errors: 2 },
-  counts: { ready: 30, delayed: 4, leased: 3, dead: 1, hosts: 7 },
+  counts: { ready: 30, delayed: 4, leased: 3, dead: 1 },
   inHand: 3,
   elapsedMs: 3_723_000,
   rate: 12.34,
@@ -29,9 +29,7 @@ function newStream(isTTY: boolean): { readonly stream: NodeJS.WriteStream; reado
 
 describe('progress', () => {
   it('is a line', () => {
-    expect(lineOf(PROGRESS)).toBe(
-      '1:02:03  120 pages  12.3/s  34 waiting (4 delayed)  3 in flight  2 errors  7 hosts busy',
-    );
+    expect(lineOf(PROGRESS)).toBe('1:02:03  120 pages  12.3/s  34 waiting (4 delayed)  3 in flight  2 errors');
   });
 
   it('is written line by line where there is no terminal', () => {
