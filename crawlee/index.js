@@ -47,6 +47,8 @@ export class EbbmarkRequestManager {
   #working = new Map();
   /** Leased, and not handed out yet. @type {Leased[]} */
   #ahead = [];
+  /** Whether the crawler has asked for a request since the last extension. */
+  #hasAsked = false;
   /** Sets the limits of all sites, with the first request that goes out. @type {Promise<void> | null} */
   #opening = null;
   /** The highest priority that waits, by topic, if something was put in front there. @type {Map<string, number>} */
@@ -226,6 +228,7 @@ export class EbbmarkRequestManager {
 
   /** Leases as many requests ahead as the crawler works on, so that other crawlers have something to do, too. */
   async #lookAhead() {
+    this.#hasAsked = true;
     if (this.#ahead.length > 0) return;
     this.#leasing ??= this.#lease().finally(() => {
       this.#leasing = null;
@@ -245,6 +248,12 @@ export class EbbmarkRequestManager {
   }
 
   async #extend() {
+    // Crawlee does not tell the manager that it has stopped, and its process may live on.
+    if (!this.#hasAsked && this.#ahead.length > 0) {
+      const release = this.#ahead.splice(0).map(({ leaseId }) => ({ leaseId }));
+      void this.#call('POST', '/v1/leases/settle', { release }).catch(() => {});
+    }
+    this.#hasAsked = false;
     const held = [...this.#working.values(), ...this.#ahead];
     if (held.length === 0 && this.#timer !== null) {
       clearInterval(this.#timer);
@@ -356,18 +365,20 @@ export class EbbmarkRequestManager {
     for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
       /** @type {Response} */
       let response;
+      /** @type {string} */
+      let text;
       try {
         response = await fetch(this.url + path, {
           method,
           headers: { ...this.headers, ...(body !== undefined && { 'content-type': 'application/json' }) },
           ...(body !== undefined && { body: JSON.stringify(body) }),
         });
+        text = await response.text();
       } catch (error) {
         if (pauseMs === 100) console.warn(`${this.url} cannot be reached: ${error}; will retry until it answers`);
         await sleep(pauseMs * (0.5 + Math.random() / 2));
         continue;
       }
-      const text = await response.text();
       if (response.ok) return text === '' ? null : JSON.parse(text);
       if (response.status !== 429 && response.status < 500) throw new Error(`${method} ${path}: ${text}`);
       await sleep(pauseMs * (0.5 + Math.random() / 2));

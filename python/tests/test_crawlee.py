@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -34,7 +35,6 @@ def folder(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.fixture
 def in_queue(topic: str) -> Callable[[Callable[[RequestQueue], Awaitable[None]]], None]:
     """Runs a coroutine with a new queue."""
-    import asyncio
 
     def run(use: Callable[[RequestQueue], Awaitable[None]]) -> None:
         async def main() -> None:
@@ -104,6 +104,17 @@ def test_requests_in_front(in_queue: Callable[..., None]) -> None:
         assert [name async for name in rest_of(queue)] == ["c", "e", "d", "a", "b"]
 
     in_queue(use)
+
+
+def test_a_crawler_that_has_stopped_gives_back_the_requests_that_it_leased_ahead(server: Server) -> None:
+    async def main() -> None:
+        queue = await RequestQueue.open(name="stopped", storage_client=EbbmarkStorageClient(lease_time=3))
+        await queue.add_request("http://a.example/")
+        assert not await queue.is_empty()
+        tasks = server.call("POST", "/v1/leases", {"topics": ["stopped/*"], "waitMs": 10_000})["tasks"]
+        assert [task["attempt"] for task in tasks] == [1]
+
+    asyncio.run(main())
 
 
 # ── the example, in crawlers that are processes of their own ────────────────────────────────────────────────────────

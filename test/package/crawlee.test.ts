@@ -85,12 +85,48 @@ test('a killed crawler loses no request', async () => {
   first.kill('SIGKILL');
   const killedAt = performance.now();
   await vi.waitFor(() => expect(site.held).toHaveLength(20), { timeout: 120_000 });
-  console.log(
-    `10 requests in flight: all again after ${Math.round(performance.now() - killedAt)} ms, with a lease of 2 s`,
-  );
+  const againMs = Math.round(performance.now() - killedAt);
+  console.log(`10 requests in flight: all again after ${againMs} ms, with a lease of 2 s`);
   site.holds = false;
   for (const answer of site.held) answer();
   expect(await once(second, 'exit')).toEqual([0, null]);
+  const twice = Array.from({ length: 20 }, (_, at) => `/${Math.floor(at / 2)}`);
+  expect(site.fetched.map(({ path }) => path).sort()).toEqual(['/', ...twice]);
+  expect(againMs).toBeLessThan(2_000 + 2_000);
+});
+
+test('a crawler that has stopped gives back the requests that it leased ahead', async () => {
+  const server = await startServer();
+  onTestFinished(() => server.close());
+  const program = await project.write(
+    'stopped.mjs',
+    `import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const queue = new EbbmarkRequestManager({ name: 'stopped', url: '${server.url}', leaseMs: 3000 });
+     await queue.addRequest({ url: 'http://a.example/' });
+     console.log(await queue.isEmpty());
+     process.stdin.resume();`,
+  );
+  const child = spawn(process.execPath, [program]);
+  onTestFinished(() => void child.kill('SIGKILL'));
+  await once(child.stdout, 'data');
+  expect(await server.queue.lease({ topics: ['stopped/*'], waitMs: 10_000 })).toMatchObject([{ attempt: 1 }]);
+});
+
+test('a call is repeated if its answer breaks off', async () => {
+  let calls = 0;
+  const http = createServer((_, response) => {
+    if (++calls === 1) response.write('{', () => response.socket!.end());
+    else response.end(JSON.stringify({ counts: {}, done: 7 }));
+  }).listen(0, '127.0.0.1');
+  await once(http, 'listening');
+  onTestFinished(() => void http.close().closeAllConnections());
+  const program = await project.write(
+    'broken.mjs',
+    `import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const url = 'http://127.0.0.1:${(http.address() as AddressInfo).port}';
+     console.log(String(await new EbbmarkRequestManager({ name: 'broken', url }).handledCount()));`,
+  );
+  expect(await project.node(program)).toBe('7\n');
 });
 
 test('a queue from first to last, with the names of Crawlee 3 and 4', async () => {

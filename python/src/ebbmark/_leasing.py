@@ -79,6 +79,7 @@ class Leasing:
         self._takers: deque[Future[Held]] = deque()
         self._ahead: deque[Held] = deque()
         self._polling = asyncio.Lock()
+        self._polled_at = math.inf
         self._is_due = False
         self._stop: asyncio.Future[None] | None = None
         """Ends the lease call that is under way; None if there is none."""
@@ -200,6 +201,7 @@ class Leasing:
                     lambda: self.core.request("POST", "/v1/leases", body), retry_for=self.core.retry_for
                 )
                 self._ahead.extend([self._hold(task) for task in answer["tasks"]])
+            self._polled_at = self._loop.time()
             return bool(self._ahead)
 
     def _arrived(self, task: wire.LeasedTask) -> None:
@@ -223,6 +225,10 @@ class Leasing:
         lead = self._options.lead_seconds
         self._beat = self._loop.call_later(lead / _BEATS, self._keep)
         now = self._loop.time()
+        if now - self._polled_at > lead:
+            # The caller has stopped polling, but its process may live on.
+            self._polled_at = math.inf
+            self.give_back()
         due: list[Held] = []
         for held in [held for held in self.held if not held.is_settled]:
             if now >= held.ends_at:
