@@ -97,6 +97,8 @@ class Site:
         self.fetched: list[tuple[str, float, float]] = []
         self.held: list[str] = []
         """Pages that were asked for while the site kept its answers back."""
+        self.detours: list[tuple[int, str]] = []
+        """Status and location of the next answers, which replace their pages."""
         self.answers = threading.Event()
         self.answers.set()
         site = self
@@ -106,6 +108,13 @@ class Site:
 
             def do_GET(self) -> None:
                 asked_at = time.monotonic()
+                if site.detours:
+                    status, location = site.detours.pop(0)
+                    self.send_response(status)
+                    self.send_header("location", location)
+                    self.send_header("content-length", "0")
+                    self.end_headers()
+                    return
                 if self.path not in pages:
                     self.send_error(404)
                     return
@@ -126,6 +135,7 @@ class Site:
                 pass
 
         self._server = ThreadingHTTPServer((host, 0), Handler)
+        self._server.socket.listen(1024)  # The default of 5 drops connections that come together.
         self._server.daemon_threads = True
         self._server.handle_error = lambda *_: None  # type: ignore[method-assign]
         self.url = f"http://{host}:{self._server.server_port}/"

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from support import PATIENCE, Server, Site, eventually
 
-HOSTS = 300
+HOSTS = 10_000
 SPIDER = """
 import scrapy
 
@@ -50,7 +50,11 @@ def test_ten_crawlers_keep_the_pace_of_each_host(topic: str, monkeypatch: pytest
     monkeypatch.setenv("http_proxy", site.url)
     begun_at = time.monotonic()
     crawlers = [crawl(f"EBBMARK_CRAWL={topic}", "DOWNLOAD_DELAY=1") for _ in range(10)]
-    assert [crawler.wait(20 * PATIENCE) for crawler in crawlers] == [0] * 10
+    try:
+        assert [crawler.wait(20 * PATIENCE) for crawler in crawlers] == [0] * 10
+    finally:
+        for crawler in crawlers:
+            crawler.kill()
     seconds = time.monotonic() - begun_at
     site.close()
     assert sorted(url for url, _, _ in site.fetched) == sorted(pages)

@@ -35,6 +35,8 @@ _LONGEST_NAME = 255
 _WAIT_SECONDS = 20.0
 _PAUSE_SECONDS = 0.1
 _PURGE_SECONDS = 600.0
+_MOST_DONE = 64
+"""A feed stops leasing while so many finished requests wait for the server to store their links."""
 
 
 def limits_for(delay: float, most: int | None) -> Limits:
@@ -146,6 +148,8 @@ class Feed:
         self._turns: dict[str, deque[Held]] = {}
         """What has arrived, by topic. The crawler's thread alone uses this."""
         self._takers: set[Future[Held]] = set()
+        self._wanted = 0
+        """Requests that the crawler has room for, and that have no taker yet."""
         self._is_taking = False
         self._added = 0
         self._adding: dict[int, Future[wire.Enqueued]] = {}
@@ -201,6 +205,7 @@ class Feed:
 
     async def end(self) -> None:
         """Settles what is done, and gives back the rest."""
+        self._wanted = 0
         for taker in list(self._takers):
             taker.cancel()
         self._leasing.leave()
@@ -212,7 +217,9 @@ class Feed:
         await self._core.drain()
 
     def _take(self, count: int) -> None:
-        for _ in range(count):
+        self._wanted += count
+        while self._wanted > 0 and len(self._done) < _MOST_DONE:
+            self._wanted -= 1
             taker: Future[Held] = Future()
             self._takers.add(taker)
             taker.add_done_callback(self._took)
@@ -257,6 +264,7 @@ class Feed:
         oldest = next(iter(self._adding), math.inf)
         while self._done and self._done[0][0] < oldest:
             self._leasing.settle(self._done.popleft()[1], "ack", b"", _to_report())
+        self._take(0)
 
     async def _watch(self) -> None:
         try:

@@ -19,8 +19,11 @@ from ._errors import ServerUnreachableError, invalid
 
 _ASKED_SECONDS = 5.0
 """How long the server may take to answer, or to close, once it knows that the client waits no longer."""
-_CALLS_AT_ONCE = 64
-"""A program may publish to thousands of topics in the same moment. Leases must not wait for that, and do not count."""
+_CALLS_AT_ONCE = 16
+"""A program may publish to thousands of topics in the same moment. Leases must not wait for that, and do not count.
+
+A busy server accepts connections slowly. With 64, ten crawlers filled its backlog of 511, and lost their leases.
+"""
 _HEAD_BYTES = 64 * 1024
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)")
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:[ \t]*chunked")
