@@ -7,14 +7,18 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
 from scrapy import FormRequest, Request, Spider
 from support import PATIENCE, REPOSITORY, Server, Site, eventually, programs_of
 
+from ebbmark import Client
+from ebbmark._frontier import Feed, Frontier
 from ebbmark.scrapy._requests import Form, NoJson
 
 EXAMPLE = programs_of(REPOSITORY / "docs/scrapy.md")["quotes.py"]
@@ -74,6 +78,15 @@ def test_two_crawlers_share_a_crawl_and_its_pace(topic: str) -> None:
         assert len(site.fetched) == 10
 
 
+@pytest.mark.parametrize("status", [503, 302])
+def test_a_start_request_is_repeated_after_an_error_or_a_redirect(topic: str, status: int) -> None:
+    with site_of({"/": ["/1"], "/1": []}) as site:
+        site.detours = [(status, "/")] * 2
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            log_of(crawler)
+        assert [path for path, _, _ in site.fetched] == ["/", "/1"]
+
+
 def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
     count, lease_seconds = 16, 5 if is_long else 2
     pages = [f"/{number}" for number in range(count)]
@@ -95,6 +108,20 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
     print(f"{count} requests in flight: all again after {seconds:.1f} s, with a lease time of {lease_seconds} s")
     if is_long:  # The short form may run on a busy machine.
         assert seconds < lease_seconds + 2
+
+
+def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, server: Server, topic: str) -> None:
+    frontier = Frontier(client, topic)
+    server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}] * 100})
+    feed = Feed(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None)
+    link: Future[Any] = Future()
+    feed.add(link, print)
+    for _ in range(65):
+        feed.done(eventually(feed.take))
+    frontier.core.engine.start(frontier.counts()).result()  # The client's thread has caught up.
+    assert Counter(task["state"] for task in server.tasks(f"{topic}/a")) == {"leased": 65, "ready": 35}
+    frontier.core.engine.submit(link.set_result, {"deduplicated": False})
+    eventually(feed.take)
 
 
 class Shop(Spider):

@@ -38,6 +38,8 @@ _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
 """The lowest priority of Scrapy for each of Ebbmark's from 1 to 9."""
 _SEEN = 50_000
 _END_SECONDS = 60.0
+_STARTED = "_ebbmark_started"
+"""Marks a start request that the engine has got. Its retries and redirects copy its `meta`, but are no duplicates."""
 
 
 class Scheduler(BaseScheduler):
@@ -139,9 +141,7 @@ class Scheduler(BaseScheduler):
         while self._refused:
             self._keep(*self._refused.popleft())
         if self._in_memory:
-            request = heapq.heappop(self._in_memory)[2]
-            self._working[request] = None
-            return request
+            return self._hand_out(heapq.heappop(self._in_memory)[2], None)
         # The engine has to be woken by what arrives from here on.
         self._is_waiting = True
         while held := self._feed.take():
@@ -152,10 +152,9 @@ class Scheduler(BaseScheduler):
                 self._feed.give_up(held, f"{type(error).__name__}: {error}")
                 continue
             self._is_waiting = False
-            self._working[request] = held
             self._has_worked = True
             self._count("scheduler/dequeued/ebbmark")
-            return request
+            return self._hand_out(request, held)
         if self._feed.error is not None:
             raise self._feed.error
         return None
@@ -177,6 +176,12 @@ class Scheduler(BaseScheduler):
 
     # ── details ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def _hand_out(self, request: Request, held: Held | None) -> Request:
+        if request.meta.get("is_start_request"):
+            request.meta[_STARTED] = True
+        self._working[request] = held
+        return request
+
     def _finish_requests(self) -> None:
         for request in [request for request in self._working if request not in self._slot.inprogress]:
             self.finish_request(request)
@@ -187,7 +192,8 @@ class Scheduler(BaseScheduler):
         if not request.dont_filter:
             return fingerprint.fingerprint(request).hex()
         # Each crawler begins with the same requests, and begins with them again after a restart.
-        return f"start:{fingerprint.fingerprint(request).hex()}" if request.meta.get("is_start_request") else None
+        is_start = request.meta.get("is_start_request") and _STARTED not in request.meta
+        return f"start:{fingerprint.fingerprint(request).hex()}" if is_start else None
 
     def _keep(self, request: Request, error: BaseException) -> None:
         """Keeps a request in memory, as Scrapy does with those that it cannot write to disk."""
