@@ -17,7 +17,7 @@ CALLS = {"enqueue": "Publisher.publish", "getTask": "PublishedTask.result", "lea
 """Operations that the client makes."""
 ELSEWHERE = """
     listTasks cancelTask rescheduleTask listTopics getTopic configureTopic purgeTopic
-    listSchedules getSchedule setSchedule deleteSchedule getCursors getWhy pauseTopic resumeTopic redriveTopic scanTopic
+    listSchedules getSchedule setSchedule deleteSchedule getCursors getWhy pauseTopic resumeTopic redriveTopic
     createKey listKeys revokeKey getBackup health ready metrics errors status getMe
     surveyTopics surveyDeadLetters listWorkers listServers getHistory presence
 """.split()
