@@ -9,7 +9,9 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -129,3 +131,38 @@ def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: p
     print(f"{count} tasks in hand: all again after {seconds:.1f} s, with a lease time of {lease_seconds} s")
     if is_long:  # The short form may run on a busy machine.
         assert seconds < lease_seconds + 2
+
+
+def connect(server: Server) -> Any:
+    """A connection of kombu, which has no types."""
+    return import_module("kombu").Connection(server.url, transport="ebbmark.celery:Transport")
+
+
+def test_a_consumer_without_a_prefetch_count_leases_ten_messages_ahead(server: Server, topic: str) -> None:
+    with connect(server) as connection:
+        channel = connection.channel()
+        received: list[object] = []
+        channel.basic_consume(topic, False, received.append, "tag")
+        for _ in range(20):
+            with suppress(TimeoutError):
+                connection.drain_events(timeout=0)
+        for number in range(30):
+            connection.Producer(channel).publish(number, routing_key=topic)
+        eventually(lambda: channel._size(topic) <= 20)
+        assert channel._size(topic) == 20
+        # Messages that the consumer has received do not count, even without an acknowledgement.
+        while len(received) < 30:
+            connection.drain_events(timeout=PATIENCE)
+
+
+def test_the_size_of_more_than_a_thousand_queues(server: Server, topic: str) -> None:
+    def fill(number: int) -> None:
+        server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2Fq{number}/tasks", {"tasks": [{"payload": 1}]})
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(fill, range(1001)))
+    with connect(server) as connection:
+        channel = connection.channel()
+        sizes = [channel.queue_declare(f"{topic}/{name}").message_count for name in ("*", "q*", "q1", "x", "x/*")]
+        assert sizes == [1001, 1001, 1, 0, 0]
+        assert channel.queue_purge(f"{topic}/*") == 1001

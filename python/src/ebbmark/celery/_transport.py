@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import queue
 from collections import deque
+from collections.abc import Iterator
 from concurrent.futures import Future
 from datetime import datetime
 from functools import partial
@@ -114,10 +115,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 topics = list(dict.fromkeys(self._active_queues))
                 subscriber = self.connection.ebbmark.subscriber(topics, lease_time=self.connection.lease_time)
                 leasing = self._leasing = subscriber._use()
-            in_hand = len(self._takers) + len(self._arriving) + len(self._ready) + len(self._held)
-            takers: list[Future[Held]] = [
-                Future() for _ in range((self.qos.prefetch_count or in_hand + _UNLIMITED) - in_hand)
-            ]
+            ahead = len(self._takers) + len(self._arriving) + len(self._ready)
+            most = self.qos.prefetch_count - len(self._held) if self.qos.prefetch_count else _UNLIMITED
+            takers: list[Future[Held]] = [Future() for _ in range(most - ahead)]
             self._takers.update(takers)
         for taker in takers:
             taker.add_done_callback(partial(self._took, leasing))
@@ -221,13 +221,23 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # ── queues ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _size(self, queue: str) -> int:
-        path = f"/v1/topics?limit=1000&prefix={quote(queue.removesuffix('*'), safe='')}"
-        topics = self._ask("GET", path)["topics"]
-        return sum(
-            topic["counts"]["ready"] + topic["counts"]["delayed"]
-            for topic in topics
-            if queue.endswith("*") or topic["topic"] == queue
-        )
+        return sum(topic["counts"]["ready"] + topic["counts"]["delayed"] for topic in self._topics_of(queue))
+
+    def _topics_of(self, queue: str) -> Iterator[Any]:
+        if queue.endswith("*") and not queue.endswith("/*"):
+            # The server adds up `tenant/*`, but not `tenant-*`.
+            path = f"/v1/topics?limit=1000&prefix={quote(queue[:-1], safe='')}"
+            page = self._ask("GET", path)
+            yield from page["topics"]
+            while "after" in page:
+                page = self._ask("GET", f"{path}&after={quote(page['after'], safe='')}")
+                yield from page["topics"]
+            return
+        try:
+            yield self._ask("GET", f"/v1/topics/{quote(queue, safe='')}")
+        except QueueError as error:
+            if error.code != "topic-not-found":
+                raise
 
     def _purge(self, queue: str) -> int:
         size = self._size(queue)
