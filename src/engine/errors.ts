@@ -1,5 +1,11 @@
 import { QueueError } from '../core/errors.ts';
-import { DeposedError, OutcomeUnknownError, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
+import {
+  DeposedError,
+  OutcomeUnknownError,
+  StoreDamagedError,
+  StoreOutdatedError,
+  StoreUnavailableError,
+} from '../storage/store.ts';
 
 /** Turns an error of the store into one of the API. Other errors stay as they are. */
 export function forCallers(error: unknown): unknown {
@@ -11,6 +17,6 @@ export function forCallers(error: unknown): unknown {
 
 /** What may be told to anybody. */
 export const reasonOf = (error: unknown): string =>
-  error instanceof StoreUnavailableError || error instanceof StoreDamagedError
+  error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreOutdatedError
     ? error.message
     : 'an unexpected error; see the log';

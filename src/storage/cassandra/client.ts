@@ -61,7 +61,8 @@ export class Cluster {
     this.#policy = new RingOrderPolicy(address.dc, address.consistency);
     this.#client = new cassandra.Client({
       contactPoints: address.hosts.map((host) => `${host}:${address.port}`),
-      protocolOptions: { port: address.port },
+      // If the driver has to negotiate the version, it can free a stream id twice. Two requests then share it, and one hangs.
+      protocolOptions: { port: address.port, maxVersion: cassandra.types.protocolVersion.v4 },
       ...access,
       ...(inKeyspace ? { keyspace: address.keyspace } : {}),
       policies: {

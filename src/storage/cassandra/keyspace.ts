@@ -8,7 +8,7 @@ import { Cluster } from './client.ts';
 import type { DatabaseClock } from './clock.ts';
 import { createKeyspace } from './create.ts';
 import { LAYOUT } from './layout.ts';
-import { initialise, readShardCount } from './meta.ts';
+import { initialise, readShardCount, SCHEMA } from './meta.ts';
 import { additions, definitions, STORED, Tables } from './tables.ts';
 
 /**
@@ -16,8 +16,6 @@ import { additions, definitions, STORED, Tables } from './tables.ts';
  * together.
  */
 const SHARDS = 32;
-/** The version of the schema. Later versions only add tables and columns. */
-const SCHEMA = 1;
 
 export interface CassandraOptions extends CassandraCredentials {
   /** `cassandra://host1,host2:9042/keyspace?dc=…&replication=…&consistency=local|global` */
@@ -57,8 +55,10 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
         throw new StoreOutdatedError(`${cluster.name} lacks tables or columns, and migrations are off`);
       }
       await createKeyspace(cluster, address, log);
-      for (const statement of missing) await cluster.define(statement);
+      for (const statement of missing.slice(0, -1)) await cluster.define(statement);
       await initialise(cluster, address, SHARDS);
+      // With its last table, the keyspace looks complete to other servers.
+      await cluster.define(missing.at(-1)!);
     }
     await cluster.learnReplicas();
     const shards = await readShardCount(cluster, address);

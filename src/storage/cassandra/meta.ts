@@ -5,6 +5,10 @@ import type { CassandraAddress } from './address.ts';
 import type { Cluster } from './client.ts';
 import { definite } from './conditional.ts';
 
+/** New tables and columns leave this version as it is. It rises only if older servers must not use the keyspace. */
+export const SCHEMA = 1;
+
+const VERSION = 'schema';
 const SHARDS = 'shards';
 /** All servers must use the same consistency. */
 const CONSISTENCY = 'consistency';
@@ -14,6 +18,7 @@ export async function initialise(cluster: Cluster, address: CassandraAddress, sh
   const query = `INSERT INTO ${cluster.keyspace}.meta (name, value) VALUES (?, ?) IF NOT EXISTS`;
   for (const params of [
     [CONSISTENCY, consistencyOf(cluster, address)],
+    [VERSION, String(SCHEMA)],
     [SHARDS, String(shards)],
   ]) {
     await definite(cluster, [{ query, params }]);
@@ -29,12 +34,16 @@ const consistencyOf = (cluster: Cluster, { consistency }: CassandraAddress): str
 
 /**
  * @returns the number of shards
- * @throws StoreDamagedError if a value is missing
+ * @throws StoreDamagedError if a value is missing, or the schema is too new
  * @throws QueueError `invalid-input` if the address has another consistency
  */
 export async function readShardCount(cluster: Cluster, address: CassandraAddress): Promise<number> {
   const rows = await cluster.rows(`SELECT name, value FROM ${cluster.keyspace}.meta`, []);
   const found = new Map(rows.map((row) => [row.name as string, row.value as string]));
+  if (Number(found.get(VERSION)) > SCHEMA) {
+    const versions = `schema ${found.get(VERSION)}; this version knows up to ${SCHEMA}`;
+    throw new StoreDamagedError(`${cluster.name} was written by a newer Ebbmark (${versions})`);
+  }
   const [asked, agreed] = [consistencyOf(cluster, address), found.get(CONSISTENCY)];
   if (agreed !== undefined && agreed !== asked) {
     const how = 'the consistency and datacenter that this keyspace was created with; all servers must use the same';
