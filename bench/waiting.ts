@@ -1,12 +1,12 @@
 /**
  * How much processor time a start takes with very many topics that wait, and how much memory each of them takes:
  *
- *   node --expose-gc --import tsx bench/waiting.ts [topics]
+ *   npm run build && node --expose-gc --import tsx bench/waiting.ts [topics]
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { openQueue } from '../src/index.ts';
+import { openBuiltQueue } from './place.ts';
 
 const CALLS_AT_ONCE = 1_000;
 
@@ -20,7 +20,7 @@ function usedBytes(): number {
 }
 
 async function fill(): Promise<void> {
-  const queue = await openQueue({ store });
+  const queue = await openBuiltQueue(store);
   for (let from = 0; from < topics; from += CALLS_AT_ONCE) {
     const names = Array.from({ length: Math.min(CALLS_AT_ONCE, topics - from) }, (_, nth) => `tenant-${from + nth}`);
     await Promise.all(names.map((name) => queue.enqueue(name, { payload: name })));
@@ -32,7 +32,7 @@ try {
   await fill();
   const before = usedBytes();
   const usage = process.cpuUsage();
-  const queue = await openQueue({ store });
+  const queue = await openBuiltQueue(store);
   const { user, system } = process.cpuUsage(usage);
   const seconds = (user + system) / 1_000_000;
   const bytes = (usedBytes() - before) / topics;

@@ -290,7 +290,7 @@ export class Engine {
   }
 
   async #load(want: Want): Promise<void> {
-    if ('topic' in want) return this.#once(want.topic, () => this.#loadTopic(want.topic));
+    if ('topic' in want) return this.#once(want.topic, () => this.#loadTopics([want.topic]));
     if ('log' in want) return this.#once(want.log, () => this.#loadTasks(want));
     const { table, keys } = want as { readonly table: HeldTable; readonly keys: readonly never[] };
     this.#check(table, keys[0]!);
@@ -332,35 +332,48 @@ export class Engine {
     );
   }
 
-  /** The topic's own rows, and its tasks that were handed out and are not settled. */
-  async #loadTopic(name: string): Promise<void> {
-    this.#check('topic', { topic: name });
-    return this.state.load(
-      () => this.#readTopic(name),
-      ({ known, logs, open }) => {
-        if (this.state.topics.has(name)) return;
-        const topic = new Topic(name, this.state.folders.enter(name), known, logs);
-        this.state.topics.set(name, topic);
-        this.following.begin(topic, open);
-        this.state.weighTopic(topic);
+  /** Loads many topics together. As with a single one, no topic is read twice at a time, or the older rows could win. */
+  async loadAll(names: readonly string[]): Promise<void> {
+    const loading = this.#loadTopics(names.filter((name) => !this.#loading.has(name)));
+    await Promise.all([loading, ...names.map((name) => this.#once(name, () => loading))]);
+  }
+
+  /** Reads the rows of topics, and their tasks that were handed out and are not settled. */
+  async #loadTopics(names: readonly string[]): Promise<void> {
+    const { state } = this;
+    const keys = names.map((topic) => ({ topic, tier: 0 }));
+    for (const key of keys) this.#check('topic', key);
+    return state.load(
+      () => this.#readTopics(keys),
+      ({ rows, logs, open }) => {
+        for (const [nth, name] of names.entries()) {
+          if (state.topics.has(name)) continue;
+          // Memory may still have the row from the last time, and may go on with that one alone.
+          const held = state.peek('topic', { topic: name });
+          const topic = new Topic(name, state.folders.enter(name), held === undefined ? rows[nth]! : held, logs[nth]!);
+          state.topics.set(name, topic);
+          this.following.begin(
+            topic,
+            logs[nth]!.flatMap((log) => open.get(log) ?? []),
+          );
+          state.weighTopic(topic);
+        }
       },
     );
   }
 
-  async #readTopic(name: string) {
-    const [[row], logs] = await Promise.all([
-      this.store.read('topic', [{ topic: name }]),
-      this.store.readRange('log', { topic: name, tier: 0 }, LOGS_PER_TOPIC),
+  async #readTopics(keys: readonly KeyOf<'log'>[]) {
+    const [rows, logs] = await Promise.all([
+      this.store.read('topic', keys),
+      Promise.all(keys.map((key) => this.store.readRange('log', key, LOGS_PER_TOPIC))),
     ]);
-    // Memory may still have the row from the last time, and may go on with that one alone.
-    const held = this.state.peek('topic', { topic: name });
-    const known = held === undefined ? row! : held;
-    const open = (await Promise.all(logs.map((log) => this.#readOpen(log)))).flat();
-    const { folders } = this.state;
-    for (let missing = folders.missing(name); missing.length > 0; missing = folders.missing(name)) {
+    const begun = logs.flat().filter(({ completion, scan }) => completion < scan);
+    const open = new Map(await Promise.all(begun.map(async (log) => [log, await this.#readOpen(log)] as const)));
+    for (;;) {
+      const missing = keys.flatMap(({ topic }) => this.state.folders.missing(topic));
+      if (missing.length === 0) return { rows, logs, open };
       await Promise.all(missing.map((key) => this.#once(`${key.shard}/${key.prefix}`, () => this.#loadFolder(key))));
     }
-    return { known, logs, open };
   }
 
   async #loadFolder(key: KeyOf<'folder'>): Promise<void> {

@@ -126,7 +126,7 @@ export class EngineQueue implements Queue {
       for (let after: KeyOf<'log'> | null = null; ; ) {
         const page: readonly KeyOf<'log'>[] = await store.readPage('log', shard, after, PAGE);
         const names = [...new Set(page.map(({ topic }) => topic))].filter((name) => !state.topics.has(name));
-        await this.#engine.load(names.map((topic) => ({ topic })));
+        await this.#engine.loadAll(names);
         purges.push(...names.filter((name) => state.topics.get(name)?.row?.purging === 1));
         if (page.length < PAGE) break;
         after = page.at(-1)!;

@@ -1,4 +1,7 @@
-/** Topics and their logs, as small objects that stay in memory while a topic is active. */
+/**
+ * Topics and their logs, as small objects that stay in memory while a topic is active. They have no `#methods`, because V8
+ * adds eight bytes to each object for those.
+ */
 import TinyQueue from 'tinyqueue';
 import { DEAD_TIER, TIERS } from '../core/bounds.ts';
 import { afterLease, afterSettle, closedBy, type Gate, gateOf, hasLimits, type LimitState } from '../core/limits.ts';
@@ -39,6 +42,12 @@ const NOTHING: LogRow = {
   leasedAt: null,
   settledAt: null,
 };
+
+/** The columns that a `Log` has under the same name. */
+const OF_LOG = Object.keys(NOTHING).filter((name) => !['topic', 'tier', 'version'].includes(name)) as Exclude<
+  keyof LogRow,
+  'topic' | 'tier' | 'version'
+>[];
 
 interface Again {
   readonly id: number;
@@ -88,19 +97,19 @@ export class Log {
   /** Takes all that the store has of it. */
   restore(): void {
     if (this.stored === undefined) return;
-    const { topic: _topic, tier: _tier, version, ...state } = this.stored ?? NOTHING;
-    Object.assign(this, state);
-    this.#version = version;
+    const row = this.stored ?? NOTHING;
+    for (const column of OF_LOG) this[column] = row[column]!;
+    this.#version = row.version;
     if (this.stored !== null) this.stored = undefined;
   }
 
   /** Has to be called before anything changes that the row says. */
   remember(): void {
-    if (this.stored === undefined) this.stored = this.#toRow(this.#version);
+    if (this.stored === undefined) this.stored = this.rowOf(this.#version);
   }
 
   toRow(): LogRow {
-    return this.#toRow(this.#version + 1);
+    return this.rowOf(this.#version + 1);
   }
 
   committed({ version }: LogRow): void {
@@ -108,7 +117,7 @@ export class Log {
     this.stored = undefined;
   }
 
-  #toRow(version: number): LogRow {
+  private rowOf(version: number): LogRow {
     const { nextId, scan, completion, trimmed, ready, delayed, leased } = this;
     const { bytes, wakeAt, readySince, leasedAt, settledAt } = this;
     return {
@@ -273,26 +282,26 @@ export class Topic {
   gate(clock: Clock): Gate {
     if (waitsFor(this) !== null) return SHUT;
     if (!hasLimits(this.settings)) return OPEN;
-    return gateOf(this.#memory(clock), this.counts().leased, settingsBy(clock, this.settings), clock.monotonic());
+    return gateOf(this.limitState(clock), this.counts().leased, settingsBy(clock, this.settings), clock.monotonic());
   }
 
   /** The limits by which the gate is shut, each with the time of the monotonic clock when that ends; null: not by itself. */
   closedBy(clock: Clock): ReturnType<typeof closedBy> {
-    return closedBy(this.#memory(clock), this.counts().leased, settingsBy(clock, this.settings), clock.monotonic());
+    return closedBy(this.limitState(clock), this.counts().leased, settingsBy(clock, this.settings), clock.monotonic());
   }
 
   /** Tasks were leased. */
   countLeases(count: number, clock: Clock): void {
     const { settings } = this;
-    this.#limits = hasLimits(settings) ? afterLease(this.#memory(clock), settings, count, clock.monotonic()) : null;
+    this.#limits = hasLimits(settings) ? afterLease(this.limitState(clock), settings, count, clock.monotonic()) : null;
   }
 
   /** A lease ended. */
   countSettlement(clock: Clock): void {
-    this.#limits = hasLimits(this.settings) ? afterSettle(this.#memory(clock), clock.monotonic()) : null;
+    this.#limits = hasLimits(this.settings) ? afterSettle(this.limitState(clock), clock.monotonic()) : null;
   }
 
-  #memory(clock: Clock): LimitState {
+  private limitState(clock: Clock): LimitState {
     if (this.#limits !== null) return this.#limits;
     const last = (times: readonly (number | null)[]): number =>
       Math.max(...times.map((at) => (at === null ? Number.NEGATIVE_INFINITY : at - clock.now() + clock.monotonic())));

@@ -12,7 +12,8 @@ export async function open({ redis }, topics) {
     enqueue: (topic, data) => queues.get(topic).add('task', data),
     enqueueAll: (topic, all) => queues.get(topic).addBulk(all.map((data) => ({ name: 'task', data }))),
     work: async (handler, concurrency) => {
-      const each = { connection, concurrency: Math.ceil(concurrency / topics.length) };
+      // To start 2,000 workers can take longer than a lock lasts by default.
+      const each = { connection, lockDuration: 600_000, concurrency: Math.ceil(concurrency / topics.length) };
       const workers = topics.map((topic) => new Worker(topic, ({ data }) => handler(data), each));
       return () => Promise.all(workers.map((worker) => worker.close()));
     },

@@ -6,7 +6,7 @@
  * The rows go to the tables later. So if a task is settled soon, its row is written once.
  */
 import { randomUUID } from 'node:crypto';
-import { setTimeout as wait } from 'node:timers/promises';
+import { setImmediate, setTimeout as wait } from 'node:timers/promises';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Scanned, ScannedStore } from '../scan.ts';
 import { type Change, DeposedError, StoreUnavailableError, type TrimmedRange } from '../store.ts';
@@ -40,6 +40,8 @@ const LARGE_BYTES = { inLargeRecord: 1024, else: 16 * 1024 };
 const CONTENTS = ['payload', 'result', 'progress'] as const;
 /** Rows go to the tables after this time, or earlier if half of the journal is in use. */
 const WRITE_AFTER_MS = 1_000;
+/** Turns of the event loop: the client needs one to lease, the engine one to commit, and either may yield once. */
+const TURNS_BETWEEN_RECORDS = 4;
 const CHECK_MS = 250;
 const RETRY_MS = 500;
 /** The delay before the store checks again whether rows are written. */
@@ -252,6 +254,8 @@ export class CassandraStore implements ScannedStore {
       }
       this.#unwritten.confirm(draft, time, journal.count - 1);
       for (const { resolve } of commits) resolve();
+      // A worker that got its answer just now asks again within these turns. Otherwise it would miss the next record.
+      for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await setImmediate();
     }
     this.#committing = null;
   }
