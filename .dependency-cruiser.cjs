@@ -17,6 +17,8 @@ const OPEN = '^src/open\\.ts$';
 /** What an address and its settings may look like, which the program's settings have to know before a store is opened. */
 const ADDRESS = '^src/storage/cassandra/address\\.ts$';
 const PORT = '^src/storage/store\\.ts$';
+/** The rows that pass through the port, and functions over their columns. */
+const TABLES = '^src/storage/(tables|columns)\\.ts$';
 
 /** @type {import('dependency-cruiser').IConfiguration} */
 module.exports = {
@@ -59,7 +61,7 @@ module.exports = {
       from: { path: '^src/engine/' },
       to: {
         path: '^(src|crawler-example|examples|test|bench)/',
-        pathNot: ['^src/(engine|queue|core|telemetry)/', '^src/storage/(store|tables)\\.ts$'],
+        pathNot: ['^src/(engine|queue|core|telemetry)/', PORT, TABLES],
       },
     },
     {
@@ -87,7 +89,7 @@ module.exports = {
         path: '^(src|crawler-example|examples)/',
         pathNot: ['^src/(storage|cluster|audit|upgrade|testing)/', OPEN],
       },
-      to: { path: '^src/storage/', pathNot: [PORT, ADDRESS, '^src/storage/tables\\.ts$'] },
+      to: { path: '^src/storage/', pathNot: [PORT, ADDRESS, TABLES] },
     },
     {
       name: 'http-speaks-to-the-queue',

@@ -17,6 +17,7 @@ export class Waiters {
   readonly #byPrefix = new Set<Waiter>();
   readonly #woken = new Set<Waiter>();
   readonly #wake: () => void;
+  #isTaskLeft = false;
 
   /** @param wake called when there is somebody to serve */
   constructor(wake: () => void) {
@@ -44,6 +45,12 @@ export class Waiters {
     this.#byPrefix.delete(waiter);
     this.#woken.delete(waiter);
     return true;
+  }
+
+  /** The caller has gone, or its time is over. If the call was woken for a task, the others get the chance. */
+  giveUp(waiter: Waiter): void {
+    this.#isTaskLeft ||= this.#woken.has(waiter);
+    if (this.delete(waiter)) waiter.end();
   }
 
   /** Calls that wait for a topic, among others. */
@@ -80,14 +87,13 @@ export class Waiters {
 
   /** Ends all waits. */
   stop(): void {
-    for (const waiter of [...this.#all]) {
-      this.delete(waiter);
-      waiter.end();
-    }
+    for (const waiter of [...this.#all]) this.giveUp(waiter);
   }
 
   /** Serves those that were woken, the first ones first. */
   serve(): void {
+    if (this.#isTaskLeft) this.wakeAll();
+    this.#isTaskLeft = false;
     for (const waiter of this.#woken) {
       this.#woken.delete(waiter);
       if (waiter.serve()) this.delete(waiter);

@@ -177,15 +177,22 @@ describe('enqueue and lease', () => {
     expect((await queue.lease()).length).toBe(1);
   });
 
-  test('a call whose caller went away as it was woken leaves the task to another one that waits', async () => {
-    const { queue, env } = await testQueue();
-    const gone = new AbortController();
-    const first = queue.lease({ topics: ['t'], waitMs: 10_000, signal: gone.signal });
-    const second = queue.lease({ topics: ['t'], waitMs: 10_000 });
-    await env.advance(10);
-    await queue.enqueue('t', { payload: 1 }).finally(() => gone.abort());
-    expect([...(await first), ...(await second)].length).toBe(1);
-  });
+  test.each(['woken', 'served'])(
+    'a caller who goes away as it is %s leaves the task to another one that waits',
+    async (when) => {
+      const { queue, env } = await testQueue();
+      await queue.configure('t', {});
+      const gone = new AbortController();
+      if (when === 'served') Object.defineProperty(gone.signal, 'aborted', { get: () => queue.status().delivered > 0 });
+      const first = queue.lease({ topics: ['t'], waitMs: 10_000, signal: gone.signal });
+      const second = queue.lease({ topics: ['t'], waitMs: 10_000 });
+      await env.advance(10);
+      const enqueued = queue.enqueue('t', { payload: 1 });
+      if (when === 'woken') gone.abort();
+      await enqueued;
+      expect([await first, await second]).toMatchObject([[], [{ payload: 1, attempt: 1 }]]);
+    },
+  );
 
   test('what it costs when callers go away does not grow with those that stay', async () => {
     const { queue, env } = await testQueue();

@@ -111,9 +111,7 @@ function beginWait(
   // The wait may fail before the caller listens.
   answer.promise.catch(() => {});
   const waiter: Waiter = { request, serve: () => engine.serve(waiter, take, answer), end: () => answer.resolve([]) };
-  const giveUp = (): void => {
-    if (waiters.delete(waiter)) waiter.end();
-  };
+  const giveUp = (): void => waiters.giveUp(waiter);
   waiters.add(waiter);
   const cancel = engine.env.timer(request.waitMs, giveUp);
   if (signal?.aborted) giveUp();
@@ -154,7 +152,7 @@ export async function untilReady(
       signal?.removeEventListener('abort', giveUp);
       resolve(found);
     };
-    const giveUp = (): void => end([]);
+    const giveUp = (): void => following.waiters.giveUp(waiter);
     const waiter: Waiter = {
       request,
       serve: () => {
@@ -166,7 +164,7 @@ export async function untilReady(
         });
         return true;
       },
-      end: giveUp,
+      end: () => end([]),
     };
     const cancel = env.timer(request.waitMs, giveUp);
     following.waiters.add(waiter);

@@ -249,7 +249,6 @@ const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[
   detail,
 });
 
-const LISTS: ReadonlySet<string> = new Set(KINDS);
 const ITEM = '{"leaseId": "pBLH0mH7xyzw2OeQ3yIcfA.5.17.mail/welcome"}';
 const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
   ack: new Set(['leaseId', 'result']),
@@ -258,6 +257,7 @@ const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
   progress: new Set(['leaseId', 'position']),
   release: new Set(['leaseId', 'payload', 'priority']),
 };
+const LISTS: ReadonlySet<string> = new Set(Object.keys(FIELDS));
 
 function checkShape(request: SettleRequest): void {
   if (typeof request !== 'object' || request === null) throw invalid('', request, 'an object of lists', '{"ack": []}');

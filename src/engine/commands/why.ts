@@ -42,9 +42,11 @@ export const why = (engine: Engine, name: string, id: string | undefined): Promi
 /** @param open the tasks that were handed out and are not settled. Without them, the obstacles name none */
 export function gateOf(engine: Engine, topic: Topic, open: () => Iterable<TaskRow> = () => []): readonly Obstacle[] {
   const { env } = engine;
+  const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
     ...ofLimit(topic, engine.state.folders.sourcesOf(topic.name), limit),
-    until: until === null ? null : Math.round(until - env.monotonic() + env.now()),
+    // A conversion between the clocks can be wrong by a millisecond.
+    until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
     leases: limit === 'maxInFlight' ? leasesOf(open()) : [],
   }));
   return [...limits, ...inOrder(topic, open)];
