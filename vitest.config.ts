@@ -1,30 +1,37 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 
-// The fast project runs in under three minutes; `slow` holds what kills processes, crawls, or waits for real time.
+// The fast project runs in about five minutes; `slow` holds what kills processes, crawls, or waits for real time.
 // Slow files run one after the other and after all fast ones, so that their timing isn't disturbed. Forks, not
 // threads: better-sqlite3 is native code, and a test that takes its process down should take no other along.
 /** Several Cassandra nodes and servers at once, nodes that are killed and paused: `npm run test:all -- cluster`. */
 export const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
 
 const BUILT = ['test/support/build.ts'];
+/** These install and start servers that speak S3 and SQS. */
+const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
+
+const SIDE_BY_SIDE = {
+  pool: 'forks',
+  globalSetup: BUILT,
+  // Vitest leaves one core to itself, which on two cores means no parallelism; most tests wait for the disk.
+  maxWorkers: Math.max(2, availableParallelism() - 1),
+  sequence: { groupOrder: 0 },
+  testTimeout: 30_000,
+};
 
 export default defineConfig({
   test: {
     projects: [
       {
         test: {
+          ...SIDE_BY_SIDE,
           name: 'fast',
           include: ['test/**/*.test.ts'],
-          exclude: ['test/slow/**', 'test/package/**', 'test/dashboard/**'],
-          pool: 'forks',
-          globalSetup: BUILT,
-          // Vitest leaves one core to itself, which on two cores means no parallelism; most tests wait for the disk.
-          maxWorkers: Math.max(2, availableParallelism() - 1),
-          sequence: { groupOrder: 0 },
-          testTimeout: 30_000,
+          exclude: ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS],
         },
       },
+      { test: { ...SIDE_BY_SIDE, name: 'aws', include: AWS } },
       {
         test: {
           name: 'dashboard',

@@ -22,10 +22,10 @@ interface Suite {
 /** To add a suite, add a line. A command that exits with 77 counts as skipped. */
 export const SUITES: readonly Suite[] = [
   { name: 'check', minutes: 1, short: 'npm run check' },
-  { name: 'fast', minutes: 5, short: 'vitest run --project fast --project dashboard' },
-  { name: 'slow', minutes: 6, short: 'tsx test/slow/some.ts 4', full: 'vitest run --project slow' },
+  { name: 'fast', minutes: 7, short: 'vitest run --project fast --project aws --project dashboard' },
+  { name: 'slow', minutes: 5, short: 'tsx test/slow/some.ts 3', full: 'vitest run --project slow' },
   { name: 'cluster', minutes: 0, short: null, full: 'vitest run --project cluster' },
-  { name: 'package', minutes: 4, short: 'vitest run --project package' },
+  { name: 'package', minutes: 3, short: 'vitest run --project package' },
   {
     name: 'simulator',
     minutes: 1,

@@ -15,6 +15,8 @@ const HOUR_MS = 3_600_000;
 const FILES_PER_RUN = 7;
 /** A file that takes longer has failed. */
 const FILE_MS = 6 * 60_000;
+/** This one goes all the way, from a browser through two servers to Cassandra. */
+const ALWAYS = 'test/slow/cassandra/dashboard.test.ts';
 
 const root = resolve(import.meta.dirname, '../..');
 const files = readdirSync(join(root, 'test/slow'), { recursive: true, encoding: 'utf8' })
@@ -26,7 +28,7 @@ const endsAt = performance.now() + Number(process.argv[2]) * 60_000;
 
 const total = { passed: 0, failed: 0, skipped: 0 };
 let ran = 0;
-for (const file of [...files.slice(first), ...files.slice(0, first)]) {
+for (const file of new Set([ALWAYS, ...files.slice(first), ...files.slice(0, first)])) {
   if (performance.now() > endsAt) break;
   const { status: code, stdout: output } = spawnSync('vitest', ['run', '--project', 'slow', file], {
     cwd: root,
