@@ -80,8 +80,7 @@ const RIGHT_BODIES: Readonly<Record<string, unknown>> = {
   pauseTopic: {},
   resumeTopic: {},
   redriveTopic: {},
-  // Without `returnAfterMs`: the answer to a right call never ends.
-  presence: { worker: 'secrets' },
+  presence: { worker: 'secrets', returnAfterMs: 1_000 },
   setSchedule: {
     topic: 'secrets',
     pattern: '* * * * * *',
@@ -153,7 +152,9 @@ class Driver {
         headers: { ...this.#headers, ...(body === null ? {} : { 'content-type': 'application/json' }), ...more },
         body,
       });
-      const kept = { operation, status: answer.statusCode, text: await answer.body.text() };
+      const isEndless = operation === 'presence' && answer.statusCode === 200;
+      if (isEndless) answer.body.on('error', () => {}).destroy();
+      const kept = { operation, status: answer.statusCode, text: isEndless ? '' : await answer.body.text() };
       this.answers.push(kept);
       return kept;
     } catch {
