@@ -4,7 +4,7 @@
  *
  *   npm run bench -- --scenario topics --json > sqlite.json
  *   npm run bench -- --store cassandra --scenario topics --json > cassandra.json
- *   npx tsx bench/curves.ts sqlite.json cassandra.json > docs/many-topics.svg
+ *   npx tsx bench/curves.ts sqlite.json cassandra.json > many-topics.svg
  */
 import { readFileSync } from 'node:fs';
 import { init, type SeriesOption } from 'echarts';
@@ -106,7 +106,7 @@ function draw(runs: readonly Run[]): string {
 
 const files = process.argv.slice(2);
 if (files.length === 0) {
-  console.error('Give the JSON of a bench: npx tsx bench/curves.ts topics.json > docs/many-topics.svg');
+  console.error('Give the JSON of a bench: npx tsx bench/curves.ts topics.json > many-topics.svg');
   process.exitCode = 2;
 } else {
   process.stdout.write(`${draw(files.map((file) => JSON.parse(readFileSync(file, 'utf8')) as Run))}\n`);
