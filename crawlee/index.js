@@ -10,13 +10,13 @@ import { Request } from '@crawlee/core';
 
 /**
  * @typedef {object} Options
- * @property {string} name of the queue. Crawlers with the same name share it.
- * @property {string} [url] of the server; by default EBBMARK_URL, or http://127.0.0.1:8080
- * @property {string} [key] the API key; by default EBBMARK_KEY
- * @property {number} [delayMs] from the end of one request to a site until the next. A site then gets one at a time.
+ * @property {string} name the name of the queue. Crawlers with the same name share it.
+ * @property {string} [url] the address of the server. Default: EBBMARK_URL, or http://127.0.0.1:8080
+ * @property {string} [key] the API key. Default: EBBMARK_KEY
+ * @property {number} [delayMs] the pause between two requests to a site. A site then gets one request at a time.
  * @property {number | null} [concurrency] how many requests a site gets at the same time if there is no delay
- * @property {number} [leaseMs] after this time other crawlers get the requests of one that died. It must be longer than
- *   any handler blocks the event loop.
+ * @property {number} [leaseMs] after this time, other crawlers get the requests of a crawler that died. It must be longer
+ *   than any handler blocks the event loop.
  */
 /**
  * @typedef {{ topic: string, id: string, priority: number, payload: any, leaseId: string }} Leased
@@ -29,29 +29,29 @@ import { Request } from '@crawlee/core';
  */
 
 const BACK = 1;
-/** Requests that were put in front have priorities above BACK, the latest batch the highest. */
+/** Requests with `forefront` get a higher priority than BACK. The latest batch gets the highest. */
 const FRONT = 9;
 const MOST_TASKS = 1000;
 const LONGEST_KEY = 1500;
 const LONGEST_PAUSE_MS = 5000;
 
 export class EbbmarkRequestManager {
-  /** Crawlee sets these. Ebbmark extends leases for as long as a handler runs, and needs neither. */
+  /** Crawlee sets these. They are not needed, because Ebbmark extends a lease while its handler runs. */
   requestLockSecs = 0;
   internalTimeoutMillis = 0;
 
-  /** Of all crawlers, when this one asked last, and what it has added and handled since. */
+  /** The last counts from the server, plus what this crawler has added and handled since then. */
   #handled = 0;
   #pending = 0;
-  /** What this process works on, by unique key. @type {Map<string, Leased>} */
+  /** Requests that this process works on, by unique key. @type {Map<string, Leased>} */
   #working = new Map();
-  /** Leased, and not handed out yet. @type {Leased[]} */
+  /** Requests that are leased, but not handed out yet. @type {Leased[]} */
   #ahead = [];
   /** Whether the crawler has asked for a request since the last extension. */
   #hasAsked = false;
   /** Sets the limits of all sites, with the first request that goes out. @type {Promise<void> | null} */
   #opening = null;
-  /** The highest priority that waits, by topic, if something was put in front there. @type {Map<string, number>} */
+  /** The highest waiting priority of each topic that has `forefront` requests. @type {Map<string, number>} */
   #fronts = new Map();
   /** @type {Promise<void> | null} */
   #leasing = null;
@@ -138,7 +138,7 @@ export class EbbmarkRequestManager {
           payload: request,
           messageId: messageIdOf(request.uniqueKey),
           priority,
-          // In front goes also what waits already.
+          // Requests that already wait also move to the front.
           ...(forefront && { onDuplicate: 'replace' }),
         }));
         const answer = await this.#call('POST', `${pathOf(topic)}/tasks`, { tasks });
@@ -154,7 +154,7 @@ export class EbbmarkRequestManager {
     return requests.map((request) => /** @type {Info} */ (infos.get(request)));
   }
 
-  /** Also for sites that are still unknown. */
+  /** Sets the limits of all sites, including new ones. */
   #open() {
     this.#opening ??= this.#call('PUT', this.#all, this.limits).catch((error) => {
       this.#opening = null;
@@ -202,7 +202,7 @@ export class EbbmarkRequestManager {
     const task = this.#working.get(request.uniqueKey);
     if (task === undefined) return null;
     const priority = forefront ? this.#nextFront(task.topic) : task.priority;
-    // Crawlee counts its attempts in the request. If that cannot be saved, the queue has to count.
+    // Crawlee counts attempts in the request. If the request cannot be saved, the queue counts them instead.
     const wasHeld =
       (await this.#settle('release', task, { payload: request, priority })) ||
       (await this.#settle('nack', task, { delayMs: 0 }));
@@ -215,7 +215,7 @@ export class EbbmarkRequestManager {
     return this.#ahead.length === 0;
   }
 
-  /** Also false while other crawlers work on requests of this queue: they may find further pages. */
+  /** False while other crawlers work on requests of this queue, because they may find more pages. */
   async isFinished() {
     return this.#working.size === 0 && (await this.#look());
   }
@@ -226,7 +226,7 @@ export class EbbmarkRequestManager {
     }
   }
 
-  /** Leases as many requests ahead as the crawler works on, so that other crawlers have something to do, too. */
+  /** Leases only as many requests ahead as this crawler works on. So other crawlers also get some. */
   async #lookAhead() {
     this.#hasAsked = true;
     if (this.#ahead.length > 0) return;
@@ -278,7 +278,7 @@ export class EbbmarkRequestManager {
 
   // ── the queue as a whole ────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Of all crawlers. */
+  /** The number of requests that all crawlers have handled. */
   async handledCount() {
     await this.#look();
     return this.#handled;
@@ -292,7 +292,7 @@ export class EbbmarkRequestManager {
     return this.#pending;
   }
 
-  /** Cancels all requests that wait, and forgets all pages, so that they can be added again. */
+  /** Cancels all waiting requests, and forgets all pages. So they can be added again. */
   async purge() {
     await Promise.all([...this.#ahead, ...this.#working.values()].map((task) => this.#settle('release', task)));
     this.#ahead = [];
@@ -306,7 +306,7 @@ export class EbbmarkRequestManager {
     return this.purge();
   }
 
-  /** Asks for the counts. @returns {Promise<boolean>} whether no request waits, and no crawler works on one */
+  /** Reads the counts. @returns {Promise<boolean>} whether all requests are handled */
   async #look() {
     const { counts, done, drained } = await this.#call('GET', `${this.#all}?drainedWaitMs=0`);
     this.#handled = done;
@@ -325,23 +325,27 @@ export class EbbmarkRequestManager {
     return this.handledCount();
   }
 
-  /** A site asked for a pause, by status 429 or 503. All crawlers keep it. @param {string} url @param {number} [retryAfterMs] */
+  /**
+   * Called when a site asks for a pause (status 429 or 503). It applies to all crawlers.
+   * @param {string} url
+   * @param {number} [retryAfterMs]
+   */
   async recordDomainDelay(url, retryAfterMs = 60_000) {
     await this.#call('PUT', pathOf(this.#topicOf(url)), { blockedUntil: Date.now() + retryAfterMs });
   }
 
-  /** The pace that a site asks for in its robots.txt. @param {string} url @param {number} seconds */
+  /** Applies the Crawl-delay of a robots.txt. @param {string} url @param {number} seconds */
   async setCrawlDelay(url, seconds) {
     const cooldownMs = Math.max(this.limits.cooldownMs ?? 0, Math.round(seconds * 1000));
     if (cooldownMs > 0) await this.#call('PUT', pathOf(this.#topicOf(url)), { maxInFlight: 1, cooldownMs });
   }
 
-  /** Sites that wait hold up no other site. */
+  /** Nothing to do: a site that waits does not delay others. */
   assertNoStalledDomains() {}
 
   // ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** All sites. */
+  /** The path of the settings for all sites. */
   get #all() {
     return pathOf(`${this.name}/*`);
   }

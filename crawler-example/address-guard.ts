@@ -1,21 +1,22 @@
 /**
- * Keeps a crawler that follows strangers' links away from the machine and the network it runs in: the answer to
- * server-side request forgery. The rule is an allow list: an address must be plain global unicast.
+ * Keeps the crawler away from private networks. A page could link to an internal address (server-side request forgery). So only
+ * public addresses are allowed.
  *
- * It is applied where nothing can slip past it:
- * - in the `lookup` of the connection itself, so that the address checked is the address connected to, and a name
- *   that resolves differently a moment later gains nothing. All addresses of a name are checked; one bad one refuses
- *   the name;
- * - before the connection for literal addresses, for which Node never calls `lookup`;
- * - on the socket's peer once connected, as a last word.
- * Redirects are fetches of their own, so each hop passes here again.
+ * The check happens at three points, so that nothing can bypass it:
+ *
+ * - In the `lookup` of each connection. So the checked address is the one that is used, even if the DNS answer changes. If one
+ *   address of a name is private, the name is refused.
+ * - Before the connection, if the host is a literal address. Node does not call `lookup` for these.
+ * - After the connection, on the address of the peer.
+ *
+ * A redirect is a new fetch, so it is checked too.
  */
 import { lookup as dnsLookup } from 'node:dns/promises';
 import { isIP, type LookupFunction, type Socket } from 'node:net';
 import ipaddr from 'ipaddr.js';
 import { buildConnector } from 'undici';
 
-/** What the reason of every refusal begins with. */
+/** The beginning of each refusal's reason. */
 export const REFUSED = 'address refused';
 
 export class AddressRefused extends Error {
@@ -29,13 +30,13 @@ export class AddressRefused extends Error {
   }
 }
 
-/** 2000::/3 is all that is handed out as global unicast; ipaddr.js calls everything it has no name for unicast. */
+/** All public IPv6 addresses are in 2000::/3. ipaddr.js also calls unknown ranges unicast. */
 const GLOBAL_V6 = ipaddr.IPv6.parseCIDR('2000::/3');
 const NAT64 = ipaddr.IPv6.parseCIDR('64:ff9b::/96');
 
 /**
- * The range that makes an address off limits, or null where it is a public one. An IPv4 address inside an IPv6 one
- * (mapped, or NAT64's 64:ff9b::/96, which is how an IPv6-only network reaches the IPv4 web) is judged by itself.
+ * The range of an address that is not public, or null. If an IPv6 address contains an IPv4 address, that one is
+ * checked. This includes NAT64 (64:ff9b::/96), through which an IPv6-only network reaches IPv4 servers.
  */
 export function addressFault(address: string): string | null {
   if (!ipaddr.isValid(address)) return 'unreadable';
@@ -47,7 +48,7 @@ export function addressFault(address: string): string | null {
   return parsed.range() === 'unicast' ? null : parsed.range();
 }
 
-/** Like curl's --resolve: names that are answered from here and not from the DNS. */
+/** Replaces the DNS answer for some names, like `--resolve` of curl. */
 export interface ResolveRule {
   /** A host name, or `*.` and a suffix. */
   readonly host: string;
@@ -83,19 +84,19 @@ function matching(rules: readonly ResolveRule[], host: string): readonly string[
 }
 
 export interface GuardOptions {
-  /** Lets private addresses through: for crawls of one's own network, and tests. */
+  /** Allows private addresses, for crawls of your own network and for tests. */
   readonly allowPrivate: boolean;
   readonly resolve: readonly ResolveRule[];
-  /** For the connection, in milliseconds. */
+  /** The time limit for a connection, in milliseconds. */
   readonly connectTimeoutMs: number;
-  /** The addresses of a name; the system's resolver when absent. */
+  /** Finds the addresses of a name. Default: the system's resolver. */
   readonly addressesOf?: (hostname: string) => Promise<readonly string[]>;
 }
 
 const systemAddresses = async (hostname: string): Promise<readonly string[]> =>
   (await dnsLookup(hostname, { all: true })).map((found) => found.address);
 
-/** A connector for undici that connects to public addresses only. */
+/** A connector for undici that only connects to public addresses. */
 export function guardedConnector(options: GuardOptions): buildConnector.connector {
   const addressesOf = options.addressesOf ?? systemAddresses;
   const check = (address: string): void => {

@@ -21,7 +21,7 @@ export interface Flags extends Omit<CrawlSettings, 'resolve' | 'sitemaps' | 'ser
 
 const MAX = 2 ** 31 - 1;
 
-/** A parser for whole numbers of a range. */
+/** Makes a parser for whole numbers in a range. */
 const whole =
   (min: number, max = MAX) =>
   (text: string): number => {
@@ -32,7 +32,7 @@ const whole =
     return value;
   };
 
-/** A parser whose errors commander shows beside the flag's name. */
+/** Wraps a parser so that commander shows its errors with the name of the flag. */
 const checked =
   <T>(parse: (text: string) => T) =>
   (text: string): T => {

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** The crawler's command line: see arguments.ts for its flags, crawler.ts for the crawl as a function. */
+/** The command line of the crawler. arguments.ts has its flags, and crawler.ts the crawl itself. */
 import { buildCommand, type Flags } from './arguments.ts';
 import { crawl } from './crawler.ts';
 import { newReporter, tableOf } from './progress.ts';

@@ -1,4 +1,4 @@
-/** A crawl as a function: puts the parts together. */
+/** The crawl as a function. It connects all parts. */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { keyFromEnvironment } from '../src/client/index.ts';

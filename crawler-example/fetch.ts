@@ -1,7 +1,7 @@
 /**
- * One GET, with everything bounded: the time to connect, to the headers and in all; the bytes on the wire and after
- * decompression; where it connects to (address-guard.ts). Redirects are answered, not followed: each hop has to pass
- * scope and robots.txt first, which are not this file's business.
+ * Fetches one URL. Everything has a limit: the times to connect, to the headers and in total, and the size of the body before and
+ * after decompression. address-guard.ts limits the addresses. Redirects are returned, not followed, because each target must first
+ * pass the scope and robots.txt.
  */
 import { createHash } from 'node:crypto';
 import type { Readable } from 'node:stream';
@@ -11,20 +11,20 @@ import { AddressRefused, type GuardOptions, guardedConnector } from './address-g
 
 export interface FetcherOptions extends GuardOptions {
   readonly userAgent: string;
-  /** Until the response's headers are there, in milliseconds. */
+  /** The time limit for the response headers, in milliseconds. */
   readonly headersTimeoutMs: number;
-  /** For the whole fetch, in milliseconds: a server that sends a byte a second doesn't hold a worker for long. */
+  /** The time limit for the whole fetch, in milliseconds. It also stops servers that send very slowly. */
   readonly totalTimeoutMs: number;
-  /** Connections to one origin at the same time. */
+  /** The most connections to one origin. */
   readonly connections: number;
 }
 
 export interface GetOptions {
-  /** Of the body, both as sent and after decompression. */
+  /** The largest body, both compressed and decompressed. */
   readonly maxBytes: number;
-  /** What happens to a longer body: `refuse` answers `too-large`, `cut` answers with what fits. */
+  /** What happens if the body is larger: `refuse` returns `too-large`, `cut` returns the first part. */
   readonly over: 'refuse' | 'cut';
-  /** Whether the body is wanted, or only its length and hash. */
+  /** Whether to return the body. Otherwise only its length and hash are returned. */
   readonly keep: (contentType: string) => boolean;
   readonly signal?: AbortSignal;
 }
@@ -32,32 +32,32 @@ export interface GetOptions {
 export interface FetchedResponse {
   readonly kind: 'response';
   readonly status: number;
-  /** Values of a header, one a line. */
+  /** The values of a header. */
   readonly header: (name: string) => readonly string[];
-  /** Null where it wasn't wanted. */
+  /** Null if `keep` was false. */
   readonly body: Buffer | null;
-  /** Of the body after decompression. */
+  /** The size of the decompressed body. */
   readonly bytes: number;
-  /** SHA-256 of the body after decompression, in hex. */
+  /** SHA-256 of the decompressed body, in hex. */
   readonly hash: string;
 }
 
 export type FetchFailure =
   /** The body is longer than allowed. */
   | { readonly kind: 'too-large'; readonly status: number }
-  /** The address is off limits: never tried again. */
+  /** The address is not allowed. A retry would not help. */
   | { readonly kind: 'refused'; readonly reason: string }
-  /** The caller's signal ended it. */
+  /** The caller's signal was aborted. */
   | { readonly kind: 'aborted' }
-  /** No usable response: DNS, connection, TLS, protocol, time. */
+  /** There was no usable response: an error of DNS, connection, TLS or protocol, or a timeout. */
   | { readonly kind: 'network'; readonly reason: string; readonly retry: boolean };
 
 export type FetchOutcome = FetchedResponse | FetchFailure;
 
-/** Nobody needs the body of a redirect or an error; a short one is read to its end, to keep the connection. */
+/** The body of a redirect or an error is not needed. A short one is read anyway, to keep the connection open. */
 const ERROR_BODY: GetOptions = { maxBytes: 64 * 1024, over: 'cut', keep: () => false };
 
-/** Content codings in a row that are undone; more than that is an attack. */
+/** The most Content-Encodings in a row. More would be an attack. */
 const CODINGS = 2;
 
 export class Fetcher {
@@ -75,7 +75,7 @@ export class Fetcher {
     });
   }
 
-  /** @param url normalised */
+  /** @param url a normalised URL */
   async get(url: string, options: GetOptions): Promise<FetchOutcome> {
     const target = new URL(url);
     const timeout = AbortSignal.timeout(this.#options.totalTimeoutMs);
@@ -108,7 +108,7 @@ export class Fetcher {
     }
   }
 
-  /** Cuts what still runs. */
+  /** Cancels running fetches. */
   async close(): Promise<void> {
     await this.#agent.destroy();
   }
@@ -116,13 +116,13 @@ export class Fetcher {
 
 type Header = (name: string) => readonly string[];
 
-/** Reads a body to its end or its bound; whatever happens, the stream is finished or destroyed afterwards. */
+/** Reads a body up to its end or its limit. Afterwards, the stream is finished or destroyed. */
 async function readBody(
   body: Readable,
   header: Header,
   options: GetOptions,
 ): Promise<Pick<FetchedResponse, 'body' | 'bytes' | 'hash'> | 'too-large' | 'unreadable'> {
-  // A stream destroyed early reports that as an error, which nobody waits for any more.
+  // A stream that is destroyed early emits an error. Nobody needs it.
   body.on('error', () => {});
   let plain: Readable = body;
   try {
@@ -156,8 +156,8 @@ async function readBody(
 }
 
 /**
- * Undoes the content codings. zlib hands out at most some 64 KiB at a time and waits until they are taken, so a bomb
- * is noticed after that much too much, whatever it would unpack to.
+ * Decompresses a body. zlib returns about 64 KiB at a time, and waits until they are read. So a compression bomb is
+ * stopped soon after the limit.
  */
 function decode(body: Readable, encoding: string): Readable | null {
   const codings = encoding
@@ -180,7 +180,7 @@ function decode(body: Readable, encoding: string): Readable | null {
 }
 
 function decoderOf(coding: string) {
-  // Like browsers, takes what there is of a body whose compressed end is missing.
+  // Like browsers, accepts a compressed body whose end is missing.
   const lenient = { finishFlush: zlib.Z_SYNC_FLUSH };
   if (coding === 'gzip' || coding === 'x-gzip') return createGunzip(lenient);
   if (coding === 'deflate') return createInflate(lenient);
@@ -188,7 +188,7 @@ function decoderOf(coding: string) {
   return null;
 }
 
-/** Failures that another try won't cure: certificates, and bytes that aren't HTTP. */
+/** Errors that a retry would not solve: invalid certificates, and responses that are not HTTP. */
 const FINAL = /CERT|SELF_SIGNED|ERR_TLS|UNABLE_TO_|HPE_|HEADERS_OVERFLOW|Z_DATA|Z_BUF|ERR_BROTLI|INVALID_ARG/;
 
 function failureOf(error: unknown): FetchFailure {

@@ -17,7 +17,7 @@ import type { Frontier } from './frontier.ts';
 /** Longer than any call asks the server to wait. */
 const TIMEOUT_MS = 30_000;
 
-/** One task of an enqueue whose every task was refused. */
+/** The error for one task, if an enqueue call was refused for all tasks. */
 interface TaskRefusal {
   readonly code: string;
   readonly message: string;
@@ -27,10 +27,10 @@ export class ServerError extends Error {
   override readonly name = 'ServerError';
   constructor(
     readonly status: number,
-    /** Of the problem document. */
+    /** The code of the problem document. */
     readonly code: string,
     detail: string,
-    /** One a task, where every task of an enqueue was refused. */
+    /** One for each task, if an enqueue call was refused for all tasks. */
     readonly refusals: readonly TaskRefusal[] = [],
   ) {
     super(`queue server: ${code} (${status}): ${detail}`);
@@ -42,17 +42,17 @@ export interface HttpFrontierOptions {
   readonly server: string;
   /** The API key, for a server that asks for one. Null: none. */
   readonly key: string | null;
-  /** What this crawl's topics begin with; several crawlers with one prefix share a frontier. */
+  /** The prefix of the topics of this crawl. Crawlers with the same prefix share a frontier. */
   readonly prefix: string;
-  /** How long a call is tried again while the server can't be reached, in milliseconds. */
+  /** How long to retry a call if the server cannot be reached, in milliseconds. */
   readonly patienceMs: number;
-  /** For a server of https: who signed its certificate, and the one to show to it. */
+  /** CA and client certificate for an https server. */
   readonly tls?: TlsCredentials;
 }
 
 /**
- * The frontier on a queue server. Every call may be repeated: enqueues have message ids, settlements name their lease,
- * and tasks leased by an answer that got lost come back when their lease ends.
+ * The frontier on a queue server. Every call is safe to repeat: each task has a message id, and each settlement names
+ * its lease. If the answer to a lease call is lost, its tasks come back when their leases end.
  */
 export class HttpFrontier implements Frontier {
   readonly #options: HttpFrontierOptions;
@@ -73,7 +73,7 @@ export class HttpFrontier implements Frontier {
       const answer = await this.#call<{ tasks: EnqueueResult[] }>('POST', `${this.#topic(host)}/tasks`, { tasks });
       return answer.tasks;
     } catch (error) {
-      // Where all were refused, the call is, with an error for each.
+      // If all tasks were refused, the server returns an error with the reason for each.
       if (!(error instanceof ServerError) || error.refusals.length !== tasks.length) throw error;
       return error.refusals.map(({ code, message }) => ({ id: null, deduplicated: false, code, detail: message }));
     }
@@ -110,7 +110,7 @@ export class HttpFrontier implements Frontier {
     return `/v1/topics/${encodeURIComponent(this.#options.prefix + host)}`;
   }
 
-  /** @throws ServerError where the server refuses; the network's error once patience is over */
+  /** @throws ServerError if the server refuses the call; the network error after `patienceMs` */
   async #call<T>(method: 'GET' | 'POST' | 'PUT', path: string, body?: object, signal?: AbortSignal): Promise<T> {
     const until = performance.now() + this.#options.patienceMs;
     for (let waitMs = 100; ; waitMs = Math.min(waitMs * 2, 5_000)) {

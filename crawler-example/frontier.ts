@@ -43,23 +43,23 @@ export async function openFrontier(options: OpenOptions, prefix: string): Promis
 export interface FrontierTask {
   readonly kind: 'page' | 'sitemap';
   readonly url: string;
-  /** Of a page: links from a seed. Of a sitemap: levels of indexes above it. */
+  /** For a page: the number of links from a start page. For a sitemap: the number of indexes above it. */
   readonly depth: number;
   readonly referrer: string | null;
-  /** Redirects on the way here. */
+  /** The number of redirects before this URL. */
   readonly hops: number;
-  /** A seed, or where one redirected to. */
+  /** Whether this is a start page, or the target of its redirect. */
   readonly seed: boolean;
   readonly lastModified: number | null;
 }
 
-/** Deepest a page gets a priority of its own: seeds have 9, what is eight links away and more has 1. */
+/** The lowest priority. Start pages have 9, and pages that are eight or more links away have 1. */
 const LOWEST = 1;
 
 /**
- * Breadth first, shifted by the sitemap's opinion: its 0 to 1 moves a page by up to two levels. A seed stays alone on
- * the top, and nothing falls to 0.
- * @param sitemapPriority null where no sitemap gives one
+ * Pages with fewer links from a start page come first. The priority in a sitemap (0 to 1) moves a page by up to two levels. Only
+ * start pages get 9, and no page gets 0.
+ * @param sitemapPriority null: no sitemap has a priority for the page
  */
 export function priorityOf(depth: number, sitemapPriority: number | null = null): number {
   if (depth === 0 && sitemapPriority === null) return 9;
@@ -67,7 +67,7 @@ export function priorityOf(depth: number, sitemapPriority: number | null = null)
   return Math.min(8, Math.max(LOWEST, 9 - depth + shift));
 }
 
-/** A task as the queue takes it. Sitemaps go first: they say where the rest is. */
+/** Converts a task for the queue. Sitemaps have the highest priority, because they list more pages. */
 export const toInput = (task: FrontierTask, sitemapPriority: number | null = null): TaskInput => ({
   payload: { ...task },
   messageId: task.kind === 'page' ? task.url : `sitemap ${task.url}`,

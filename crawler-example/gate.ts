@@ -6,7 +6,7 @@ import type { Robots } from './robots.ts';
 import type { Scope } from './scope.ts';
 import { hostOf, normaliseUrl, originOf } from './url.ts';
 
-/** Sitemaps that one robots.txt may name. */
+/** At most this many sitemaps of a robots.txt are used. */
 const SITEMAPS = 1_000;
 
 export interface GateParts {
@@ -14,23 +14,23 @@ export interface GateParts {
   readonly politeness: Politeness;
   readonly scope: Scope;
   readonly outbox: Outbox;
-  /** Whether sitemaps are looked for. */
+  /** Whether to use sitemaps. */
   readonly sitemaps: boolean;
-  /** Ends the fetches of robots.txt, which workers share. */
+  /** Cancels fetches of robots.txt, which several workers may wait for. */
   readonly ended: AbortSignal;
 }
 
 /**
- * - `pass`: go ahead
- * - `later`: give the task back; its host gets a break first
- * - `refused`: for good
+ * - `pass`: fetch the page.
+ * - `later`: give the task back. The host needs a pause first.
+ * - `refused`: never fetch the page.
  */
 export type GateAnswer = 'pass' | 'later' | { readonly refused: string };
 
-/** Checks robots.txt before a fetch, and applies its delay and its sitemaps to the host. */
+/** Checks robots.txt before each fetch. It also applies the delay and the sitemaps from that file. */
 export class Gate {
   readonly #parts: GateParts;
-  /** Origins whose robots.txt was acted upon in this run. */
+  /** Origins whose delay and sitemaps were applied in this run. */
   readonly #greeted = new LRUCache<string, true>({ max: 10_000 });
 
   constructor(parts: GateParts) {
@@ -49,17 +49,17 @@ export class Gate {
     }
     const origin = originOf(url);
     if (!this.#greeted.has(origin)) {
-      // Once a run and not once a fetch of the file: a crash may have come between the two.
+      // Done once in each run, not only after a fetch of the file. A crash may have happened in between.
       if (answer.rules.crawlDelayMs !== null) await politeness.slowDown(host, answer.rules.crawlDelayMs);
       await this.#sendSitemaps(origin, answer.rules.sitemaps);
       this.#greeted.set(origin, true);
     }
     if (!answer.rules.allows(url)) return { refused: 'robots.txt' };
-    // Fetching robots.txt was a fetch as well: given back, the task returns after the host's pause.
+    // If robots.txt was just fetched, the host needs its pause first.
     return answer.fetched && politeness.isSpaced(host) ? 'later' : 'pass';
   }
 
-  /** Those that robots.txt names, wherever they are, and the usual place. */
+  /** Enqueues the sitemaps that robots.txt names, and the usual address. */
   async #sendSitemaps(origin: string, named: readonly string[]): Promise<void> {
     const { sitemaps, scope, outbox } = this.#parts;
     if (!sitemaps || !scope.allows(`${origin}/`, 0)) return;
@@ -69,7 +69,7 @@ export class Gate {
   }
 }
 
-/** @param level of indexes above it */
+/** @param level the number of indexes above the sitemap */
 export const sitemapTask = (url: string, level: number, referrer: string): FrontierTask => ({
   kind: 'sitemap',
   url,

@@ -1,34 +1,34 @@
-/** What a crawler reads from response headers, each parser a function of the header's text. */
+/** Parses response headers that matter to a crawler. */
 
 export interface RobotsDirectives {
   readonly noindex: boolean;
   readonly nofollow: boolean;
 }
 
-/** Longest time that a server can ask us to stay away, in milliseconds; whoever asks for more is asked again then. */
+/** The longest Retry-After that the crawler follows, in milliseconds. After that, it asks again. */
 export const RETRY_AFTER_MS = 3_600_000;
 
 /**
- * Retry-After as seconds or as a date (RFC 9110 §10.2.3), in milliseconds from now, between 0 and an hour; null where
- * it is absent or makes no sense.
+ * Parses Retry-After, in seconds or as a date (RFC 9110 §10.2.3). Returns milliseconds from now, between 0 and an hour.
+ * Null: the header is absent or invalid.
  */
 export function parseRetryAfter(value: string | undefined, nowMs: number): number | null {
   const text = value?.trim() ?? '';
   if (text === '') return null;
   const ms = /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - nowMs;
-  // Date.parse reads many things as dates; only the HTTP forms begin with the name of a day.
+  // Date.parse accepts many formats. A date in HTTP begins with a day of the week.
   if (!/^\d+$/.test(text) && !/^(?:mon|tue|wed|thu|fri|sat|sun)/i.test(text)) return null;
   return Number.isNaN(ms) ? null : Math.min(Math.max(0, ms), RETRY_AFTER_MS);
 }
 
-/** Directives that bring a value after a colon, and so don't name a crawler. */
+/** Directives with a value after a colon. In all others, the text before the colon is the name of a crawler. */
 const VALUED = new Set(['unavailable_after', 'max-snippet', 'max-image-preview', 'max-video-preview']);
 
 /**
- * X-Robots-Tag: directives for everybody, or after a crawler's name for that one alone
- * (https://developers.google.com/search/docs/crawling-indexing/robots-meta-tag).
- * @param values one string a header line
- * @param token our product token, in lower case
+ * Parses X-Robots-Tag (https://developers.google.com/search/docs/crawling-indexing/robots-meta-tag). Directives apply to all
+ * crawlers, or only to the crawler whose name comes before them.
+ * @param values one string for each header line
+ * @param token the product token of this crawler, in lower case
  */
 export function parseXRobotsTag(values: readonly string[], token: string): RobotsDirectives {
   const found: string[] = [];
@@ -47,7 +47,7 @@ export function parseXRobotsTag(values: readonly string[], token: string): Robot
   return directivesOf(found);
 }
 
-/** The content of a robots meta element. */
+/** Parses the content of a robots meta element. */
 export const parseMetaRobots = (content: string): RobotsDirectives =>
   directivesOf(
     content
@@ -61,7 +61,7 @@ function directivesOf(words: readonly string[]): RobotsDirectives {
   return { noindex: none || words.includes('noindex'), nofollow: none || words.includes('nofollow') };
 }
 
-/** The target of `Link: <…>; rel="canonical"` (RFC 6596), as it stands there. */
+/** The target of `Link: <…>; rel="canonical"` (RFC 6596), not normalised. */
 export function canonicalOfLink(values: readonly string[]): string | null {
   for (const value of values) {
     for (const match of value.matchAll(/<([^<>]*)>((?:\s*;\s*[\w*-]+\s*=\s*(?:"[^"]*"|[^\s",;]+))*)/g)) {
@@ -74,7 +74,7 @@ export function canonicalOfLink(values: readonly string[]): string | null {
 }
 
 export interface MediaType {
-  /** In lower case, without parameters; empty where the header is absent. */
+  /** In lower case, without parameters. Empty: the header is absent. */
   readonly type: string;
   readonly charset: string | null;
 }

@@ -3,41 +3,41 @@ import type { ResolveRule } from './address-guard.ts';
 import type { Progress } from './progress.ts';
 import type { FollowHosts } from './scope.ts';
 
-/** All that shapes a crawl. Times in milliseconds. */
+/** The settings of a crawl. Times are in milliseconds. */
 export interface CrawlSettings {
-  /** Stops once so many pages are stored, those of earlier runs counted. Null: no limit. */
+  /** Stop after this many stored pages, including earlier runs. Null: no limit. */
   readonly maxPages: number | null;
-  /** Links from a seed. Null: no limit. */
+  /** The most links from a start page. Null: no limit. */
   readonly maxDepth: number | null;
-  /** Fetches at the same time, over all hosts. */
+  /** The most fetches at the same time, for all hosts together. */
   readonly concurrency: number;
-  /** Pause between two fetches from one host; robots.txt can raise it. 0: none. */
+  /** The pause between two fetches from a host. robots.txt can make it longer. 0: no pause. */
   readonly delayMs: number;
-  /** Fetches from one host at the same time. Null: 1 with a pause, no limit without. */
+  /** The most fetches from one host at the same time. Null: 1 if there is a pause, otherwise no limit. */
   readonly perHost: number | null;
-  /** How long a task is leased; it is extended while its fetch runs. */
+  /** How long a lease lasts. It is extended during the fetch. */
   readonly leaseMs: number;
-  /** Deliveries of a task until it is given up. */
+  /** How often a task is tried. */
   readonly attempts: number;
-  /** Before the second attempt; doubles with every further one. */
+  /** The pause before the second attempt. It doubles with each further one. */
   readonly backoffMs: number;
-  /** Of a page's body, as sent and after decompression. */
+  /** The largest page, both compressed and decompressed. */
   readonly maxBytes: number;
-  /** Of a sitemap, likewise; 50 MiB is what the protocol allows. */
+  /** The largest sitemap. The protocol allows 50 MiB. */
   readonly maxSitemapBytes: number;
-  /** For a whole fetch. */
+  /** The time limit for a whole fetch. */
   readonly timeoutMs: number;
-  /** Until the headers are there, and between two pieces of the body. */
+  /** The time limit for the headers, and between two parts of the body. */
   readonly headersTimeoutMs: number;
   readonly followHosts: FollowHosts;
   readonly sitemaps: boolean;
-  /** Redirects in a row that are followed. */
+  /** The most redirects in a row. */
   readonly maxRedirects: number;
   readonly allowPrivate: boolean;
   readonly resolve: readonly ResolveRule[];
-  /** Product token for robots.txt: letters, `-` and `_`. */
+  /** The name of the crawler in robots.txt. It can have letters, `-` and `_`. */
   readonly product: string;
-  /** An address at which a site's owner reaches the crawler's; part of the user agent. */
+  /** A mail or web address in the user agent, so that owners of websites can reach you. */
   readonly contact: string | null;
   /** The store of the queue in this process. Null: `queue.db` in the data directory. */
   readonly store: string | null;
@@ -45,22 +45,22 @@ export interface CrawlSettings {
   readonly peerAddress: string;
   /** A queue server. Null: the queue runs in this process. */
   readonly server: string | null;
-  /** For a server of https: who signed its certificate, and the one to show to it. */
+  /** CA and client certificate for an https queue server. */
   readonly serverTls: TlsCredentials;
   /** The prefix of the topics of this crawl. */
   readonly topicPrefix: string;
-  /** How long tasks in hand may run on once the crawl is asked to stop. */
+  /** How long running tasks can continue after a stop. */
   readonly graceMs: number;
-  /** Between two reports of progress. */
+  /** The time between two progress reports. */
   readonly progressMs: number;
 }
 
 export interface CrawlOptions extends Partial<CrawlSettings> {
-  /** Where to begin. */
+  /** The start pages. */
   readonly seeds: readonly string[];
-  /** A directory for `queue.db` and `pages.db`; a crawl found there is continued. */
+  /** The directory for `queue.db` and `pages.db`. If it has an earlier crawl, that crawl continues. */
   readonly dataDir: string;
-  /** Asks for a graceful stop. */
+  /** Stops the crawl when it is aborted. Running tasks can finish. */
   readonly signal?: AbortSignal;
   readonly onProgress?: (progress: Progress) => void;
   readonly log?: QueueLogger;
@@ -95,13 +95,13 @@ export const DEFAULTS: CrawlSettings = {
   progressMs: 5_000,
 };
 
-/** Takes the default for what isn't given. */
+/** Fills in the defaults. */
 export function withDefaults(given: Partial<CrawlSettings>): CrawlSettings {
   const set = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   const settings = { ...DEFAULTS, ...set };
   return { ...settings, product: settings.product.toLowerCase() };
 }
 
-/** What servers see. */
+/** The user agent that websites see. */
 export const userAgentOf = (settings: Pick<CrawlSettings, 'product' | 'contact'>): string =>
   `${settings.product}/0.1${settings.contact === null ? '' : ` (+${settings.contact})`}`;

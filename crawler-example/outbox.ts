@@ -3,21 +3,21 @@ import { type Frontier, type FrontierTask, toInput } from './frontier.ts';
 import type { Stats } from './progress.ts';
 import { hostOf } from './url.ts';
 
-/** Tasks of one enqueue call. */
+/** The most tasks in one enqueue call. */
 const CHUNK = 1_000;
-/** Addresses remembered as being in the queue; a page's links mostly lead to what is known. */
+/** The crawler remembers this many enqueued URLs. Most links lead to known pages. */
 const KNOWN = 200_000;
 
-/** A task to be put into the queue. */
+/** A URL to enqueue. */
 export interface Link {
   readonly task: FrontierTask;
-  /** 0 to 1; null where no sitemap says. */
+  /** From 0 to 1. Null: no sitemap has a priority for it. */
   readonly sitemapPriority?: number | null;
-  /** Also where it is settled already. */
+  /** Enqueue the URL even if its task is already settled. */
   readonly again?: boolean;
 }
 
-/** Puts links into their hosts' topics. The queue's dedup decides; what is remembered here only spares calls. */
+/** Enqueues links in the topics of their hosts. The queue refuses duplicates. The memory here only saves calls. */
 export class Outbox {
   readonly #frontier: Frontier;
   readonly #stats: Stats;
@@ -28,7 +28,7 @@ export class Outbox {
     this.#stats = stats;
   }
 
-  /** Resolves once all of them are on disk. */
+  /** Resolves when all links are on disk. */
   async send(links: readonly Link[]): Promise<void> {
     const byHost = new Map<string, Map<string, Link>>();
     for (const link of links) {

@@ -1,38 +1,38 @@
-/** Reads what a crawler wants from an HTML page, in one pass and without building a tree. */
+/** Extracts links and metadata from an HTML page, in one pass and without building a tree. */
 import { Parser } from 'htmlparser2';
 import { parseMetaRobots, type RobotsDirectives } from './headers.ts';
 import { normaliseUrl } from './url.ts';
 
 export interface ParsedPage {
   readonly title: string | null;
-  /** Normalised, each once, in the order of the page; without those that rel=nofollow takes out. */
+  /** Normalised links in the order of the page, without duplicates and without those with rel=nofollow. */
   readonly links: readonly string[];
-  /** Normalised; null where the page names none. */
+  /** The normalised canonical URL. Null: the page has none. */
   readonly canonical: string | null;
   readonly robots: RobotsDirectives;
 }
 
-/** Links taken from one page; what comes behind is noise or a trap. */
+/** The most links of one page. More are noise or a trap. */
 const LINKS = 10_000;
 const TITLE_CHARS = 300;
 /**
- * Elements inside each other. The parser's time grows with the square of the depth, so that a page of nothing but
- * `<b>` would hold everything up for minutes; pages meant to be read stay far below.
+ * The deepest nesting of elements. The parser's time grows with the square of the depth, so a page of many open `<b>`
+ * could block the crawler for minutes. Normal pages are far below.
  */
 const DEPTH = 5_000;
-/** How far into a page its encoding may be declared (WHATWG's prescan). */
+/** The encoding must be declared within this many bytes (the prescan of the WHATWG standard). */
 const PRESCAN_BYTES = 1024;
 
-/** Kinds of `link` elements that lead to pages. */
+/** Values of `rel` for `link` elements that lead to pages. */
 const LINK_TYPES = new Set(['next', 'prev', 'alternate', 'index', 'contents', 'up', 'help', 'license', 'search']);
 
-/** Whether a body of this media type is parsed; all others are recorded as they are. */
+/** Whether a body with this media type is parsed. Others are only recorded. */
 export const isHtml = (type: string): boolean => type === 'text/html' || type === 'application/xhtml+xml';
 
 /**
- * @param url where the page was found, normalised
- * @param charset of the Content-Type header
- * @param token our product token in lower case: a meta element of that name speaks to us
+ * @param url the normalised URL of the page
+ * @param charset the charset from the Content-Type header
+ * @param token the product token of this crawler, in lower case. A meta element with this name is for this crawler
  */
 export function parsePage(body: Buffer, url: string, charset: string | null, token: string): ParsedPage {
   let base: string | null = null;
@@ -42,7 +42,7 @@ export function parsePage(body: Buffer, url: string, charset: string | null, tok
   let inSvg = 0;
   let noindex = false;
   let nofollow = false;
-  // Kept as they stand until the end: a base element holds for links before it as well.
+  // Resolved at the end, because a base element also applies to links before it.
   const hrefs: string[] = [];
   const add = (href: string | undefined): void => {
     if (href !== undefined && hrefs.length < LINKS) hrefs.push(href);
@@ -107,7 +107,7 @@ export function parsePage(body: Buffer, url: string, charset: string | null, tok
   try {
     parser.end(decodeHtml(body, charset));
   } catch (error) {
-    // What stands before counts.
+    // The part before the error is used.
     if (!(error instanceof TooDeep)) throw error;
   }
 
@@ -133,8 +133,9 @@ class TooDeep extends Error {}
 const words = (text: string | undefined): readonly string[] => (text ?? '').toLowerCase().split(/\s+/);
 
 /**
- * Bytes to text: a byte order mark wins over the header, the header over the page's own declaration, and UTF-8 is
- * the guess where all are silent (https://encoding.spec.whatwg.org/, https://html.spec.whatwg.org/#determining-the-character-encoding).
+ * Decodes a page. The encoding comes from the byte order mark, the header, or the page itself, in this order. The
+ * default is UTF-8 (https://encoding.spec.whatwg.org/,
+ * https://html.spec.whatwg.org/#determining-the-character-encoding).
  */
 function decodeHtml(body: Buffer, charset: string | null): string {
   const label = markOf(body) ?? charset ?? declaredIn(body) ?? 'utf-8';
@@ -155,6 +156,6 @@ function markOf(body: Buffer): string | null {
 function declaredIn(body: Buffer): string | null {
   const head = body.subarray(0, PRESCAN_BYTES).toString('latin1');
   const label = /<meta\b[^>]*?charset\s*=\s*["']?\s*([\w-]+)/i.exec(head)?.[1]?.toLowerCase() ?? null;
-  // A page whose declaration could be read as ASCII can't be in UTF-16.
+  // If the declaration can be read as ASCII, the page is not in UTF-16.
   return label?.startsWith('utf-16') ? 'utf-8' : label;
 }

@@ -1,17 +1,17 @@
 /**
- * The pages file: what was found, in SQLite. Its rows are keyed by the normalised URL and written before the queue
- * hears of the task's end, so a task that is delivered again after a crash meets its own row and overwrites it.
- * A page's row is written after its links were enqueued: a row that is there vouches for its links.
+ * The pages file: the results of a crawl, in SQLite. The key of a row is the normalised URL. A row is written before its task is
+ * acknowledged. So if the task comes again after a crash, it overwrites its own row. And a row is written after the links of its page
+ * were enqueued. So if there is a row, its links are in the queue.
  */
 import Database from 'better-sqlite3';
 
 /**
- * - `stored`: a page (or other document); what --max-pages counts
- * - `alias`: a page that names another as its canonical one, which is fetched in its place
- * - `redirect`: led to `canonical`
- * - `noindex`: fetched, its links followed, but not to be listed
- * - `failed`: an error status, or every attempt failed
- * - `refused`: not fetched: robots.txt or the address forbade it
+ * - `stored`: a page or another document. `--max-pages` counts these.
+ * - `alias`: a page that names another page as its canonical one. That page is fetched instead.
+ * - `redirect`: the URL redirects to `canonical`.
+ * - `noindex`: the page was fetched and its links were followed, but it must not be listed.
+ * - `failed`: the server answered with an error, or all attempts failed.
+ * - `refused`: not fetched, because robots.txt or the address did not allow it.
  */
 export type PageState = 'stored' | 'alias' | 'redirect' | 'noindex' | 'failed' | 'refused';
 
@@ -19,21 +19,21 @@ export interface PageRow {
   readonly url: string;
   readonly host: string;
   readonly state: PageState;
-  /** HTTP status; null where there was no response. */
+  /** The HTTP status. Null: there was no response. */
   readonly status: number | null;
   readonly reason: string | null;
   readonly contentType: string | null;
   readonly title: string | null;
-  /** After decompression. */
+  /** The size after decompression. */
   readonly bytes: number | null;
   /** SHA-256 of the body, in hex. */
   readonly hash: string | null;
-  /** Links from a seed, by the way it was found first. */
+  /** The number of links from a start page, on the path by which the page was first found. */
   readonly depth: number;
-  /** The canonical URL of an alias, the target of a redirect. */
+  /** The canonical URL of an alias, or the target of a redirect. */
   readonly canonical: string | null;
   readonly referrer: string | null;
-  /** What the sitemap said, in milliseconds since 1970. */
+  /** The time in the sitemap, in milliseconds since 1970. */
   readonly lastModified: number | null;
   /** Milliseconds since 1970. */
   readonly fetchedAt: number;
@@ -41,13 +41,16 @@ export interface PageRow {
 
 export interface RobotsRow {
   readonly origin: string;
-  /** `rules`: `body` holds them (empty: all is allowed); `unreachable`: nothing is allowed for now; `refused`: for good. */
+  /**
+   * `rules`: `body` has the rules, and an empty one allows everything. `unreachable`: nothing is allowed for now.
+   * `refused`: nothing is ever allowed.
+   */
   readonly state: 'rules' | 'unreachable' | 'refused';
   readonly body: string;
   readonly fetchedAt: number;
-  /** When it is fetched again, in milliseconds since 1970. */
+  /** When to fetch the file again, in milliseconds since 1970. */
   readonly expiresAt: number;
-  /** Fetches in a row that failed. */
+  /** The number of failed fetches in a row. */
   readonly failures: number;
 }
 
@@ -77,7 +80,7 @@ const SCHEMA = `
   ) WITHOUT ROWID;
   PRAGMA user_version = 1;`;
 
-/** Aliases and redirects in a row that are looked through. */
+/** The longest chain of aliases and redirects that is checked. */
 const CHAIN = 10;
 
 const columns = (names: string): string => `(${names}) VALUES (${names.replace(/\w+/g, '@$&')})`;
@@ -95,7 +98,7 @@ export class Pages {
       this.#db.close();
       throw new Error(`${path}: ${(error as Error).message}`);
     }
-    // The queue forgets a task once it is acknowledged, so its row must outlast a power cut as well.
+    // The queue forgets a task after its acknowledgement. So the row must survive a power failure.
     this.#db.pragma('synchronous = FULL');
     this.#db.pragma('busy_timeout = 10000');
     const version = this.#db.pragma('user_version', { simple: true });
@@ -108,8 +111,8 @@ export class Pages {
   }
 
   /**
-   * Writes a page's row and the end of its fetch in one transaction.
-   * @returns by how many the number of stored pages changed: -1, 0 or 1
+   * Writes the row of a page and the end of its fetch, in one transaction.
+   * @returns the change of the number of stored pages: -1, 0 or 1
    */
   record(row: PageRow, fetchId: number | null): number {
     return this.#db.transaction(() => {
@@ -123,9 +126,9 @@ export class Pages {
   }
 
   /**
-   * A page must not get lost because its canonical link is wrong. Where the chain of canonical links and redirects
-   * from this row, or to it, runs in a circle or ends in an error, one alias on it is stored after all: it was fetched,
-   * all of its columns are there. Returns its URL.
+   * Repairs wrong canonical links, so that no page is lost. If a chain of canonical links and redirects is a circle or
+   * ends with an error, one alias in it becomes `stored`. That page was fetched, so its row is complete. Returns its
+   * URL.
    */
   #settleChain(row: PageRow): string | null {
     const gone = row.state === 'failed' || row.state === 'refused';
@@ -176,7 +179,7 @@ export class Pages {
     ).run(row);
   }
 
-  /** Rows by state, and what they weigh. */
+  /** The number of rows in each state, and their size. */
   totals(): { readonly states: Readonly<Record<PageState, number>>; readonly bytes: number; readonly hosts: number } {
     const states = { stored: 0, alias: 0, redirect: 0, noindex: 0, failed: 0, refused: 0 };
     let bytes = 0;
@@ -191,8 +194,8 @@ export class Pages {
   }
 
   /**
-   * Notes a fetch before it is made: the log shows afterwards how often each address was asked for. It has to outlast
-   * a killed process, which takes no sync (NORMAL: at a checkpoint only); waiting for the disk here would cost a third of the crawl's speed.
+   * Records a fetch before it begins. So the log shows how often each URL was fetched. The record must survive a killed
+   * process, but not a power failure. So it is not synced to the disk, which would slow down the crawl by a third.
    */
   beginFetch(url: string, startedAt: number): number {
     this.#prepare('PRAGMA synchronous = NORMAL').run();
@@ -218,7 +221,7 @@ export class Pages {
     ).run(row);
   }
 
-  /** Forgets that origins were refused or given up: a new run, perhaps with other flags, tries them again. */
+  /** Forgets refused and unreachable origins. A new run may have other flags, so it tries them again. */
   forgetUnreached(tries: number): void {
     this.#prepare("DELETE FROM robots WHERE state = 'refused' OR failures >= ?").run(tries);
   }

@@ -7,12 +7,12 @@ import type { Frontier } from './frontier.ts';
 import type { HostRow, Pages } from './pages.ts';
 
 export interface PolitenessOptions {
-  /** Pause between two fetches from a host, in milliseconds; 0: none, and no limit on fetches at the same time. */
+  /** The pause between two fetches from a host, in milliseconds. 0: no pause. */
   readonly delayMs: number;
-  /** Fetches from one host at the same time. Null: 1 where there is a pause, any number where there is none. */
+  /** The most fetches from one host at the same time. Null: 1 if there is a pause, otherwise no limit. */
   readonly perHost: number | null;
   readonly maxAttempts: number;
-  /** Before the second attempt, in milliseconds; doubles with every further one. */
+  /** The pause before the second attempt, in milliseconds. It doubles with each further one. */
   readonly backoffMs: number;
 }
 
@@ -35,10 +35,7 @@ export class Politeness {
     await this.#frontier.configure('*', { ...this.#pace(delayMs), maxAttempts, backoffMs, dedupWindowMs: null });
   }
 
-  /**
-   * The pause that a host's robots.txt asks for. It never shortens the crawler's own, and never what another origin
-   * on the host asked for.
-   */
+  /** Applies the Crawl-delay of a robots.txt. It can only make the pause of a host longer. */
   async slowDown(host: string, crawlDelayMs: number): Promise<void> {
     const row = this.#row(host);
     if (crawlDelayMs > row.delayMs) this.#pages.putHost({ ...row, delayMs: crawlDelayMs });
@@ -48,12 +45,15 @@ export class Politeness {
     if (this.#delayMs(host) > delayMs) await this.slowDown(host, crawlDelayMs);
   }
 
-  /** Whether fetches from a host are spaced. */
+  /** Whether there is a pause between fetches from a host. */
   isSpaced(host: string): boolean {
     return this.#delayMs(host) > 0;
   }
 
-  /** Nothing is fetched from a host before this time, in milliseconds since 1970. A later time given before stands. */
+  /**
+   * Stops fetches from a host until this time, in milliseconds since 1970. An earlier time than the current one has no
+   * effect.
+   */
   async block(host: string, until: number): Promise<void> {
     if ((this.#blocked.get(host) ?? 0) >= until) return;
     this.#blocked.set(host, until);

@@ -2,7 +2,7 @@ import { Presets, SingleBar } from 'cli-progress';
 import type { TopicCounts } from '../src/index.ts';
 import type { PageState } from './pages.ts';
 
-/** Counters of this run; `stored` alone counts earlier runs too. */
+/** Counters of this run. Only `stored` includes earlier runs. */
 export interface Stats {
   stored: number;
   fetched: number;
@@ -12,7 +12,7 @@ export interface Stats {
   enqueued: number;
   /** Links that the queue refused. */
   unqueued: number;
-  /** Leases lost while their task was worked on. */
+  /** Leases that were lost during the work. */
   lost: number;
 }
 
@@ -31,20 +31,20 @@ export interface Progress {
   readonly stats: Readonly<Stats>;
   readonly counts: TopicCounts;
   readonly inHand: number;
-  /** Since the start of this run. */
+  /** The time since the start of this run. */
   readonly elapsedMs: number;
-  /** Fetches a second since the report before. */
+  /** Fetches per second since the last report. */
   readonly rate: number;
   readonly maxPages: number | null;
 }
 
 export interface CrawlSummary {
-  /** `empty`: nothing is left; `max-pages`: as many are stored as were asked for; `stopped`: asked to stop. */
+  /** `empty`: no pages are left. `max-pages`: the limit was reached. `stopped`: the caller stopped the crawl. */
   readonly reason: 'empty' | 'max-pages' | 'stopped';
-  /** Rows of the pages file, earlier runs counted. */
+  /** The rows of the pages file, including earlier runs. */
   readonly states: Readonly<Record<PageState, number>>;
   readonly hosts: number;
-  /** Of this run. */
+  /** Counters of this run. */
   readonly stats: Readonly<Stats>;
   readonly elapsedMs: number;
 }
@@ -55,7 +55,7 @@ export interface Reporter {
   end(): void;
 }
 
-/** A bar on a terminal, else a line from time to time. */
+/** A progress bar on a terminal, otherwise a line now and then. */
 export function newReporter(stream: NodeJS.WriteStream): Reporter {
   if (!stream.isTTY) return { update: (progress) => stream.write(`${lineOf(progress)}\n`), end: () => {} };
   const bar = new SingleBar(

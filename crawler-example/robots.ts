@@ -1,7 +1,10 @@
 /**
- * robots.txt by RFC 9309: fetched once an origin and kept for a day, over restarts too. An answer of 4xx means there
- * are no rules; 5xx, 429 and no answer at all mean that nothing is allowed until it can be read. Crawl-delay and
- * Sitemap are not in the RFC, but are what hosts use.
+ * robots.txt according to RFC 9309. The file is fetched once for each origin, and kept for a day, also after a restart.
+ *
+ * - Status 4xx means that there are no rules.
+ * - Status 5xx or 429, or no answer, means that nothing is allowed until the file can be read.
+ *
+ * Crawl-delay and Sitemap are not in the RFC, but many hosts use them.
  */
 import { LRUCache } from 'lru-cache';
 import robotsParserModule from 'robots-parser';
@@ -10,38 +13,41 @@ import { parseRetryAfter } from './headers.ts';
 import type { Pages, RobotsRow } from './pages.ts';
 import { normaliseEscapes, normaliseUrl, originOf } from './url.ts';
 
-/** RFC 9309 §2.5: at least 500 KiB have to be read; what comes behind is left out. */
+/** At least 500 KiB must be read (RFC 9309 §2.5). The rest is ignored. */
 const BYTES = 500 * 1024;
 /** RFC 9309 §2.3.1.2. */
 const REDIRECTS = 5;
 /** RFC 9309 §2.4. */
 const KEPT_MS = 24 * 3_600_000;
-/** RFC 9309 §2.3.1.4: how long an old copy may stand in for one that can't be reached. */
+/** How long an old copy is used if the file cannot be fetched (RFC 9309 §2.3.1.4). */
 const STALE_MS = 30 * 24 * 3_600_000;
-/** A refused address may be a slip in the DNS. */
+/** A refused address is checked again after this time, because the DNS may have been wrong. */
 const REFUSED_MS = 3_600_000;
-/** Longest Crawl-delay that is followed; a larger one is a mistake of the unit. */
+/** The longest Crawl-delay. A larger one is probably in the wrong unit. */
 const CRAWL_DELAY_MS = 3_600_000;
-/** Matching costs the product of the lengths of path and pattern where a pattern has wildcards. */
+/**
+ * The most characters in patterns with wildcards. The time to match them grows with their length times the length of
+ * the path.
+ */
 const WILDCARD_CHARS = 64 * 1024;
 
 export interface RobotsRules {
   allows(url: string): boolean;
-  /** Between two fetches; null where the file asks for none. */
+  /** The pause between two fetches. Null: the file has none. */
   readonly crawlDelayMs: number | null;
-  /** As they stand there; a relative one is not allowed by sitemaps.org, but understood. */
+  /** Sitemap addresses, not normalised. They should be absolute, but relative ones are accepted. */
   readonly sitemaps: readonly string[];
 }
 
-/** The package's types describe a default export that Node's view of its CommonJS module has one level down. */
+/** The types of the package do not match its CommonJS export in Node. */
 const robotsParser = robotsParserModule as unknown as (
   url: string,
   text: string,
 ) => { isAllowed(url: string, agent: string): boolean | undefined; getCrawlDelay(agent: string): number | undefined };
 
 /**
- * @param origin that the file speaks for
- * @param token our product token, in lower case
+ * @param origin the origin of the file
+ * @param token the product token of this crawler, in lower case
  */
 export function parseRobots(origin: string, text: string, token: string): RobotsRules {
   const lines: string[] = [];
@@ -51,11 +57,12 @@ export function parseRobots(origin: string, text: string, token: string): Robots
     const match = /^\s*([a-z-]+)\s*:\s*([^#]*)/i.exec(line);
     const key = match?.[1]?.toLowerCase();
     const value = (match?.[2] ?? '').trim();
-    // Other records must not end a group of user agents (§2.2.4), which they do in the parser.
+    // The parser ends a group of user agents at other records. RFC 9309 does not allow that (§2.2.4), so they are
+    // removed.
     if (key === 'sitemap') sitemaps.push(line.slice(line.indexOf(':') + 1).trim());
     else if (key === 'user-agent') lines.push(`user-agent: ${/^(?:\*|[a-z_-]+)/i.exec(value)?.[0] ?? value}`);
     else if (key === 'allow' || key === 'disallow') {
-      // §2.2.2 compares after unreserved characters are decoded; ours are by url.ts.
+      // Paths are compared after decoding unreserved characters (§2.2.2). url.ts does the same for URLs.
       lines.push(`${key}: ${normaliseEscapes(value)}`);
       if (value.includes('*')) wildcards += value.length;
     } else if (key === 'crawl-delay') lines.push(`${key}: ${value}`);
@@ -63,7 +70,7 @@ export function parseRobots(origin: string, text: string, token: string): Robots
   const parsed = robotsParser(`${origin}/robots.txt`, lines.join('\n'));
   const delay = parsed.getCrawlDelay(token);
   return {
-    // Too costly to judge by: then everything is off limits, which is the safe side.
+    // If the patterns are too long to match, nothing is allowed. That is the safe choice.
     allows: (url) =>
       wildcards <= WILDCARD_CHARS &&
       (new URL(url).pathname === '/robots.txt' || parsed.isAllowed(url, token) !== false),
@@ -73,7 +80,7 @@ export function parseRobots(origin: string, text: string, token: string): Robots
 }
 
 export type RobotsAnswer =
-  /** `fetched`: the host was asked just now. */
+  /** `fetched`: the file was just fetched from the host. */
   | { readonly kind: 'rules'; readonly rules: RobotsRules; readonly fetched: boolean }
   /** Nothing is allowed before `retryAt`, in milliseconds since 1970. */
   | { readonly kind: 'later'; readonly retryAt: number }
@@ -84,9 +91,9 @@ export type RobotsAnswer =
 export interface RobotsOptions {
   /** Our product token, in lower case. */
   readonly token: string;
-  /** Wait before the second try of a file that can't be reached, in milliseconds; doubles with every further one. */
+  /** The pause before the second attempt to fetch the file, in milliseconds. It doubles with each further one. */
   readonly retryMs: number;
-  /** Tries until the origin is given up for a day. */
+  /** After this many attempts, the origin is given up for a day. */
   readonly tries: number;
   readonly now: () => number;
 }
@@ -104,7 +111,7 @@ export class Robots {
     this.#options = options;
   }
 
-  /** What the origin of a URL allows, fetched where need be; workers that ask meanwhile share the fetch. */
+  /** The rules for a URL. Fetches the file if needed. Workers that need the same file share the fetch. */
   answer(url: string, signal: AbortSignal): Promise<RobotsAnswer> {
     const origin = originOf(url);
     const row = this.#pages.robots(origin);
@@ -155,7 +162,7 @@ export class Robots {
       this.#pages.putRobots(row);
       return this.#read(row);
     }
-    // Given up and expired: tries start anew.
+    // After a day, the attempts begin again.
     const failures = old?.state === 'unreachable' && old.failures < this.#options.tries ? old.failures + 1 : 1;
     const waitMs = Math.max(askedMs ?? 0, this.#options.retryMs * 2 ** (failures - 1));
     const expiresAt = now + (failures >= this.#options.tries ? KEPT_MS : waitMs);

@@ -2,8 +2,8 @@ import { getDomain } from 'tldts';
 import { hostOf, isTrap } from './url.ts';
 
 /**
- * Which hosts a crawl stays on: `same` those of the seeds, `site` all under the seeds' registrable domains,
- * `any` all; or a list of names, each with everything below it.
+ * The hosts that a crawl visits. `same`: the hosts of the start pages. `site`: all hosts with the same registrable
+ * domain. `any`: all hosts. Or a list of names, each including its subdomains.
  */
 export type FollowHosts = 'same' | 'site' | 'any' | readonly string[];
 
@@ -14,20 +14,20 @@ export class Scope {
   readonly #hosts = new Set<string>();
   readonly #sites = new Set<string>();
 
-  /** @param maxDepth links from a seed; Infinity for no limit */
+  /** @param maxDepth the most links from a start page. Infinity: no limit */
   constructor(follow: FollowHosts, maxDepth: number) {
     this.#follow = typeof follow === 'string' ? follow : follow.map((name) => name.toLowerCase().replace(/^\*?\./, ''));
     this.#maxDepth = maxDepth;
   }
 
-  /** Takes in a seed's host, or the host that a seed redirects to. */
+  /** Adds the host of a start page, or the host to which it redirects. */
   admit(url: string): void {
     this.#hosts.add(hostOf(url));
     const { hostname } = new URL(url);
     this.#sites.add(siteOf(hostname));
   }
 
-  /** @param depth links from a seed */
+  /** @param depth the number of links from a start page */
   allows(url: string, depth: number): boolean {
     if (depth > this.#maxDepth || isTrap(url)) return false;
     if (this.#follow === 'any' || this.#hosts.has(hostOf(url))) return true;
@@ -38,5 +38,8 @@ export class Scope {
   }
 }
 
-/** The registrable domain by the Public Suffix List, github.io and its like included; addresses stand for themselves. */
+/**
+ * The registrable domain according to the Public Suffix List, including private ones such as github.io. An IP address
+ * is returned unchanged.
+ */
 const siteOf = (hostname: string): string => getDomain(hostname, { allowPrivateDomains: true }) ?? hostname;

@@ -1,16 +1,21 @@
 /**
- * Sitemaps (https://www.sitemaps.org/protocol.html): lists of pages, indexes of lists, plain lists of lines, each also
- * gzipped. Read as a stream of tags by a parser that knows no document types: it expands no entities but XML's own
- * five and characters by number, and whatever brings a DOCTYPE is refused, as the protocol has none.
+ * Parses sitemaps (https://www.sitemaps.org/protocol.html): lists of pages, indexes of sitemaps, and plain text with one URL on each
+ * line. All can be compressed with gzip.
+ *
+ * XML entities can be an attack. So the parser only knows the five entities of XML and numeric characters, and refuses a DOCTYPE. The
+ * protocol does not need one.
  */
 import { promisify } from 'node:util';
 import { gunzip } from 'node:zlib';
 import { Parser } from 'htmlparser2';
 import { normaliseUrl, URL_BYTES } from './url.ts';
 
-/** A sitemap has three levels, extensions a few more; the parser's time grows with the square of the depth. */
+/**
+ * The deepest nesting. A sitemap has three levels, and extensions add a few. The parser's time grows with the square of
+ * the depth.
+ */
 const DEPTH = 100;
-/** The protocol's limit for one list. */
+/** The most entries of a sitemap, according to the protocol. */
 const ENTRIES = 50_000;
 
 export interface SitemapEntry {
@@ -18,13 +23,13 @@ export interface SitemapEntry {
   readonly url: string;
   /** Milliseconds since 1970. */
   readonly lastModified: number | null;
-  /** 0 to 1; null where the sitemap has none. */
+  /** From 0 to 1. Null: the sitemap has none. */
   readonly priority: number | null;
 }
 
 export interface Sitemap {
   readonly pages: readonly SitemapEntry[];
-  /** Other sitemaps that an index names. */
+  /** Other sitemaps, if this is an index. */
   readonly sitemaps: readonly SitemapEntry[];
 }
 
@@ -35,10 +40,10 @@ export class SitemapError extends Error {
 const unzip = promisify(gunzip);
 
 /**
- * @param body as it came, after content codings
- * @param url where it was found
- * @param maxBytes after decompression
- * @throws SitemapError where it is too large or no sitemap
+ * @param body the body after HTTP decompression
+ * @param url the URL of the sitemap
+ * @param maxBytes the largest size after decompression
+ * @throws SitemapError if the sitemap is too large or invalid
  */
 export async function parseSitemap(body: Buffer, url: string, maxBytes: number): Promise<Sitemap> {
   let plain = body;
@@ -54,7 +59,7 @@ export async function parseSitemap(body: Buffer, url: string, maxBytes: number):
   return text.trimStart().startsWith('<') ? parseXml(text, url) : parseLines(text, url);
 }
 
-/** One address a line. */
+/** Parses plain text with one URL on each line. */
 function parseLines(text: string, url: string): Sitemap {
   const pages: SitemapEntry[] = [];
   for (const line of text.split(/[\r\n]+/)) {
@@ -67,7 +72,7 @@ function parseLines(text: string, url: string): Sitemap {
 
 function parseXml(text: string, url: string): Sitemap {
   const found: { readonly url: SitemapEntry[]; readonly sitemap: SitemapEntry[] } = { url: [], sitemap: [] };
-  // Extensions have elements of the same names (image:loc): only the root's own prefix counts.
+  // Extensions have elements with the same names, such as image:loc. Only elements with the prefix of the root count.
   let prefix: string | null = null;
   let depth = 0;
   let entry: 'url' | 'sitemap' | null = null;

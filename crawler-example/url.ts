@@ -1,19 +1,19 @@
 /**
- * One spelling for each page: the normalised URL is the page's key in the pages file and its message id in the queue,
- * so two spellings of one address must come out the same, and two pages must never share one.
+ * Normalises URLs. The result is the key of a page in the pages file, and its message id in the queue. So different spellings of one
+ * address must have the same result, and different pages must not.
  *
- * Only what RFC 3986 §6.2 calls equivalent is unified, plus what never selects a page (fragments, session ids, marks
- * of advertising). `normalize-url` was tried and left: it also collapses `//` inside a path and decodes escapes such
- * as `%C3%A9`, which some servers answer differently.
+ * This applies the rules of RFC 3986 §6.2. It also removes parts that never select a page: fragments, session ids, and marks of
+ * advertising. The package `normalize-url` does too much: it joins `//` in paths and decodes escapes such as `%C3%A9`. Some
+ * servers treat these as different addresses.
  */
 
-/** A message id holds at most this many bytes; longer addresses are traps more often than pages. */
+/** The longest message id. Longer URLs are usually traps. */
 export const URL_BYTES = 2048;
-/** A topic holds 255 bytes; this leaves room for a port and a prefix. The DNS would allow 253. */
+/** The longest host name. A topic has 255 bytes, and needs room for a port and a prefix. The DNS would allow 253. */
 const HOST_CHARS = 230;
-/** Heritrix cuts at 20; documentation trees are deeper now and then. */
+/** The most segments in a path. The crawler Heritrix allows 20, but some documentation is deeper. */
 const PATH_SEGMENTS = 30;
-/** Times that a group of segments may stand in a row: `/a/b/a/b/a/b` comes from relative links that nest. */
+/** How often a group of segments can repeat. Relative links in a loop make paths such as `/a/b/a/b/a/b`. */
 const REPEATS = 3;
 
 const TRACKING =
@@ -21,17 +21,17 @@ const TRACKING =
 const UNRESERVED = /[A-Za-z0-9\-._~]/;
 
 /**
- * The normalised form of a link, or null where it can't be one of ours: another scheme than http and https,
- * credentials in it, no usable host, too long.
- * @param raw as it stands in the page
- * @param base what relative links are relative to
+ * The normalised form of a link. Null: the crawler does not fetch it. It has another scheme than http or https, credentials, an
+ * invalid host, or it is too long.
+ * @param raw the link as it is in the page
+ * @param base the base of relative links
  */
 export function normaliseUrl(raw: string, base?: string): string | null {
   if (raw.length > 4 * URL_BYTES) return null;
   let url: URL;
   try {
-    // The parser lowers scheme and host, drops default ports, resolves dot segments, turns IDNs into punycode and
-    // decimal, octal or hexadecimal hosts into dotted addresses.
+    // The URL parser does much of the work. It changes scheme and host to lower case, drops default ports, and resolves
+    // dot segments. It also converts international names to punycode, and other forms of IP addresses to dotted ones.
     url = new URL(raw, base);
   } catch {
     return null;
@@ -40,7 +40,7 @@ export function normaliseUrl(raw: string, base?: string): string | null {
   if (url.username !== '' || url.password !== '') return null;
   const hostname = url.hostname.replace(/\.$/, '');
   if (hostname.length > HOST_CHARS) return null;
-  // The URL parser lets through `*` and other characters that no host name has.
+  // The URL parser accepts characters that no host name has, such as `*`.
   if (!/^\[|^[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*$/.test(hostname)) return null;
   const host = url.port === '' ? hostname : `${hostname}:${url.port}`;
   const path = normaliseEscapes(url.pathname).replace(/;jsessionid=[^/;]*/gi, '');
@@ -49,8 +49,8 @@ export function normaliseUrl(raw: string, base?: string): string | null {
 }
 
 /**
- * Decodes the escapes of unreserved characters and raises the case of the others (RFC 3986 §6.2.2): `%7e` is `~`, and
- * `%2f`, which is not the same as `/`, becomes `%2F`.
+ * Decodes the escapes of unreserved characters, and writes the others in upper case (RFC 3986 §6.2.2). So `%7e` becomes
+ * `~`. But `%2f` differs from `/`, so it becomes `%2F`.
  */
 export function normaliseEscapes(text: string): string {
   return text.replace(/%[0-9a-f]{2}/gi, (triplet) => {
@@ -59,7 +59,7 @@ export function normaliseEscapes(text: string): string {
   });
 }
 
-/** The order of parameters is kept: some servers read them by place. */
+/** Removes parameters that never select a page. Their order stays, because it matters to some servers. */
 function normaliseQuery(search: string): string {
   if (search.length < 2) return '';
   const kept = normaliseEscapes(search.slice(1))
@@ -68,15 +68,15 @@ function normaliseQuery(search: string): string {
   return kept.length === 0 ? '' : `?${kept.join('&')}`;
 }
 
-/** The host of a normalised URL, with its port where that isn't the default: the unit of politeness. */
+/** The host of a normalised URL, with its port if that is not the default. Politeness applies to each host. */
 export const hostOf = (url: string): string => new URL(url).host;
 
-/** Scheme, host and port: the unit that a robots.txt governs. */
+/** Scheme, host and port. Each origin has its own robots.txt. */
 export const originOf = (url: string): string => new URL(url).origin;
 
 /**
- * Whether an address looks like one of endlessly many that a page makes up: too many segments, or a group of one to
- * three segments that repeats. The rule is Heritrix's (TooManyPathSegments, PathologicalPath).
+ * Whether a URL is probably one of endless generated ones. It has too many segments, or a group of one to three
+ * segments repeats. Heritrix uses the same rules (TooManyPathSegments, PathologicalPath).
  */
 export function isTrap(url: string): boolean {
   const segments = new URL(url).pathname.split('/').slice(1);

@@ -20,18 +20,20 @@ import { hostOf, normaliseUrl } from './url.ts';
 /** How to settle the lease of a task. */
 export type Verdict =
   | { readonly kind: 'ack' }
-  /** Without a delay of its own: the queue's backoff. */
+  /** Without `delayMs`, the backoff of the queue applies. */
   | { readonly kind: 'retry'; readonly reason: string; readonly delayMs?: number }
-  /** Given back unworked; no attempt is counted. */
+  /** The task is given back, and no attempt counts. */
   | { readonly kind: 'release' }
   | { readonly kind: 'dead'; readonly reason: string };
 
 const ACK: Verdict = { kind: 'ack' };
 const RELEASE: Verdict = { kind: 'release' };
 
-/** Once a page is in one of these states its links are in the queue: a task that comes again needs only its ack. */
+/**
+ * If a page is in one of these states, its links are in the queue. So a repeated task only needs an acknowledgement.
+ */
 const SETTLED: ReadonlySet<PageState> = new Set(['stored', 'alias', 'redirect', 'noindex']);
-/** Indexes of sitemaps, and one more level for those who nest them against the protocol. */
+/** The deepest nesting of sitemap indexes. The protocol allows 1, but some sites use more. */
 const SITEMAP_LEVELS = 2;
 
 export interface WorkerParts {
@@ -45,7 +47,7 @@ export interface WorkerParts {
   readonly stats: Stats;
 }
 
-/** A task, and what belongs to it while it is worked on. */
+/** A task that is being worked on. */
 interface Job {
   readonly task: FrontierTask;
   readonly host: string;
@@ -94,7 +96,7 @@ export class Worker {
     return this.#end(job, retry.reason, retry);
   }
 
-  /** Whether to try again: null where the answer counts. `dead` after the last attempt. */
+  /** Decides whether to retry. Null: no, use the answer. `dead`: this was the last attempt. */
   async #retryOf({ host, attempt }: Job, got: Answer): Promise<Extract<Verdict, { reason: string }> | null> {
     const { settings, politeness, stats } = this.#parts;
     const status = got.kind === 'response' ? got.status : 0;
@@ -102,7 +104,7 @@ export class Worker {
     if (!again) return null;
     const reason = got.kind === 'network' ? got.reason : `status ${status}`;
     const askedMs = got.kind === 'response' ? parseRetryAfter(got.header('retry-after')[0], Date.now()) : null;
-    // A host that answers 429 means all fetches, not only this page.
+    // Status 429 is about the whole host, not only this page.
     const blockMs = askedMs ?? (status === 429 ? settings.backoffMs * 2 ** attempt : 0);
     if (blockMs > 0) await politeness.block(host, Date.now() + blockMs);
     if (attempt >= settings.attempts) return { kind: 'dead', reason };
@@ -168,13 +170,14 @@ export class Worker {
     if (target === null) return this.#fail(job, got, 'failed', `status ${got.status} to nowhere`);
     if (target === task.url) return this.#fail(job, got, 'failed', 'redirects to itself');
     if (task.hops >= settings.maxRedirects) return this.#fail(job, got, 'failed', 'too many redirects');
-    // example.org redirects to www.example.org: the caller means both.
+    // If example.org redirects to www.example.org, the user means both.
     if (task.seed && !scope.allows(target, task.depth)) {
       const known = pages.host(hostOf(target)) ?? { host: hostOf(target), delayMs: 0 };
       pages.putHost({ ...known, admitted: 1 });
       scope.admit(target);
     }
-    // A task of its own, in its own host's topic: there it passes robots.txt, the guard and the host's pause.
+    // The target becomes a task in the topic of its host. There it passes robots.txt, the address guard, and the pause
+    // of the host.
     if (scope.allows(target, task.depth)) {
       await outbox.send([{ task: { ...task, url: target, hops: task.hops + 1, referrer: task.url } }]);
     }

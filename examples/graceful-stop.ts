@@ -1,12 +1,13 @@
 /**
- * A worker that ends well on SIGTERM: `npx tsx examples/graceful-stop.ts [URL]`, on a server or on a queue in this
- * process. What is in hand is finished, what was not begun goes back at once, and no attempt is lost.
+ * A worker that stops cleanly on SIGTERM: `npx tsx examples/graceful-stop.ts [URL]`. Without a URL, the queue runs in this process.
+ *
+ * The worker finishes its running tasks. Tasks that it has not begun go back to the queue at once, and no attempt is lost.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { openQueue } from 'ebbmark';
 import { Client } from 'ebbmark/client';
 
-/** After this long whoever started us ends us anyway (Kubernetes: terminationGracePeriodSeconds). */
+/** After this time, the system kills the process anyway (Kubernetes: terminationGracePeriodSeconds). */
 const GRACE_MS = 20_000;
 
 const target = process.argv[2] ?? (await openQueue({ store: 'sqlite::memory:' }));
@@ -16,15 +17,15 @@ const worker = client.subscriber('steps');
 
 async function stop(): Promise<void> {
   console.log('stopping');
-  // Whatever is not done by then comes back when its lease ends.
+  // Tasks that are not finished by then come back when their leases end.
   const deadline = setTimeout(() => client.close(), GRACE_MS);
   try {
-    // The worker first: its handlers may still publish, which a draining publisher would refuse.
+    // The worker stops first. Its handlers may still publish, and a draining publisher would refuse that.
     await worker.drain();
     await client.drain();
-    console.log('stopped, with nothing in hand');
+    console.log('stopped; all running tasks were finished');
   } catch (error) {
-    console.log(`stopped, and not well: ${(error as Error).message}`);
+    console.log(`stopped with an error: ${(error as Error).message}`);
     process.exitCode = 1;
   } finally {
     clearTimeout(deadline);
@@ -35,7 +36,7 @@ process.once('SIGTERM', stop);
 process.once('SIGINT', stop);
 
 await publisher.publish('steps', 1);
-console.log('working; end it with SIGTERM');
+console.log('working; to stop, send SIGTERM or press Ctrl-C');
 await worker.run(async (task) => {
   console.log(`step ${task.payload} begins`);
   await sleep(300);

@@ -1,13 +1,13 @@
 /**
- * Tests of a handler, with a queue in memory whose clock the test moves: no server, no sleep. With node:test here; the
- * same in vitest or jest. Run it by: npx tsx --test examples/handler.test.ts
+ * Tests of a handler. The queue is in memory, and the test moves its clock. So there is no server, and nothing sleeps. This file
+ * uses node:test, and vitest or jest work too. Run it with: npx tsx --test examples/handler.test.ts
  */
 import assert from 'node:assert/strict';
 import { afterEach, beforeEach, test } from 'node:test';
 import type { LeasedTask, Queue } from 'ebbmark';
 import { TestQueue } from 'ebbmark/testing';
 
-// ── what is tested: sends a mail to who has signed up, and a reminder a day later ─────────────────────────────────
+// ── The code under test: it sends a mail to each new user, and a reminder a day later ─────────────────────────────
 
 type Send = (to: string, subject: string) => Promise<void>;
 
@@ -23,9 +23,11 @@ function signUpHandler(queue: Queue, send: Send) {
   };
 }
 
-// ── the tests ─────────────────────────────────────────────────────────────────────────────────────────────────────
+// ── The tests ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-/** Settled tasks can be looked at for an hour by default: too short here, where the clock jumps a day ahead. */
+/**
+ * By default, a settled task is deleted after an hour. Here, the clock jumps a day ahead, so tasks are kept for a week.
+ */
 const SETTINGS = { maxAttempts: 3, retentionMs: 7 * 86_400_000 };
 
 let queue: TestQueue;
@@ -42,7 +44,7 @@ const send: Send = async (to, subject) => void sent.push(`${new Date(queue.now).
 
 test('a reminder follows a day later', async () => {
   await queue.enqueue('mail', welcome);
-  // Works off all there is; the clock jumps to the reminder.
+  // Works on all tasks. The clock jumps to the reminder.
   const { succeeded } = await queue.drain(signUpHandler(queue, send));
   assert.equal(succeeded, 2);
   assert.deepEqual(sent, [

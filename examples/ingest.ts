@@ -1,6 +1,6 @@
 /**
- * Brings the tasks of a topic into a database, each exactly once: `npx tsx examples/ingest.ts [URL]`, from a server or from a
- * queue in this process.
+ * Stores the tasks of a topic in a database, each exactly once: `npx tsx examples/ingest.ts [URL]`. Without a URL, the
+ * queue runs in this process.
  */
 import Database from 'better-sqlite3';
 import { openQueue } from 'ebbmark';
@@ -26,7 +26,7 @@ const pipeline = new Pipeline({
   from: topic(queue, 'orders/*'),
   messages: 'inline',
   into: sqlite(database),
-  // Called with an open transaction. What it writes is committed together with the note that these orders are done.
+  // Called in an open transaction. These rows are committed together with the note that their orders are done.
   write(orders: readonly Order[]) {
     for (const { id, cents } of orders) insert.run(id, cents);
     if (pipeline.counts.records + orders.length === 1_000) stop.abort();

@@ -1,5 +1,6 @@
 /**
- * A publisher and a worker: `npx tsx examples/publisher-and-worker.ts [URL]`, on a server or on a queue in this process.
+ * A publisher and a worker: `npx tsx examples/publisher-and-worker.ts [URL]`. Without a URL, the queue runs in this
+ * process.
  */
 
 import { openQueue } from 'ebbmark';
@@ -14,7 +15,7 @@ const working = worker.run(
     console.log(`${task.topic}: ${JSON.stringify(task.payload)}, attempt ${task.attempt}`);
     if (task.payload === 'nobody') throw new UnrecoverableError('no such user');
     if (task.payload === 'busy' && task.attempt === 1) throw new RetryAfterError(200);
-    // Give task.signal to whatever takes long: it is aborted when the task is no longer ours.
+    // Pass task.signal to slow calls. It is aborted when this worker loses the task.
     return { sentAt: Date.now() };
   },
   { concurrency: 10 },

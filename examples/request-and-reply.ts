@@ -1,5 +1,6 @@
 /**
- * Calls that are tasks: `npx tsx examples/request-and-reply.ts [URL]`, on a server or on a queue in this process.
+ * Waits for the results of tasks: `npx tsx examples/request-and-reply.ts [URL]`. Without a URL, the queue runs in this
+ * process.
  */
 
 import { openQueue } from 'ebbmark';
@@ -14,10 +15,10 @@ const call = async (topic: string, payload: number[], timeoutMs = 10_000): Promi
   return handle.result({ timeoutMs });
 };
 
-// Nobody serves it yet. A time-out ends the wait, not the task.
+// No worker is running yet. The timeout ends the wait, but not the task.
 const early = await publisher.publish('sum', [1, 2, 3]);
 await early.result({ timeoutMs: 50 }).catch((error: unknown) => {
-  if (error instanceof ResultTimeoutError) console.log('nobody there yet');
+  if (error instanceof ResultTimeoutError) console.log('no worker yet');
 });
 
 void client.subscriber('sum').run((task) => (task.payload as number[]).reduce((sum, n) => sum + n, 0), {

@@ -1,7 +1,8 @@
 /**
- * A queue that hears of each new object of a bucket: `npx tsx examples/s3-notifications.ts BUCKET` prints its address.
+ * Creates a queue that gets a message for each new object in a bucket, and prints the address of the queue:
+ * `npx tsx examples/s3-notifications.ts BUCKET`
  *
- * After five deliveries without success, a message goes to a second queue, the dead letters.
+ * After five failed deliveries, a message goes to a second queue for dead letters.
  */
 import { S3 } from '@aws-sdk/client-s3';
 import { SQS } from '@aws-sdk/client-sqs';
@@ -33,7 +34,7 @@ await sqs.setQueueAttributes({
   },
 });
 
-// S3 replaces the whole configuration, so what the bucket has goes along.
+// S3 replaces the whole configuration, so the existing one must be sent again.
 const {
   $metadata,
   QueueConfigurations = [],

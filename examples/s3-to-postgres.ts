@@ -1,8 +1,8 @@
 /**
- * Each line of each object of a bucket becomes a row of PostgreSQL, exactly once: `npx tsx examples/s3-to-postgres.ts QUEUE_URL`
+ * Stores each line of each object in a bucket as a row in PostgreSQL, exactly once: `npx tsx examples/s3-to-postgres.ts QUEUE_URL`
  *
- * The queue gets the bucket's notifications; see docs/ingest-s3.md. AWS and PostgreSQL are found by their usual variables,
- * AWS_REGION and PGHOST for example.
+ * The queue gets the notifications of the bucket (see docs/ingest-s3.md). Set the usual variables for AWS and PostgreSQL, such as
+ * AWS_REGION and PGHOST.
  */
 import { S3 } from '@aws-sdk/client-s3';
 import { SQS } from '@aws-sdk/client-sqs';
@@ -10,7 +10,7 @@ import { ndjson, Pipeline, s3Objects, sqs } from 'ebbmark/ingest';
 import { postgres } from 'ebbmark/ingest/postgres';
 import pg from 'pg';
 
-/** A line, for example `{"url":"/about","ms":12}`. */
+/** One line, for example `{"url":"/about","ms":12}`. */
 interface Hit {
   readonly url: string;
   readonly ms: number;

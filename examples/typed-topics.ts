@@ -1,6 +1,6 @@
 /**
- * Topics with the types of their payloads: `npx tsx examples/typed-topics.ts [URL]`, on a server or on a queue in this
- * process. Here by Zod; any library that follows Standard Schema does.
+ * Topics with typed payloads: `npx tsx examples/typed-topics.ts [URL]`. Without a URL, the queue runs in this process. The schemas
+ * are from Zod. Any library with Standard Schema works.
  */
 
 import { openQueue } from 'ebbmark';
@@ -9,7 +9,7 @@ import { z } from 'zod';
 
 const topics = defineTopics({
   'mail.welcome': z.object({ to: z.email(), language: z.enum(['en', 'fr']).default('en') }),
-  // One definition for all topics that begin so.
+  // One definition for all topics with this prefix.
   'crawl/*': z.object({ path: z.string().startsWith('/') }),
 });
 
@@ -25,7 +25,7 @@ const page = await publisher.publish('crawl/example.org', { path: '/about' });
 console.log(await mail.result({ timeoutMs: 10_000 }));
 console.log(await page.result({ timeoutMs: 10_000 }));
 
-// The compiler refuses { to: 7 }; what only shows at run time is refused before it is sent.
+// TypeScript already refuses { to: 7 }. The schema refuses this value before it is sent.
 try {
   await publisher.publish('mail.welcome', { to: 'nobody' });
 } catch (error) {

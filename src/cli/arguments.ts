@@ -1,4 +1,4 @@
-/** Reads what was typed. Each function returns a value, or throws an error that says how to put the text right. */
+/** Parses arguments. Each function returns a value, or throws an error that says how to correct the text. */
 import { InvalidArgumentError } from 'commander';
 import { topicNameFault } from '../core/names.ts';
 import type { JsonValue } from '../queue/api.ts';
@@ -10,7 +10,7 @@ const refuse = (rule: string, example: string): never => {
 
 const UNITS_MS = { d: 86_400_000, h: 3_600_000, min: 60_000, m: 60_000, s: 1000, ms: 1 } as const;
 
-/** `500ms`, `30s`, `5m`, `2h`, `1d` as milliseconds; null for any other text. */
+/** Parses `500ms`, `30s`, `5m`, `2h` or `1d`. Returns milliseconds, or null for any other text. */
 export function parseDuration(text: string): number | null {
   const match = /^(\d{1,12}(?:\.\d{1,3})?)(ms|s|min|m|h|d)$/.exec(text.trim());
   return match === null ? null : Math.round(Number(match[1]) * UNITS_MS[match[2] as keyof typeof UNITS_MS]);
@@ -25,7 +25,7 @@ export function durationText(ms: number): string {
 export const durationMs = (text: string): number =>
   parseDuration(text) ?? refuse('a number with a unit (ms, s, m, h, d)', '30s');
 
-/** An ISO 8601 time with its offset, or milliseconds since 1970; null for any other text. */
+/** Parses an ISO 8601 time with its offset, or milliseconds since 1970. Returns null for any other text. */
 export function parseInstant(text: string): number | null {
   if (/^\d{1,16}$/.test(text)) return Number.isSafeInteger(Number(text)) ? Number(text) : null;
   const ms = /^\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN;

@@ -77,7 +77,7 @@ export function withQueue<O extends QueueOptions, A extends readonly unknown[]>(
 
 /**
  * Sets the exit code of a command that was refused some of its items and did the rest.
- * @param codes of the refused items, if nothing else was asked for
+ * @param codes the codes of the refused items, if all items were refused
  */
 export function partlyRefused(codes?: readonly string[]): void {
   process.exitCode = codes === undefined ? EXIT.failed : exitOf(codes);

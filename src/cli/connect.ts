@@ -17,7 +17,7 @@ import { CommandError, noStore, storeFailure } from './failure.ts';
 import { note } from './output.ts';
 import { readServerRecord } from './server-record.ts';
 
-/** A queue that a command works with: that of a running server, or one that this process has opened. */
+/** A queue that a command works with: a running server, or a store that this process has opened. */
 export interface Connection {
   readonly queue: QueueCalls;
   status(): Promise<Status>;

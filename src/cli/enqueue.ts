@@ -31,7 +31,7 @@ interface EnqueueFlags extends QueueOptions {
 /** Most lines of one call, and most characters: far below the server's limit on a body. */
 const CALL_LINES = 200;
 const CALL_CHARACTERS = 1024 * 1024;
-/** Refused lines that the command names; it only counts further ones. */
+/** The command lists at most this many refused lines, and counts the others. */
 const TOLD_REFUSALS = 20;
 
 export function addEnqueueCommand(program: Command, surroundings: Surroundings): void {

@@ -96,7 +96,7 @@ export const noStore = ({ path, text }: { readonly path: string; readonly text: 
 const createFirstKey = (store: string): string =>
   `  ebbmark keys create me --role admin --role produce --role consume --store ${word(store)}`;
 
-/** A server that needs keys would start without one: nobody could call it. */
+/** Without a valid key, nobody could call a server that requires keys. So it does not start. */
 export const noKey = (store: string): CommandError =>
   new CommandError(
     [
@@ -106,7 +106,10 @@ export const noKey = (store: string): CommandError =>
     ].join('\n'),
   );
 
-/** A server that needs no keys makes none, because any caller could then keep its rights once keys are needed. */
+/**
+ * A server without keys does not create any. Otherwise any caller could create one now, and keep its rights when keys
+ * are required.
+ */
 export const keysAreOff = (url: string, store: string): CommandError =>
   new CommandError(
     [
@@ -117,7 +120,7 @@ export const keysAreOff = (url: string, store: string): CommandError =>
     ].join('\n'),
   );
 
-/** What a store was to be opened for: to run a server, to make calls, to change keys, or to work on the file itself. */
+/** Why a store was to be opened: to run a server, to make calls, to change keys, or to work on the file itself. */
 export type Purpose = 'serve' | 'calls' | 'keys' | 'file';
 
 /** Another process has the store open: says which one, and what to do. */

@@ -10,7 +10,7 @@ interface Started {
   readonly needsKeys: boolean;
 }
 
-/** What a person at a terminal reads once the server runs: where to look, and the command to try next. */
+/** The text that a person at a terminal sees when the server has started. */
 export function greeting({ url, status, store, needsKeys }: Started): string {
   const places = facts([
     ['Server', url],

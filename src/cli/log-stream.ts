@@ -32,7 +32,7 @@ export class LogStream {
   }
 
   write(line: string): void {
-    // By UTF-16 units, which bound the bytes within a factor of three and cost nothing to count.
+    // Counts UTF-16 units. That costs nothing, and the number of bytes is at most three times as large.
     if (this.#bytes + line.length > WAITING_BYTES) {
       this.#drop(1);
       return;
@@ -42,7 +42,7 @@ export class LogStream {
     this.#next();
   }
 
-  /** Resolves once all lines are written, or the time is over. */
+  /** Resolves when all lines are written, or after `ms`. */
   async flush(ms: number): Promise<void> {
     if (!this.#isWriting) return;
     await new Promise<void>((resolve) => {

@@ -10,9 +10,9 @@ export interface ProgramLog {
   readonly log: Logger;
   /** Lines that were dropped since the start. */
   dropped(): number;
-  /** Resolves once all lines are written, or after so many milliseconds. */
+  /** Resolves when all lines are written, or after `ms`. */
   flush(ms: number): Promise<void>;
-  /** Prints a text for people. @returns false: nobody reads this log at a terminal, or not at this level */
+  /** Prints a text for people. @returns false if the log does not go to a terminal, or its level is too high */
   greet(text: string): boolean;
 }
 

@@ -16,7 +16,7 @@ const WITHHELD = 'message withheld: it may quote a payload or a secret';
 /** Errors of Cassandra's driver. Their messages have only addresses and answers of nodes. */
 const DRIVERS = new Set(['ResponseError', 'NoHostAvailableError', 'OperationTimedOutError', 'AuthenticationError']);
 const CAUSES = 5;
-/** Errors whose messages have only addresses, paths, and what a store says. */
+/** Errors whose messages contain only addresses, paths, and answers of a store. */
 const TELLING = [StoreUnavailableError, StoreDamagedError, StoreInUseError, StoreOutdatedError, PeerUnreachableError];
 
 /**

@@ -48,7 +48,7 @@ function fail(error: unknown, args: readonly string[], env: Environment): number
   return EXIT.failed;
 }
 
-/** Says what is wrong with the arguments, in the form of all errors: the name, the value, the rule, an example. */
+/** Converts an error of commander to the form of all errors: the name, the value, the rule, and an example. */
 function usageText({ code, message }: CommanderError, args: readonly string[], env: Environment): string {
   const isExcess = code === 'commander.excessArguments';
   // zsh passes a comment at the prompt on to the command.

@@ -9,13 +9,16 @@ const SHORT_ID = /^([0-9A-HJKMNP-TV-Z]{26})…?$/;
 /** Ids up to this length are shown whole. */
 const WHOLE = 40;
 const PAGE = 1_000;
-/** Tasks that a search for a short id looks at. */
+/** A search for a short id reads at most this many tasks. */
 const MOST = 20_000;
 
 export const shortId = (id: string, { wide = false }: OutputOptions = {}): string =>
   wide || id.length <= WHOLE ? safeText(id, 500) : `${id.slice(0, 26)}…`;
 
-/** The message id that a publisher chose; null if it chose none, and the queue made one of an idempotency key. */
+/**
+ * The message id that the publisher has set. Null: it has set none. The queue may have made one from an idempotency
+ * key.
+ */
 export const chosenMessageId = ({ messageId }: { readonly messageId: string | null }): string | null =>
   messageId === null || isFromKey(messageId) ? null : messageId;
 

@@ -3,7 +3,7 @@ import { useEffect, useState } from 'preact/hooks';
 
 /** A refused call, or a server that does not answer. */
 export class CallError extends Error {
-  /** The code of the problem document; `unreachable`: nobody has answered. */
+  /** The code of the problem document, or `unreachable` if no server has answered. */
   readonly code: string;
   constructor(code: string, message: string) {
     super(message);
@@ -11,7 +11,7 @@ export class CallError extends Error {
   }
 }
 
-/** The API key lives as long as the tab. */
+/** The API key is stored until the tab is closed. */
 const KEY = 'ebbmark-key';
 export const storedKey = (): string | null => sessionStorage.getItem(KEY);
 /** Whether the last key was refused. */
@@ -60,7 +60,7 @@ export async function call<T = unknown>(method: string, path: string, body?: obj
   throw new CallError(answer?.code ?? 'unreachable', answer?.detail ?? `The server has answered ${response.status}.`);
 }
 
-/** After a change, all that is shown is read again. */
+/** Called after a change, so that the page reads all of its data again. */
 export const refresh = (): boolean => window.dispatchEvent(new Event('refresh'));
 
 export interface Live<T> {
@@ -71,9 +71,9 @@ export interface Live<T> {
 }
 
 /**
- * Reads again and again: each time after the last answer, with some jitter, and never while the tab is hidden. While another
- * path is read for the first time, the data of the one before stays.
- * @param path null: nothing
+ * Reads a path repeatedly: again after each answer, with some jitter, and never while the tab is hidden. When the path changes, the
+ * old data stay until the first answer arrives.
+ * @param path null: read nothing
  */
 export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
   const [live, setLive] = useState<Live<T>>({ data: null, error: null, at: 0 });
@@ -93,7 +93,7 @@ export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
       } catch (error) {
         if (stop.signal.aborted) return;
         const { code } = error as CallError;
-        // What is gone does not stay on the page.
+        // The page stops showing a task or topic that no longer exists.
         setLive(({ data, at }) => ({ data: code.endsWith('-found') ? null : data, error: error as CallError, at }));
       }
       isLoading = false;

@@ -1,9 +1,9 @@
-/** Lines over time, drawn as SVG. The numbers under the pointer stand in the legend. */
+/** A line chart, drawn as SVG. The legend shows the numbers at the pointer. */
 import { useState } from 'preact/hooks';
 
 interface Props {
   readonly title: string;
-  /** Milliseconds since 1970, the first one first. */
+  /** Milliseconds since 1970, oldest first. */
   readonly at: readonly number[];
   readonly lines: Readonly<Record<string, readonly (number | null)[]>>;
   readonly show: (value: number) => string;
@@ -11,7 +11,7 @@ interface Props {
 
 const HEIGHT = 100;
 const WIDTH = 600;
-/** With fewer, there is no rate from one to the next that could be a line. */
+/** The chart needs at least this many samples to show lines. */
 const LEAST_SAMPLES = 3;
 
 export function Chart({ title, at, lines, show }: Props) {
@@ -85,7 +85,7 @@ const pathOf = (points: readonly (readonly [number, number] | null)[]): string =
     )
     .join('');
 
-/** The next number that is 1, 2 or 5 with zeros behind it. */
+/** Rounds up to 1, 2 or 5, followed by zeros. */
 function rounded(value: number): number {
   const power = 10 ** Math.floor(Math.log10(value));
   return [1, 2, 5, 10].map((one) => one * power).find((one) => one >= value)!;

@@ -1,4 +1,4 @@
-/** The frame around all pages: who the caller is, where to go, and the page of the present address. */
+/** The frame around all pages. It shows who the caller is, the menu, and the current page. */
 import { type ComponentType, render } from 'preact';
 import { useContext, useEffect, useState } from 'preact/hooks';
 import type { Role } from '../core/api-key.ts';
@@ -20,7 +20,7 @@ const isFor = (me: Me, ...roles: readonly Role[]): boolean => roles.some((role) 
 const seesTopics = (me: Me): boolean => isFor(me, 'observe', 'admin');
 const seesAll = (me: Me): boolean => seesTopics(me) && me.prefixes === null;
 
-/** The pages, and who can see something there. */
+/** The pages, and who can open them. */
 const PAGES = [
   { name: '', title: 'Overview', Page: Overview, isOpen: seesTopics },
   { name: 'topics', title: 'Topics', Page: Topics, isOpen: () => true },
@@ -44,7 +44,7 @@ function App() {
     window.addEventListener('key', follow);
     return () => window.removeEventListener('key', follow);
   }, []);
-  // Another key is another caller, who begins anew.
+  // With another key, the page starts from the beginning.
   return <Frame key={key} route={route} />;
 }
 
@@ -52,7 +52,7 @@ function Frame({ route }: { readonly route: Route }) {
   const me = useLive<Me>(path('me'), 60_000);
   if (me.error?.code === 'unauthenticated') return <Login />;
   if (me.data === null && (me.error !== null || storedKey() !== null)) return <Missing live={me} />;
-  // Without a key, the page need not wait for the answer. Until then, it has no buttons.
+  // Without a key, the page can be shown before the answer. Until then, it has no buttons.
   const caller = me.data ?? NOBODY;
   const { name, roles } = caller;
   return (
@@ -112,12 +112,12 @@ function Page({ route }: { readonly route: Route }) {
   if (page === 'topics' && topic !== undefined) return <TopicPage key={topic} topic={topic} query={route.query} />;
   const found = PAGES.find(({ name }) => name === page);
   if (found === undefined) return <p>There is no such page.</p>;
-  // Before the answer comes who the caller is, all are open.
+  // All pages are open until the server says who the caller is.
   if (me === NOBODY || found.isOpen(me)) return <found.Page query={route.query} />;
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
 }
 
-/** Finds a topic from every page. `/` leads here. */
+/** The search for topics, on every page. The key `/` moves the focus here. */
 function Search() {
   useEffect(() => {
     const focus = (event: KeyboardEvent): void => {

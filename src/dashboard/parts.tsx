@@ -9,7 +9,7 @@ import { toTopic } from './route.ts';
 
 export { count, size } from '../core/text.ts';
 
-/** What the caller's key allows. */
+/** The rights of the caller's key. */
 export interface Me {
   readonly requiresKeys: boolean;
   readonly name: string | null;
@@ -23,19 +23,19 @@ export const useMay = (...roles: readonly Role[]): boolean => {
   return roles.some((role) => me.roles.includes(role));
 };
 
-/** Whether the caller can see why topics are not served, and how far they are. */
+/** Whether the caller may see obstacles and cursors of topics. */
 export const useSight = (): boolean => {
   const me = useContext(MeContext);
   return me === NOBODY || me.roles.some((role) => role === 'observe' || role === 'admin');
 };
 
-/** Whether the caller's key is for all topics that begin with this. */
+/** Whether the caller's key is valid for all topics with this prefix. */
 export const useReach = (prefix: string): boolean => {
   const { prefixes } = useContext(MeContext);
   return prefixes?.some((one) => prefix.startsWith(one)) ?? true;
 };
 
-/** Says something to everybody, also to those who do not see the page. */
+/** Shows a message, and lets screen readers read it. */
 export const say = (text: string): boolean => window.dispatchEvent(new CustomEvent('say', { detail: text }));
 
 export function Said() {
@@ -59,13 +59,13 @@ export function Said() {
 
 interface ActionProps {
   readonly children: ComponentChildren;
-  /** Who may do it. Others do not see the button. */
+  /** Who may use the button. Others do not see it. */
   readonly roles?: readonly Role[];
-  /** @returns what is said when it is done */
+  /** @returns the message after success */
   readonly run: () => Promise<string>;
-  /** What is asked before. It names the topic and the count. */
+  /** The question before the action. It names the topic and the count. */
   readonly ask?: ComponentChildren;
-  /** Has to be typed before, because very much would be lost. */
+  /** A text that the user must type first, if the action deletes very much. */
   readonly typed?: string | undefined;
   readonly kind?: 'main' | 'danger' | undefined;
 }
@@ -118,7 +118,7 @@ export function Action({ children, roles = ['admin'], run, ask, typed, kind }: A
   );
 }
 
-/** What is shown until there is something to show. */
+/** Shown until the data arrive. */
 export function Missing({ live: { error } }: { readonly live: Live<unknown> }) {
   return error === null ? <p class="quiet">Loading…</p> : <Problem error={error} />;
 }
@@ -131,7 +131,7 @@ export const Problem = ({ error }: { readonly error: CallError }) => (
 
 export const State = ({ state }: { readonly state: TaskState }) => <span class={`state ${state}`}>{state}</span>;
 
-/** A number that is easy to overlook if it is zero. */
+/** A number that is grey if it is zero. */
 export const Count = ({ of }: { readonly of: number }) => (
   <span class={of === 0 ? 'zero' : undefined}>{count(of)}</span>
 );
@@ -139,7 +139,7 @@ export const Count = ({ of }: { readonly of: number }) => (
 /** A duration in one unit or two, without fractions: those would change all the time. */
 export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);
 
-/** A time, as long ago. */
+/** How long ago a time was. */
 export function Ago({ at }: { readonly at: number }) {
   const ms = Date.now() - at;
   return (
@@ -155,5 +155,5 @@ export const TopicLink = ({ topic }: { readonly topic: string }) => (
   </a>
 );
 
-/** Counts of tasks for each state, as cells of a table. */
+/** The numbers of tasks in each state, as table cells. */
 export const COUNTED = ['ready', 'leased', 'delayed', 'dead'] as const;

@@ -1,9 +1,9 @@
 import { useRef } from 'preact/hooks';
 
-/** Rates are those of this time. */
+/** Rates are averages over this time. */
 const WINDOW_MS = 30_000;
 
-/** How fast numbers grow, each second, from one answer to the next. Null until there are two answers. */
+/** The growth of numbers per second between two answers. Null before the second answer. */
 export function useRates(values: Readonly<Record<string, number>> | null, at: number): (name: string) => number | null {
   const samples = useRef<{ readonly at: number; readonly values: Readonly<Record<string, number>> }[]>([]);
   if (values !== null && samples.current.at(-1)?.at !== at) {

@@ -1,4 +1,4 @@
-/** Addresses behind the `#`: a browser never sends them, so no proxy can change the names in them. */
+/** Page addresses are after the `#`. A browser never sends that part, so no proxy can change the names in it. */
 import { useEffect, useState } from 'preact/hooks';
 import { type Query, withQuery } from './api.ts';
 

@@ -10,6 +10,8 @@
  * arrives while a worker waits is stored and leased in the same commit.
  *
  * If the store refuses a commit, the engine undoes it and all that was decided since, and tells the callers.
+ *
+ * A known limit: a payload of 16 MiB is written with one commit, and other calls wait meanwhile.
  */
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';

@@ -26,7 +26,7 @@ const EXAMPLES: readonly Example[] = [
     says: /^(?=.*"busy", attempt 2\n)(?=.*mail\/example\.org: sent\n).*mail\/example\.net: Task .* is dead: no such user\n$/s,
     warns: ['no such user'],
   },
-  { name: 'request-and-reply', says: /^nobody there yet\n1 \+ 2 \+ 3 = 6\nand 9, 13, 17\n$/ },
+  { name: 'request-and-reply', says: /^no worker yet\n1 \+ 2 \+ 3 = 6\nand 9, 13, 17\n$/ },
   {
     name: 'typed-topics',
     says: /^en to ada@example\.org\nexample\.org\/about\nThe payload does not fit mail\.welcome: \/payload\/to: .*\n$/,
@@ -34,7 +34,7 @@ const EXAMPLES: readonly Example[] = [
   { name: 'ingest', says: /^\{ orders: 1000, different: 1000 \}\n$/ },
   {
     name: 'graceful-stop',
-    says: /^working; .*\nstep 1 begins\nstep 1 done\nstep 2 begins\nstopping\nstep 2 done\nstopped, with nothing in hand\n$/,
+    says: /^working; .*\nstep 1 begins\nstep 1 done\nstep 2 begins\nstopping\nstep 2 done\nstopped; all running tasks were finished\n$/,
     until: /step 2 begins/,
   },
 ];

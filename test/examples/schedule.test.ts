@@ -9,9 +9,9 @@ const root = resolve(import.meta.dirname, '../..');
 test('a schedule', async () => {
   const { stdout, stderr } = await run(resolve(root, 'node_modules/.bin/tsx'), ['examples/schedule.ts'], { cwd: root });
   expect(stderr).toBe('');
-  const times = [...stdout.matchAll(/^fired for (\S+): \{ check: 'disk' \}$/gm)].map(([, time]) => Date.parse(time!));
+  const times = [...stdout.matchAll(/^run of (\S+): \{ check: 'disk' \}$/gm)].map(([, time]) => Date.parse(time!));
   expect(times.length).toBeGreaterThanOrEqual(3);
   expect(times).toEqual(times.map((_, nth) => times[0]! + nth * 1_000));
-  expect(stdout).toContain(`its next times: ${new Date(times[0]!).toISOString()}, `);
-  expect(stdout).toMatch(/^fired \d+ times, missed 0$/m);
+  expect(stdout).toContain(`next runs: ${new Date(times[0]!).toISOString()}, `);
+  expect(stdout).toMatch(/^\d+ runs, 0 missed$/m);
 });

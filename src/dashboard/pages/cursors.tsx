@@ -1,4 +1,4 @@
-/** Where each priority of a topic stands: what is settled, what is being worked on, what is ready. */
+/** Shows the progress of each priority of a topic: settled, leased and ready tasks. */
 import type { PriorityCursors, TopicCursors } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, count } from '../parts.tsx';
@@ -91,7 +91,7 @@ const growing = (logs: readonly PriorityCursors[]): Record<string, number> =>
     ]),
   );
 
-/** Settled tasks take at most this part of the picture, and anything else that is there at least `LEAST`. */
+/** The part of the picture that settled tasks take at most. Every other kind of task takes at least `LEAST`. */
 const MOST_SETTLED = 0.3;
 const LEAST = 0.015;
 
@@ -101,7 +101,7 @@ interface Part {
   readonly to: number;
 }
 
-/** One bar: settled, handed out, ready. The table beside it has the numbers. */
+/** A bar with settled, leased and ready tasks. The table next to it has the numbers. */
 function Picture({ of }: { readonly of: PriorityCursors }) {
   const { trimmed, completionCursor, scanCursor, nextId } = of;
   const [settled, unsettled] = [completionCursor - trimmed, nextId - completionCursor];
@@ -128,7 +128,7 @@ function Picture({ of }: { readonly of: PriorityCursors }) {
   );
 }
 
-/** What lies between the cursors, from one kind to the next. Behind the last id that is named, all may be open. */
+/** The parts of the bar between the cursors. After the last listed id, all tasks may be open. */
 function runs(open: readonly number[], from: number, to: number): readonly Part[] {
   const found: { name: 'settled' | 'open'; from: number; to: number }[] = [];
   const add = (name: 'settled' | 'open', end: number): void => {
@@ -146,5 +146,5 @@ function runs(open: readonly number[], from: number, to: number): readonly Part[
   return found;
 }
 
-/** A server names so many open tasks. */
+/** The server lists at most this many open tasks. */
 const NAMED = 100;

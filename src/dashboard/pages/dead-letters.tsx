@@ -1,4 +1,4 @@
-/** What fails, and why: the dead letters of all topics, or of those below a prefix, by their reasons. */
+/** The dead letters of all topics, or of those below a prefix, grouped by reason. */
 import { useContext } from 'preact/hooks';
 import type { LetterGroup, LetterSurvey, RedriveResult } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';

@@ -1,4 +1,4 @@
-/** Who may call the server. */
+/** The API keys of the store. */
 import { useState } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
 import { type CallError, call, path, refresh, useLive, withQuery } from '../api.ts';

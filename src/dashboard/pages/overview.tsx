@@ -1,4 +1,4 @@
-/** Is all well, and what needs somebody? */
+/** An overview of the queue, and what needs attention. */
 import { useContext } from 'preact/hooks';
 import type { Recording } from '../../http/history.ts';
 import type { TopicSurvey } from '../../queue/api.ts';
@@ -9,7 +9,7 @@ import { rate } from '../rates.ts';
 import { to } from '../route.ts';
 import { Reason } from './topics.tsx';
 
-/** A topic with ready tasks is stuck if workers have got none of them for so long. */
+/** A topic is stuck if it has had ready tasks for this time, and workers got none of them. */
 const STUCK_MS = 300_000;
 const SHOWN = 8;
 
@@ -49,7 +49,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-/** What all servers have done. */
+/** The work of all servers over time. */
 function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
   const history = useLive<Recording>(withQuery(path('admin', 'history'), { span }), span === 'hour' ? 5_000 : 60_000);
   if (history.data === null) return <Missing live={history} />;
@@ -120,7 +120,7 @@ function sentence(stuck: readonly Surveyed[], survey: TopicSurvey): string {
   return `${stuck.length === 1 ? '1 topic is' : `${many} topics are`} stuck: workers got nothing for 5 minutes.${letters}`;
 }
 
-/** How much a counter has grown in each second from one sample to the next. */
+/** The growth of a counter per second, for each sample. */
 function growth({ at, ...series }: Recording, name: keyof Recording): readonly (number | null)[] {
   const values = name === 'at' ? at : series[name];
   return values.map((value, nth) =>

@@ -1,4 +1,4 @@
-/** Schedules: whether they fired, and when they fire next. */
+/** Schedules, with their last and next runs. */
 import { useState } from 'preact/hooks';
 import { scheduleInputOf } from '../../core/schedule.ts';
 import type { ScheduleInfo, SchedulePage } from '../../queue/api.ts';
@@ -80,7 +80,7 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-/** Opens to the next three runs. */
+/** Shows the next three runs when it is opened. */
 function Next({ name, at }: { readonly name: string; readonly at: number }) {
   const [isOpen, setOpen] = useState(false);
   const { data } = useLive<ScheduleInfo>(isOpen ? path('schedules', name) : null, 60_000);

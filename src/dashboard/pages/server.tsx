@@ -1,4 +1,4 @@
-/** All servers and what each holds; then the one that answers: its store, its limits, and what it has done. */
+/** All servers and their shards, and details of the server that answers. */
 import type { Status } from '../../http/status-page.ts';
 import type { ServerInfo } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
@@ -14,7 +14,7 @@ export function Server() {
   );
 }
 
-/** The status page may stand at another address, or be off. */
+/** The status page may have another address, or be off. */
 function Own() {
   const live = useLive<Status>('status');
   if (live.error?.code === 'not-found') return null;
@@ -81,7 +81,7 @@ function All() {
   const { data } = useLive<{ readonly servers: readonly ServerInfo[] }>(path('admin', 'servers'));
   if (data === null) return null;
   const { servers } = data;
-  // One server on a file has nothing to tell that does not stand below.
+  // A single server on a file has nothing that is not shown below.
   if (servers.length === 1 && servers[0]!.address === null) return null;
   const of = Math.max(...servers.map(({ status }) => status?.shards.of ?? 0));
   const held = servers.reduce((sum, { shards }) => sum + shards.length, 0);
@@ -140,7 +140,7 @@ function All() {
 
 const LABELS = { activeTopics: 'topics', ready: 'ready', leased: 'leased', succeeded: 'done' } as const;
 
-/** A line for each shard that the server holds, at the same place for all servers. */
+/** Draws a line for each shard of the server. A shard has the same place for all servers. */
 const Shards = ({ held, of }: { readonly held: readonly number[]; readonly of: number }) => (
   <svg class="picture" viewBox={`0 0 ${of} 1`} preserveAspectRatio="none" aria-hidden="true">
     <rect class="none" width={of} height="1" />

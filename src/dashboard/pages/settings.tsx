@@ -1,4 +1,4 @@
-/** The settings of a topic beside their defaults. */
+/** The settings of a topic, compared with the defaults. */
 import { useState } from 'preact/hooks';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import type { TopicInfo } from '../../queue/api.ts';
@@ -13,12 +13,12 @@ const NAMES = (Object.keys(DEFAULT_SETTINGS) as Name[]).filter((name) => name !=
 const INHERIT = 'default';
 
 export function Settings(props: {
-  /** Or all topics below a prefix, such as `crawl/*`. */
+  /** A topic, or all topics below a prefix, such as `crawl/*`. */
   readonly topic: string;
   /** For a prefix: how many active topics a change concerns. */
   readonly topics?: number;
   readonly settings: TopicSettings;
-  /** Where each setting was set that is not a default. */
+  /** For each setting that is not a default: the topic or prefix that has set it. */
   readonly sources: TopicInfo['sources'];
 }) {
   const { topic, topics, settings, sources = {} } = props;
@@ -70,7 +70,7 @@ export function Settings(props: {
           <label key={name} class={isChanged(name) ? 'changed' : undefined}>
             {name}
             <input
-              // A value that has changed elsewhere replaces what the field shows.
+              // If the value has changed elsewhere, the field shows the new one.
               key={asText(settings[name])}
               name={name}
               defaultValue={asText(settings[name])}
@@ -97,7 +97,7 @@ export function Settings(props: {
 
 const asText = (value: Value): string => (value === null ? '' : JSON.stringify(value));
 
-/** As JSON. What is none is passed on as text, and the server says what is wrong with it. */
+/** Parses the text as JSON. Invalid text is sent as a string, and the server explains the error. */
 function parsed(text: string): unknown {
   if (text.trim() === '') return null;
   try {

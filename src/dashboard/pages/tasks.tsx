@@ -12,7 +12,7 @@ interface Page {
   readonly tasks: readonly WireTask[];
   readonly after?: string;
 }
-/** Bytes travel as base64. */
+/** In JSON, bytes are base64. */
 export type WireTask = TaskInfo & {
   readonly payloadBase64?: string;
   readonly resultBase64?: string;
@@ -26,11 +26,11 @@ export function Tasks(props: {
 }) {
   const { topic, counts, query } = props;
   const find = query.get('find') || null;
-  // What is looked for may be in any state.
+  // A search includes all states.
   const fullest = find === null ? (COUNTED.find((one) => counts[one] > 0) ?? 'done') : null;
   const state = (query.get('state') as TaskState | null) ?? fullest;
   const tasks = path('topics', topic, 'tasks');
-  // The oldest ready task comes next. Of others, the newest ones tell most.
+  // Of ready tasks, the oldest comes next, so it is shown first. Of others, the newest are most useful.
   const order = state === 'ready' ? 'oldest' : 'newest';
   const asked = { state, order, contains: find, after: query.get('after'), limit: LIMIT, preview: 'true' };
   const live = useLive<Page>(withQuery(tasks, asked));
@@ -63,7 +63,7 @@ export function Tasks(props: {
 }
 
 function Find({ topic, find }: { readonly topic: string; readonly find: string }) {
-  // What is being typed stays, though the page is drawn anew with each answer.
+  // Text that the user is typing must stay when the page is drawn again.
   const [text, setText] = useState(find);
   useEffect(() => setText(find), [find]);
   return (
@@ -137,6 +137,6 @@ const Table = ({ topic, tasks }: { readonly topic: string; readonly tasks: reado
   </table>
 );
 
-/** Since when the task is in its state. A delayed one: until when. */
+/** How long the task has been in its state. For a delayed task: how long until it is due. */
 const since = ({ state, settledAt, dueAt, attempts, enqueuedAt }: WireTask): number =>
   settledAt ?? dueAt ?? (state === 'leased' ? attempts.at(-1)!.leasedAt : enqueuedAt);

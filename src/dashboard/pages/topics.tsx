@@ -49,7 +49,7 @@ export function Topics({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-/** The way to a prefix, folder by folder. */
+/** The path to a prefix, folder by folder. */
 export function Folders({ prefix }: { readonly prefix: string }) {
   const steps = prefix.match(/[^/]*\/|[^/]+$/g) ?? [];
   return (

@@ -1,4 +1,4 @@
-/** Who works on what, and for how long. */
+/** Workers, their tasks, and how long they have had them. */
 import type { LeaseInfo, WorkerSurvey } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, count, Missing, TopicLink } from '../parts.tsx';
