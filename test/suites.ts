@@ -132,17 +132,22 @@ async function main(): Promise<void> {
   if (unknown !== undefined) throw new Error(`There is no suite «${unknown}». Suites: ${names.join(', ')}`);
   const total: Counts = { passed: 0, failed: 0, skipped: 0 };
   const table: string[] = [];
+  const failures: string[] = [];
   for (const suite of SUITES) {
     const command = values.short ? suite.short : (suite.full ?? suite.short);
     if (command === null || (positionals.length > 0 && !positionals.includes(suite.name))) continue;
     console.log(`\n=== ${suite.name}: ${command}`);
     const start = performance.now();
-    const counts = countsOf(await run(command, values.short ? 3 * suite.minutes : MOST_MINUTES));
+    const ended = await run(command, values.short ? 3 * suite.minutes : MOST_MINUTES);
+    const counts = countsOf(ended);
+    if (counts.failed > 0) failures.push(`\n=== ${suite.name} failed. The end of its output:\n${ended.output}`);
     const minutes = (performance.now() - start) / 60_000;
     add(total, counts);
     const late = values.short && minutes > suite.minutes ? ` (more than its ${suite.minutes})` : '';
     table.push(`${suite.name.padEnd(12)}${minutes.toFixed(1).padStart(5)} min${late}  ${sentence(counts)}`);
   }
+  // Viewers of CI logs often show only the end.
+  for (const failure of failures) console.log(failure);
   console.log(`\n${table.join('\n')}\n\n${sentence(total)}`);
   if (total.failed > 0 || total.passed === 0) process.exitCode = 1;
 }
