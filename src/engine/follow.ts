@@ -95,6 +95,8 @@ export class Following implements Follower {
   #touched: Topic[] = [];
   /** The tasks for which an alarm was set last: the others of a lease join them. */
   #armed: DueTasks | null = null;
+  /** Alarms that the present decision has set. */
+  #newAlarms: DueTasks[] = [];
 
   constructor(
     env: Pick<Environment, 'monotonic' | 'now' | 'timer'>,
@@ -154,6 +156,7 @@ export class Following implements Follower {
       state.weighTopic(topic);
     }
     this.#touched = [];
+    this.#newAlarms = [];
     if (this.#failures.length === 0) return;
     for (const { task, isLost } of this.#failures.splice(0)) this.#failed(task, isLost);
   }
@@ -165,8 +168,9 @@ export class Following implements Follower {
     this.#touch(log.topic);
   }
 
-  /** Nothing has changed, so no call is woken. Otherwise a call that lacks rows would wake itself, again and again. */
+  /** Nothing has changed, so no call is woken and no alarm rings. Otherwise work that lacks rows would start itself again. */
   givenUp(): void {
+    for (const alarm of this.#newAlarms.splice(0)) this.alarms.tasks.clear(alarm);
     this.#touched = [];
     this.#failures.length = 0;
   }
@@ -240,7 +244,9 @@ export class Following implements Follower {
     if (before !== null) count(state, log, before, -1);
     if (after !== null) {
       count(state, log, after, 1);
+      const armed = this.#armed;
       this.arm(log, after, isTakenBack ? this.#env.now() + AGAIN_MS : 0);
+      if (this.#armed !== armed) this.#newAlarms.push(this.#armed!);
       // Only of tasks that were never handed out: the others are all read at a start.
       const at = isUntouched(after) ? dueTime(after) : null;
       if (at !== null && (log.wakeAt === null || at < log.wakeAt)) log.wakeAt = at;

@@ -114,7 +114,7 @@ export class State {
   /** Null: there is no such row. @throws Missing */
   get<T extends HeldTable>(table: T, key: KeyOf<T>): Rows[T] | null {
     const row = this.peek(table, key);
-    if (row === undefined) throw new Missing([{ table, keys: [key] } as unknown as Want]);
+    if (row === undefined) throw this.#missing(table, [key]);
     return row;
   }
 
@@ -131,7 +131,14 @@ export class State {
   /** Makes sure that all of these rows can be had at once. @throws Missing */
   need<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): void {
     const missing = keys.filter((key) => this.peek(table, key) === undefined);
-    if (missing.length > 0) throw new Missing([{ table, keys: missing } as unknown as Want]);
+    if (missing.length > 0) throw this.#missing(table, missing);
+  }
+
+  /** Memory holds a task only with its topic. So the topic is loaded first, or the task would be read for ever. */
+  #missing<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): Missing {
+    const names = table === 'task' ? (keys as readonly KeyOf<'task'>[]).map(({ topic }) => topic) : [];
+    const topics = [...new Set(names)].filter((name) => !this.topics.has(name)).map((topic) => ({ topic }));
+    return new Missing(topics.length > 0 ? topics : [{ table, keys } as unknown as Want]);
   }
 
   // ── deciding ────────────────────────────────────────────────────────────────────────────────────────────────────

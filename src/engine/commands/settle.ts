@@ -62,9 +62,8 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
   const places = items.map(({ token }) => token.place);
   return engine.execute(() => {
     const now = env.now();
-    const inTurn = inOrderOfTopics(state, items);
     state.need('task', places);
-    for (const item of inTurn) results[item.kind][item.nth] = settleOne(engine, item, now);
+    for (const item of inOrderOfTopics(state, items)) results[item.kind][item.nth] = settleOne(engine, item, now);
     return results;
   });
 }
