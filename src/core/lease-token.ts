@@ -14,9 +14,8 @@ export interface LeaseToken {
   readonly place: Place;
 }
 
-/** 128 bits in base64url. */
-const LEASE_ID = /^[A-Za-z0-9_-]{22}$/;
-const NUMBER = /^(0|[1-9]\d{0,14})$/;
+/** The lease id has 128 bits in base64url. Tier, id and topic follow. */
+const TOKEN = /^([A-Za-z0-9_-]{22})\.(0|[1-9]\d?)\.(0|[1-9]\d{0,14})\.(.+)$/s;
 
 /** Makes the token of a lease. Callers must not read it, because its format may change. */
 export const formatLeaseToken = (leaseId: string, place: Place): string =>
@@ -24,14 +23,6 @@ export const formatLeaseToken = (leaseId: string, place: Place): string =>
 
 /** Reads a token. Null: the text is not a token. */
 export function parseLeaseToken(text: string): LeaseToken | null {
-  const leaseId = text.slice(0, 22);
-  if (text[22] !== '.' || !LEASE_ID.test(leaseId)) return null;
-  const second = text.indexOf('.', 23);
-  const third = text.indexOf('.', second + 1);
-  if (second < 0 || third < 0) return null;
-  const tier = text.slice(23, second);
-  const id = text.slice(second + 1, third);
-  const topic = text.slice(third + 1);
-  if (!NUMBER.test(tier) || !NUMBER.test(id) || topic === '' || Number(tier) > 99) return null;
-  return { leaseId, place: { topic, tier: Number(tier), id: Number(id) } };
+  const parts = TOKEN.exec(text);
+  return parts && { leaseId: parts[1]!, place: { topic: parts[4]!, tier: Number(parts[2]), id: Number(parts[3]) } };
 }

@@ -1,5 +1,6 @@
 /** Reads and writes the rows of one table. */
 import type { Database, Statement } from 'better-sqlite3';
+import { LRUCache } from 'lru-cache';
 import { COLUMNS, type Columns, type Value } from '../columns.ts';
 import { StoreDamagedError } from '../store.ts';
 import { type Rows, TABLES, type Table } from '../tables.ts';
@@ -29,6 +30,12 @@ interface Write {
   readonly valuesOf: (row: never) => Value[];
 }
 
+interface Several extends Write {
+  readonly sharedOf: Write['valuesOf'];
+}
+
+const ROWS_AT_ONCE = 20;
+
 export class TableRows<T extends Table> {
   readonly #db: Database;
   readonly #table: T;
@@ -44,6 +51,7 @@ export class TableRows<T extends Table> {
   /** By the set of their columns, as bits. Passing a value to SQLite costs more than storing it, so they leave out all others. */
   readonly #inserts = new Map<number, Write>();
   readonly #updates = new Map<number, Write>();
+  readonly #severals = new LRUCache<string, Several>({ max: 256 });
 
   constructor(db: Database, table: T) {
     this.#db = db;
@@ -107,6 +115,7 @@ export class TableRows<T extends Table> {
   write(changes: readonly RowChange[], at: number, now: number): number {
     const { before, after } = changes[at]!;
     if (before === null) {
+      if (this.#insertSeveral(changes, at)) return ROWS_AT_ONCE;
       this.#insert(after!);
       return 1;
     }
@@ -132,6 +141,36 @@ export class TableRows<T extends Table> {
     const sql = `INSERT INTO "${this.#table}" (${names.map(sqlName)}) VALUES (${names.map(() => '?')})`;
     const write = { statement: this.#db.prepare(sql), valuesOf: this.#columns.reader(names) };
     this.#inserts.set(filled, write);
+    return write;
+  }
+
+  /** Inserts the next rows with one statement, if all are new. It passes values that they share only once. */
+  #insertSeveral(changes: readonly RowChange[], at: number): boolean {
+    const first = changes[at]!.after as never;
+    let own = 0;
+    for (let nth = at + 1; nth < at + ROWS_AT_ONCE; nth++) {
+      const other = changes[nth];
+      if (other?.table !== this.#table || other.before !== null) return false;
+      own |= this.#columns.differences(first, other.after as never);
+    }
+    const shared = this.#columns.filled(first) & ~own;
+    const { statement, valuesOf, sharedOf } = this.#severals.get(`${shared} ${own}`) ?? this.#prepareSeveral(shared, own);
+    const values = sharedOf(first);
+    for (let nth = at; nth < at + ROWS_AT_ONCE; nth++) {
+      for (const value of valuesOf(changes[nth]!.after as never)) values.push(value);
+    }
+    statement.run(...values);
+    return true;
+  }
+
+  #prepareSeveral(sharedColumns: number, ownColumns: number): Several {
+    const [shared, own] = [this.#namesOf(sharedColumns), this.#namesOf(ownColumns)];
+    const rows = new Array(ROWS_AT_ONCE).fill(`(${own.map(() => '?')})`);
+    const select = `SELECT ${[...shared.map(() => '?'), '*']} FROM (VALUES ${rows})`;
+    const sql = `INSERT OR FAIL INTO "${this.#table}" (${[...shared, ...own].map(sqlName)}) ${select}`;
+    const { reader } = this.#columns;
+    const write = { statement: this.#db.prepare(sql), valuesOf: reader(own), sharedOf: reader(shared) };
+    this.#severals.set(`${sharedColumns} ${ownColumns}`, write);
     return write;
   }
 

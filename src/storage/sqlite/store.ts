@@ -161,16 +161,17 @@ export class SqliteStore implements ScannedStore, Writes {
       if (changes.length === 0 && trimmed.length === 0) return;
       this.#mustBeInPlace();
       const now = this.now();
-      const messages = changes.filter(({ table }) => table === 'message').length;
+      const messages = changes.filter(({ table }) => table === 'message');
       this.#begin.run();
-      const rows = changes as unknown as readonly RowChange[];
+      // Tasks and their messages alternate. Apart from each other, several rows can share a statement.
+      const rows = [...changes.filter(({ table }) => table !== 'message'), ...messages] as unknown as RowChange[];
       for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, now);
       this.#hasLarge ||= changes.some(({ table }) => table === 'content');
       for (const { topic, tier, from, to } of trimmed) {
         if (this.#hasLarge) this.#trimLarge.run(topic, tier, from, to);
         this.#trim.run(topic, tier, from, to);
       }
-      if (messages > 0) this.#sweep.run(now, messages + SWEPT);
+      if (messages.length > 0) this.#sweep.run(now, messages.length + SWEPT);
       this.#finish();
       this.commits++;
       this.#snapshots?.committed();
