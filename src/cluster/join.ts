@@ -1,7 +1,5 @@
 /** Each server answers for the topics that it holds. This puts their answers together. */
 import type {
-  LetterGroup,
-  LetterSurvey,
   RedriveResult,
   SurveyedTopic,
   SurveyOrder,
@@ -20,7 +18,7 @@ export const sumOf = (counts: readonly TopicCounts[]): TopicCounts => {
   return { ready: sum('ready'), delayed: sum('delayed'), leased: sum('leased'), dead: sum('dead') };
 };
 
-/** What a survey is sorted by, the highest first. */
+/** The numbers that a survey is sorted by, the highest first. */
 const RANKS: Readonly<Record<SurveyOrder, (topic: SurveyedTopic) => number>> = {
   stuck: ({ stuckMs }) => stuckMs ?? 0,
   oldest: ({ oldestReadyMs }) => oldestReadyMs ?? 0,
@@ -59,31 +57,6 @@ export function joinSurveys(
 export const joinRedrives = (results: readonly RedriveResult[]): RedriveResult => ({
   redriven: results.reduce((sum, { redriven }) => sum + redriven, 0),
   refused: results.flatMap(({ refused }) => refused),
-});
-
-const GROUPS = 100;
-const TOPICS_OF_GROUP = 10;
-
-export function joinLetters(surveys: readonly LetterSurvey[]): LetterSurvey {
-  const groups = new Map<string, LetterGroup>();
-  for (const group of surveys.flatMap((survey) => survey.groups)) {
-    const known = groups.get(group.reason);
-    groups.set(group.reason, known === undefined ? group : joinGroups(known, group));
-  }
-  return {
-    dead: surveys.reduce((sum, { dead }) => sum + dead, 0),
-    read: surveys.reduce((sum, { read }) => sum + read, 0),
-    groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
-  };
-}
-
-/** No topic is in both, because each has one holder. */
-const joinGroups = (a: LetterGroup, b: LetterGroup): LetterGroup => ({
-  reason: a.reason,
-  count: a.count + b.count,
-  topicCount: a.topicCount + b.topicCount,
-  topics: [...a.topics, ...b.topics].sort((one, other) => other.count - one.count).slice(0, TOPICS_OF_GROUP),
-  last: a.last.at > b.last.at ? a.last : b.last,
 });
 
 const WORKERS = 1_000;

@@ -5,7 +5,7 @@
  */
 import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
 import type { LeasedTask, LeaseRequest } from '../queue/api.ts';
-import type { Environment } from '../queue/environment.ts';
+import { type Environment, pause, whenOver } from '../queue/environment.ts';
 
 /** Another server that may have tasks. */
 export interface Source {
@@ -123,20 +123,14 @@ export class Leasing {
     const ending = new AbortController();
     const wake = (): void => ending.abort();
     this.#waiting.add(wake);
-    if (signal?.aborted) wake();
-    signal?.addEventListener('abort', wake, { once: true });
     const cancels = others.map((source) => this.#ask(source, request, wake));
+    cancels.push(whenOver(this.#env, null, signal, wake));
     try {
       if (isHere) return await this.#here.lease(request, ending.signal);
-      await new Promise<void>((resolve) => {
-        cancels.push(this.#env.timer(request.waitMs!, resolve));
-        if (ending.signal.aborted) resolve();
-        ending.signal.addEventListener('abort', () => resolve(), { once: true });
-      });
+      await new Promise<void>((resolve) => cancels.push(whenOver(this.#env, request.waitMs!, ending.signal, resolve)));
       return [];
     } finally {
       this.#waiting.delete(wake);
-      signal?.removeEventListener('abort', wake);
       for (const cancel of cancels) cancel();
     }
   }
@@ -176,12 +170,10 @@ export class Leasing {
           wake();
         }
         if (wakes.size === 0) this.#questions.delete(key);
-        else if (ready > 0) await this.#pause();
+        else if (ready > 0) await pause(this.#env, AGAIN_MS);
       } catch {
-        await this.#pause();
+        await pause(this.#env, AGAIN_MS);
       }
     }
   }
-
-  readonly #pause = (): Promise<void> => new Promise((resolve) => this.#env.timer(AGAIN_MS, resolve));
 }

@@ -8,7 +8,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { QueueError } from '../core/errors.ts';
-import type { Environment } from '../queue/environment.ts';
+import { type Environment, pause } from '../queue/environment.ts';
 import type { QueueLogger } from '../queue/logger.ts';
 import type { Server, Shard, View } from '../storage/cassandra/shards.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
@@ -185,7 +185,7 @@ export class Members {
       const haveMoved = before.shards.some(({ holder }, nth) => holder !== view.shards[nth]!.holder);
       if (haveMoved || isBack) this.#context.changed();
       await this.#announce();
-      // What was read before the last change is no reason for another one.
+      // A view from before the last change must not cause another one.
       if (!this.#isChanging && changes === this.#changes) void this.#change();
       if (env.monotonic() - this.#tidiedAt > TIDY_MS) {
         this.#tidiedAt = env.monotonic();
@@ -249,15 +249,11 @@ export class Members {
   /** Whether nothing listens at the server's address, or another server does. */
   async #isGone(server: Server): Promise<boolean> {
     if (server.address === null) return false;
-    const ending = new AbortController();
-    const cancel = this.#context.env.timer(SOON_MS, () => ending.abort());
     try {
-      await this.#context.peers.call(server, 'ping', [], ending.signal);
+      await this.#context.peers.call(server, 'ping', [], AbortSignal.timeout(SOON_MS));
       return false;
     } catch (error) {
       return error instanceof PeerUnreachableError && !error.wasSent;
-    } finally {
-      cancel();
     }
   }
 
@@ -326,7 +322,7 @@ export class Members {
         if (error instanceof DeposedError) throw error;
         if (!(error instanceof StoreUnavailableError))
           log.warn({ err: error, heir }, 'failed to give topics to another server; will retry');
-        await new Promise<void>((resolve) => env.timer(LOOK_MS, resolve));
+        await pause(env, LOOK_MS);
       }
     }
   }

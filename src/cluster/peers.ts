@@ -19,7 +19,7 @@ export class PeerUnreachableError extends Error {
   }
 }
 
-/** What a call needs to know of a server. */
+/** Another server, as far as a call needs it. */
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
 
 export class Peers {

@@ -1,12 +1,12 @@
 /** The API keys of a store, as the keyring reads and changes them. All of them lie in shard 0. */
 import type { KeyRow } from '../core/api-key.ts';
 import type { KeyStore, KeysChange, StoredKeys } from '../queue/keys.ts';
+import { pagesOf } from '../storage/store.ts';
 import type { Engine } from './engine.ts';
 import { forCallers } from './errors.ts';
 
 /** The row that counts the changes of all keys. */
 const COUNT = { id: '' };
-const PAGE = 1_000;
 
 const toldToCallers = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(forCallers(error)));
@@ -20,12 +20,10 @@ export function apiKeys(engine: Engine): KeyStore {
       toldToCallers(async (): Promise<StoredKeys> => {
         const version = await readVersion();
         const keys: KeyRow[] = [];
-        for (let after: { readonly id: string } = COUNT; ; ) {
-          const page = await store.readPage('apiKey', 0, after, PAGE);
-          keys.push(...page.map(({ value }) => JSON.parse(value) as KeyRow));
-          if (page.length < PAGE) return { version, keys };
-          after = page.at(-1)!;
+        for await (const page of pagesOf(store, 'apiKey')) {
+          for (const { id, value } of page) if (id !== COUNT.id) keys.push(JSON.parse(value) as KeyRow);
         }
+        return { version, keys };
       }),
     changeKeys: ({ expect, put, drop }: KeysChange) =>
       toldToCallers(() =>

@@ -1,6 +1,7 @@
 /** Large payloads and results: they stand apart from their task, and are read only for an answer that has them. */
+import type { TaskPayload } from '../queue/api.ts';
 import { type Store, StoreDamagedError } from '../storage/store.ts';
-import { apart, type Content, type ContentRow, isApart, type KeyOf } from '../storage/tables.ts';
+import { apart, type Content, type ContentRow, isApart, type KeyOf, type Task } from '../storage/tables.ts';
 import type { State } from './state.ts';
 
 interface Place {
@@ -37,13 +38,24 @@ export function withOwnBytes<I>(input: I): I {
 }
 
 /** Stands for a value in an answer until that is read. */
-export class Unread {
+class Unread {
   readonly key: KeyOf<'content'>;
 
   constructor({ topic, uid }: Pick<ContentRow, 'topic' | 'uid'>, name: ContentRow['name']) {
     this.key = { topic, uid, name };
   }
 }
+
+/** The payload or the result of a task, for an answer. If it is large, `readLarge` has to follow. */
+export const contentOf = (task: Task, name: ContentRow['name']): TaskPayload =>
+  isApart(task[name]) ? (new Unread(task, name) as unknown as TaskPayload) : decode(task[name]);
+
+/** Parses JSON text. Bytes stay as they are. */
+export const decode = (content: Content | null): TaskPayload =>
+  typeof content === 'string' ? JSON.parse(content) : content;
+
+export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string, string> =>
+  metadata === null ? {} : JSON.parse(metadata);
 
 type Answer = { readonly payload: unknown; readonly result?: unknown };
 
@@ -62,7 +74,7 @@ async function fillIn<A extends Answer>(store: Store, answers: readonly A[]): Pr
       if (!(value instanceof Unread)) continue;
       const [row] = await store.read('content', [value.key]);
       if (row == null) throw new StoreDamagedError(`the ${name} of a task in ${value.key.topic} is missing`);
-      filled = { ...filled, [name]: typeof row.value === 'string' ? JSON.parse(row.value) : row.value };
+      filled = { ...filled, [name]: decode(row.value) };
     }
     whole.push(filled);
   }

@@ -27,7 +27,6 @@ import { Following, type Listeners } from './follow.ts';
 import type { HeldTable } from './held.ts';
 import { Looks } from './looks.ts';
 import { measuredStore } from './measured-store.ts';
-import { Rankings } from './rankings.ts';
 import { Missing, State, type Want } from './state.ts';
 import { Survey } from './survey.ts';
 import { type Log, Topic } from './topics.ts';
@@ -39,7 +38,7 @@ const READ_AHEAD = 200;
 const READ_BYTES = 8 * 1024 * 1024;
 const LOGS_PER_TOPIC = 100;
 
-/** After so long it is tried again to read what the store did not give. */
+/** The delay before a failed read is tried again. */
 const AGAIN_MS = 500;
 /** A caller hears after so long that it is not known yet whether its change is durable. The change stays on its way. */
 const LATE_MS = 20_000;
@@ -79,7 +78,6 @@ export class Engine {
   readonly following: Following;
   readonly survey: Survey;
   readonly looks: Looks;
-  readonly rankings: Rankings;
   readonly counters = new Counters();
   readonly measures = new Measures();
   readonly maxPayloadBytes: number;
@@ -97,7 +95,7 @@ export class Engine {
   constructor(
     store: Store,
     env: Surroundings,
-    on: Omit<Listeners, 'woken'> & { schedulesDue(names: readonly string[]): void },
+    on: Omit<Listeners, 'woken' | 'gatesDue'> & { schedulesDue(names: readonly string[]): void },
   ) {
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
     this.store = measuredStore(store, this.measures, env.monotonic);
@@ -105,6 +103,9 @@ export class Engine {
     this.following = new Following(env, store, this, {
       ...on,
       woken: () => void this.#joinCommit(),
+      gatesDue: (names) => {
+        for (const topic of names.flatMap((name) => this.state.topics.get(name) ?? [])) this.following.offer(topic);
+      },
     });
     this.schedules = new AlarmClock(env, on.schedulesDue);
     this.state = new State(
@@ -115,8 +116,6 @@ export class Engine {
     );
     this.survey = new Survey(this.state, this.following, env);
     this.looks = new Looks(env.monotonic);
-    this.rankings = new Rankings(this.survey, this.looks, env, this.following.workers);
-    this.following.watch((name) => this.state.topics.get(name));
   }
 
   /**

@@ -15,7 +15,7 @@ export function forCallers(error: unknown): unknown {
   return error;
 }
 
-/** What may be told to anybody. */
+/** The text of an error, if any caller may see it. */
 export const reasonOf = (error: unknown): string =>
   error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreOutdatedError
     ? error.message

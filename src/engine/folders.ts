@@ -27,7 +27,7 @@ export class Layer {
   }
 }
 
-/** What was set for a prefix. */
+/** The settings of a prefix. */
 interface Own {
   readonly version: number;
   readonly generation: number;
@@ -40,7 +40,7 @@ export class Folder {
   readonly key: KeyOf<'folder'>;
   /** The next larger one; null: it has all topics of this server. */
   around: Folder | null = null;
-  /** What was set for the prefix; null: nothing. */
+  /** The settings of the prefix. Null: it has none. */
   own: Own | null = null;
   /** The row as the store has it; null: none. */
   stored: FolderRow | null;
@@ -167,7 +167,7 @@ export class Folders {
     return layers.reduce((under, layer) => layer?.over(under) ?? under, DEFAULT_SETTINGS);
   }
 
-  /** What was set for a prefix itself. */
+  /** A prefix's own settings. */
   ownOf(prefix: string): Partial<TopicSettings> {
     return this.#own.get(prefix)?.layer.own ?? {};
   }

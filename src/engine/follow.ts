@@ -23,7 +23,7 @@ import { Waiters } from './waiters.ts';
 
 /** A lease really ends so much later, for workers whose ack is a little late. */
 export const GRACE_MS = 100;
-/** What the store has refused is not tried again before, or a full disk would keep the server busy. */
+/** The delay before a refused change is tried again. Without it, a full disk would keep the server busy. */
 const AGAIN_MS = 500;
 
 /** Something that falls due without a call. */
@@ -58,7 +58,7 @@ interface Counted {
   readonly measures: Measures;
 }
 
-/** What the queue does when something has happened. */
+/** Events that the queue acts on. */
 export interface Listeners {
   /** There are lease calls to serve. */
   woken(): void;
@@ -66,6 +66,7 @@ export interface Listeners {
   delayedDue(topics: readonly string[]): void;
   waitingDue(topics: readonly string[]): void;
   trimsDue(topics: readonly string[]): void;
+  gatesDue(topics: readonly string[]): void;
   /** The task of this uid is settled, or dead. */
   settled(uid: string): void;
   /** An attempt has failed. @param task as it was then @param isLost its lease ran out; else the worker has reported it */
@@ -86,11 +87,9 @@ export class Following implements Follower {
   servedCount = 0;
   readonly #env: Pick<Environment, 'monotonic' | 'now'>;
   readonly #counted: Counted;
-  readonly #settled: (uid: string) => void;
-  readonly #failed: Listeners['failed'];
+  readonly #on: Listeners;
   /** Attempts that the present decision has ended. */
   readonly #failures: { readonly task: TaskRow; readonly isLost: boolean }[] = [];
-  readonly #changed: (topic: Topic) => void;
   /** Topics that the present decision has changed. A topic may occur several times. */
   #touched: Topic[] = [];
   /** The tasks for which an alarm was set last: the others of a lease join them. */
@@ -106,16 +105,14 @@ export class Following implements Follower {
   ) {
     this.#counted = counted;
     this.#env = env;
-    this.#settled = on.settled;
-    this.#failed = on.failed;
-    this.#changed = on.changed;
+    this.#on = on;
     this.waiters = new Waiters(on.woken);
     this.alarms = {
       tasks: new AlarmClock(env, on.tasksDue),
       delayed: new AlarmClock(env, on.delayedDue),
       waiting: new AlarmClock(env, on.waitingDue),
       trims: new AlarmClock(env, on.trimsDue),
-      gates: new AlarmClock({ now: env.monotonic, timer: env.timer }, (names) => this.#reopen(names)),
+      gates: new AlarmClock({ now: env.monotonic, timer: env.timer }, on.gatesDue),
     };
     this.trimming = new Trimming(store.segmentSize, store.trimRows, this.alarms.trims);
   }
@@ -158,7 +155,7 @@ export class Following implements Follower {
     this.#touched = [];
     this.#newAlarms = [];
     if (this.#failures.length === 0) return;
-    for (const { task, isLost } of this.#failures.splice(0)) this.#failed(task, isLost);
+    for (const { task, isLost } of this.#failures.splice(0)) this.#on.failed(task, isLost);
   }
 
   restored(log: Log, trimmed: number): void {
@@ -177,7 +174,7 @@ export class Following implements Follower {
 
   /** Looks at a topic again: it may have tasks to give, or none any more. */
   offer(topic: Topic): void {
-    this.#changed(topic);
+    this.#on.changed(topic);
     if (!topic.hasReady(null)) {
       this.ring.delete(topic);
       return;
@@ -224,18 +221,6 @@ export class Following implements Follower {
     for (const alarms of Object.values(this.alarms)) alarms.stop();
   }
 
-  #reopen: (names: readonly string[]) => void = () => {};
-
-  /** @param topicOf undefined: the topic is not in memory any more */
-  watch(topicOf: (name: string) => Topic | undefined): void {
-    this.#reopen = (names) => {
-      for (const name of names) {
-        const topic = topicOf(name);
-        if (topic !== undefined) this.offer(topic);
-      }
-    };
-  }
-
   #task(state: State, before: TaskRow | null, after: TaskRow | null, isTakenBack: boolean): void {
     const row = (after ?? before)!;
     const topic = state.topic(row.topic);
@@ -253,7 +238,7 @@ export class Following implements Follower {
     }
     if (log.ready === 0) log.readySince = null;
     else if (log.readySince === null) log.readySince = row.changedAt;
-    // What stands behind a task that was handed out was put there later.
+    // The tasks behind this one have arrived later.
     else if (before !== null && isUntouched(before)) log.readySince = Math.max(log.readySince, before.changedAt);
     if (before?.status !== 'leased' && after?.status === 'leased') log.leasedAt = after.leasedAt;
     else if (before?.status === 'leased' && after?.status !== 'leased') log.settledAt = row.changedAt;
@@ -261,7 +246,7 @@ export class Following implements Follower {
     this.trimming.mark(log, row.changedAt);
     this.#touch(topic);
     const isOver = after !== null && after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER);
-    if (isOver) this.#settled(row.uid);
+    if (isOver) this.#on.settled(row.uid);
     if (!isTakenBack && before?.status === 'leased' && after !== null && hasFailed(before, after))
       this.#failures.push({ task: before, isLost: after.leaseId === null });
   }

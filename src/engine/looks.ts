@@ -1,3 +1,5 @@
+import { LRUCache } from 'lru-cache';
+
 /** A result is used again for ten times as long as the look took. So looks take at most a tenth of the time. */
 const SHARE_FACTOR = 10;
 /** If a look takes longer than this, callers get the last result, and the next look goes on in the background. */
@@ -7,7 +9,7 @@ const STALE_MS = 60_000;
 const SHARED = 64;
 
 interface Shared {
-  /** What the last look has found; null: there was none yet. */
+  /** The result of the last look. Null: there was none yet. */
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;
   /** The look that is under way. */
   next: Promise<unknown> | null;
@@ -16,7 +18,7 @@ interface Shared {
 /** Shares looks at very many topics. One look runs at a time, and callers with the same question share its result. */
 export class Looks {
   readonly #monotonic: () => number;
-  readonly #shared = new Map<string, Shared>();
+  readonly #shared = new LRUCache<string, Shared>({ max: SHARED });
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(monotonic: () => number) {
@@ -25,9 +27,7 @@ export class Looks {
 
   async share<T>(what: string, look: () => Promise<T>): Promise<T> {
     const shared = this.#shared.get(what) ?? { last: null, next: null };
-    this.#shared.delete(what);
     this.#shared.set(what, shared);
-    if (this.#shared.size > SHARED) this.#shared.delete(this.#shared.keys().next().value!);
     const { last } = shared;
     const age = last === null ? Number.POSITIVE_INFINITY : this.#monotonic() - last.at;
     if (last !== null && age < SHARE_FACTOR * last.tookMs) return last.found as T;

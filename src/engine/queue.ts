@@ -18,28 +18,22 @@ import type {
   Queue,
   QueueStatus,
   Readiness,
-  RedriveRequest,
-  ScheduleInput,
   ServerInfo,
-  SettingsPatch,
-  SettleRequest,
-  SurveyRequest,
   TaskInfo,
   TaskInput,
 } from '../queue/api.ts';
-import { Keyring } from '../queue/keys.ts';
+import { Keyring, type KeyStore } from '../queue/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../queue/logger.ts';
 import type { Distribution, Measures } from '../queue/measures.ts';
 import { traceEnqueue, traceLease, traceSettle } from '../queue/spans.ts';
-import { checkLease, checkLeaseFields } from '../queue/validate.ts';
-import type { Store } from '../storage/store.ts';
+import { checkLease } from '../queue/validate.ts';
+import { pagesOf, type Store } from '../storage/store.ts';
 import { type KeyOf, type PrefixRow, shardOfRow } from '../storage/tables.ts';
 import { apiKeys } from './api-keys.ts';
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
 import { delayedDue, tasksDue, trimDue, waitingDue } from './commands/due.ts';
 import { enqueue } from './commands/enqueue.ts';
-import { leaseOrWait, untilReady } from './commands/lease.ts';
 import { letters } from './commands/letters.ts';
 import { finishPurge, forgetBelow, purge } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
@@ -49,6 +43,7 @@ import { settle } from './commands/settle.ts';
 import { survey } from './commands/survey.ts';
 import { task, taskByMessageId, tasks } from './commands/task.ts';
 import { busiest, cursors, topic, topics } from './commands/topics.ts';
+import { leaseOrWait, untilReady } from './commands/wait.ts';
 import { why } from './commands/why.ts';
 import { endLeases, workers } from './commands/workers.ts';
 import { readLarge } from './content.ts';
@@ -56,9 +51,8 @@ import { Engine, type Surroundings } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
 import { Signals } from './signals.ts';
 
-/** After so long, what failed without a caller is tried again. */
+/** The delay before background work that has failed is tried again. */
 const AGAIN_MS = 500;
-const PAGE = 1_000;
 /** Topics of a prefix that are purged at the same time. */
 const PURGES = 100;
 /** A change of a prefix's settings on one server reaches the others after so long. */
@@ -68,6 +62,8 @@ const RECLAIM_MS = 60_000;
 
 export class EngineQueue implements Queue {
   readonly keys: Keyring;
+  /** Only the holder of shard 0 can use it. */
+  readonly keyStore: KeyStore;
   readonly #engine: Engine;
   readonly #signals: Signals;
   readonly #log: QueueLogger;
@@ -81,20 +77,19 @@ export class EngineQueue implements Queue {
   private constructor(store: Store, env: Surroundings, log: QueueLogger) {
     this.#log = log;
     this.#signals = new Signals(env);
-    const { settled, drained } = { settled: (uid: string) => this.#signals.happened(uid), drained: this.#signals };
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
-      settled,
+      settled: (uid) => this.#signals.happened(uid),
       failed: ({ topic, uid, worker, attempt }, isLost) =>
         warn(
           { topic, id: uid, worker, attempt },
           isLost ? 'took back a task, because the lease of its worker ran out' : 'failed attempt, reported by a worker',
         ),
-      changed: ({ name, isDrained, folder: inner }) => {
-        if (drained.isIdle || !isDrained) return;
-        drained.happened(`drained/${name}`);
-        for (let folder = inner; folder.isDrained && folder.around !== null; folder = folder.around) {
-          drained.happened(`drained/${folder.key.prefix}`);
+      changed: (topic) => {
+        if (this.#signals.isIdle || !topic.isDrained) return;
+        this.#signals.happened(`drained/${topic.name}`);
+        for (let { folder } = topic; folder.isDrained && folder.around !== null; folder = folder.around) {
+          this.#signals.happened(`drained/${folder.key.prefix}`);
         }
       },
       tasksDue: (due) => this.#background('tasks that are due', () => tasksDue(this.#engine, due)),
@@ -104,7 +99,8 @@ export class EngineQueue implements Queue {
       schedulesDue: (names) => this.#each('a schedule', names, (engine, name) => fire(engine, name, log)),
     });
     this.#startedAt = env.now();
-    this.keys = new Keyring(apiKeys(this.#engine), env);
+    this.keyStore = apiKeys(this.#engine);
+    this.keys = new Keyring(this.keyStore, env);
   }
 
   /** Starts the queue on a store, which it closes when it stops. */
@@ -123,17 +119,14 @@ export class EngineQueue implements Queue {
     const purges: string[] = [];
     if (store.holds !== undefined) this.#engine.giveTime();
     for (const shard of shards) {
-      for (let after: KeyOf<'log'> | null = null; ; ) {
-        const page: readonly KeyOf<'log'>[] = await store.readPage('log', shard, after, PAGE);
+      for await (const page of pagesOf(store, 'log', shard)) {
         const names = [...new Set(page.map(({ topic }) => topic))].filter((name) => !state.topics.has(name));
         await this.#engine.loadAll(names);
         purges.push(...names.filter((name) => state.topics.get(name)?.row?.purging === 1));
-        if (page.length < PAGE) break;
-        after = page.at(-1)!;
       }
     }
     if (shards.includes(0)) await armSchedules(this.#engine);
-    if (purges.length > 0) this.#each('a purge', purges, finishPurge);
+    this.#each('a purge', purges, finishPurge);
   }
 
   /** The logs of a shard in which there is something to do. Resolves when all that this rests on is durable. */
@@ -153,7 +146,7 @@ export class EngineQueue implements Queue {
     return this.#run(() => this.#engine.execute(() => this.#engine.state.get('prefix', { prefix: name })));
   }
 
-  /** Something was set for a prefix. */
+  /** Applies new settings of a prefix. */
   async learn(row: PrefixRow): Promise<void> {
     const { state, survey } = this.#engine;
     if (!state.folders.isNews(row)) return;
@@ -164,12 +157,7 @@ export class EngineQueue implements Queue {
   /** Each server reads what was set for prefixes. If others can change it, it does so again and again. */
   async #readPrefixes(): Promise<void> {
     const { store, env } = this.#engine;
-    for (let after: KeyOf<'prefix'> | null = null; ; ) {
-      const page: readonly PrefixRow[] = await store.readPage('prefix', 0, after, PAGE);
-      for (const row of page) await this.learn(row);
-      if (page.length < PAGE) break;
-      after = page.at(-1)!;
-    }
+    for await (const page of pagesOf(store, 'prefix')) for (const row of page) await this.learn(row);
     if (store.shards === 1 || this.#stopped !== null) return;
     this.#cancelRead = env.timer(PREFIXES_MS, () =>
       this.#background('settings of prefixes', () => this.#readPrefixes()),
@@ -191,11 +179,6 @@ export class EngineQueue implements Queue {
   /** For a lease call that waits at another server: how many tasks are ready by priority. An empty list: the time is over. */
   ready(request: LeaseRequest): Promise<readonly number[]> {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
-  }
-
-  /** The API keys, if this server holds them. */
-  get keyStore(): ReturnType<typeof apiKeys> {
-    return apiKeys(this.#engine);
   }
 
   // ── tasks ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -220,9 +203,8 @@ export class EngineQueue implements Queue {
   lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     return traceLease(() =>
       this.#run(async () => {
-        checkLeaseFields(request);
-        const { signal } = request;
-        const tasks = await leaseOrWait(this.#engine, checkLease(request), signal);
+        const [checked, signal] = [checkLease(request), request.signal];
+        const tasks = await leaseOrWait(this.#engine, checked, signal);
         if (tasks.length > 0 && signal?.aborted) {
           await settle(this.#engine, { release: tasks.map(({ leaseId }) => ({ leaseId })) });
           return [];
@@ -236,34 +218,22 @@ export class EngineQueue implements Queue {
   /** Leases like `lease`. Once it is interrupted, it waits no longer, and answers with the tasks that it has. */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
-      checkLeaseFields(request);
       return readLarge(this.#engine.store, await leaseOrWait(this.#engine, checkLease(request), interrupt));
     });
   }
 
-  settle(request: SettleRequest) {
-    return traceSettle(request, () => this.#run(() => settle(this.#engine, request), this.#engine.measures.settle));
-  }
+  settle: Queue['settle'] = (request) =>
+    traceSettle(request, () => this.#run(() => settle(this.#engine, request), this.#engine.measures.settle));
 
-  task(name: string, id: string, options: { readonly waitMs?: number; readonly signal?: AbortSignal } = {}) {
-    return this.#run(async () => {
-      const { env } = this.#engine;
-      const deadline = env.monotonic() + (optionalInteger(options.waitMs, '/waitMs', 0, WAIT_MS) ?? 0);
-      for (;;) {
-        const left = deadline - env.monotonic();
-        // The wait begins before the look, so that no settlement comes in between.
-        const wait = left > 0 ? this.#signals.wait(String(id).slice(0, 26), left, options.signal) : null;
-        const info = await task(this.#engine, name, id);
-        if (wait === null || info.settledAt !== null || options.signal?.aborted || this.#stopped !== null)
-          return this.#whole(info);
-        await wait;
-      }
+  task: Queue['task'] = (name, id, { waitMs, signal } = {}) =>
+    this.#run(async () => {
+      const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
+      const [uid, look] = [String(id).slice(0, 26), () => task(this.#engine, name, id)];
+      return this.#whole(await this.#signals.until(uid, ms, signal, look, ({ settledAt }) => settledAt !== null));
     });
-  }
 
-  taskByMessageId(name: string, messageId: string): Promise<TaskInfo> {
-    return this.#run(async () => this.#whole(await taskByMessageId(this.#engine, name, messageId)));
-  }
+  taskByMessageId: Queue['taskByMessageId'] = (name, messageId) =>
+    this.#run(async () => this.#whole(await taskByMessageId(this.#engine, name, messageId)));
 
   tasks(name: string, request: ListRequest = {}) {
     return this.#run(async () => {
@@ -272,13 +242,10 @@ export class EngineQueue implements Queue {
     });
   }
 
-  cancel(name: string, id: string, reason?: string): Promise<TaskInfo> {
-    return this.#run(async () => this.#whole(await cancel(this.#engine, name, id, reason)));
-  }
-
-  reschedule(name: string, id: string, change: Parameters<Queue['reschedule']>[2]): Promise<TaskInfo> {
-    return this.#run(async () => this.#whole(await reschedule(this.#engine, name, id, change)));
-  }
+  cancel: Queue['cancel'] = (name, id, reason) =>
+    this.#run(async () => this.#whole(await cancel(this.#engine, name, id, reason)));
+  reschedule: Queue['reschedule'] = (name, id, change) =>
+    this.#run(async () => this.#whole(await reschedule(this.#engine, name, id, change)));
 
   /** A task with its payload and result, also if they stand apart. */
   async #whole(task: TaskInfo): Promise<TaskInfo> {
@@ -287,21 +254,10 @@ export class EngineQueue implements Queue {
 
   // ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  topic(name: string) {
-    return this.#run(async () => topic(this.#engine, name));
-  }
-
-  configure(name: string, patch: SettingsPatch) {
-    return this.#run(async () => configure(this.#engine, name, patch));
-  }
-
-  pause(name: string) {
-    return this.configure(name, { paused: true });
-  }
-
-  resume(name: string) {
-    return this.configure(name, { paused: false });
-  }
+  topic: Queue['topic'] = (name) => this.#run(() => topic(this.#engine, name));
+  configure: Queue['configure'] = (name, patch) => this.#run(() => configure(this.#engine, name, patch));
+  pause: Queue['pause'] = (name) => this.configure(name, { paused: true });
+  resume: Queue['resume'] = (name) => this.configure(name, { paused: false });
 
   purge(name: string, { forget = false }: Parameters<Queue['purge']>[1] = {}): Promise<void> {
     const engine = this.#engine;
@@ -320,76 +276,33 @@ export class EngineQueue implements Queue {
     });
   }
 
-  redrive(name: string, request: RedriveRequest = {}) {
-    return this.#run(async () => redrive(this.#engine, name, request));
-  }
+  redrive: Queue['redrive'] = (name, request = {}) => this.#run(() => redrive(this.#engine, name, request));
+  topics: Queue['topics'] = (request = {}) => this.#run(() => topics(this.#engine, request));
+  survey: Queue['survey'] = (request = {}, only) => this.#run(() => survey(this.#engine, request, only ?? null));
+  letters: Queue['letters'] = (prefix = '', only) => this.#run(() => letters(this.#engine, prefix, only ?? null));
+  workers: Queue['workers'] = () => this.#run(() => workers(this.#engine));
+  endLeases: Queue['endLeases'] = (worker, only) => this.#run(() => endLeases(this.#engine, worker, only ?? null));
+  cursors: Queue['cursors'] = (name) => this.#run(() => cursors(this.#engine, name));
+  why: Queue['why'] = (name, id) => this.#run(() => why(this.#engine, name, id));
 
-  topics(request: Parameters<Queue['topics']>[0] = {}) {
-    return this.#run(async () => topics(this.#engine, request));
-  }
-
-  survey(request: SurveyRequest = {}, only?: readonly string[]) {
-    return this.#run(async () => survey(this.#engine, request, only ?? null));
-  }
-
-  letters(prefix = '', only?: readonly string[]) {
-    return this.#run(async () => letters(this.#engine, prefix, only ?? null));
-  }
-
-  workers() {
-    return this.#run(async () => workers(this.#engine));
-  }
-
-  endLeases(worker: string, only?: readonly string[]) {
-    return this.#run(() => endLeases(this.#engine, worker, only ?? null));
-  }
-
-  cursors(name: string) {
-    return this.#run(async () => cursors(this.#engine, name));
-  }
-
-  why(name: string, id?: string) {
-    return this.#run(async () => why(this.#engine, name, id));
-  }
-
-  drained(
-    name: string,
-    options: { readonly timeoutMs?: number; readonly signal?: AbortSignal } = {},
-  ): Promise<boolean> {
-    return this.#run(async () => {
-      const { env, state } = this.#engine;
-      const timeoutMs = optionalInteger(options.timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
-      const deadline = timeoutMs === null ? null : env.monotonic() + timeoutMs;
-      for (;;) {
-        const left = deadline === null ? null : Math.max(0, deadline - env.monotonic());
-        const wait = this.#signals.wait(`drained/${name}`, left, options.signal);
-        const { ready, delayed, leased } = isPrefix(name)
-          ? (await topic(this.#engine, name)).counts
-          : await this.#engine.execute(() => state.topic(name).counts());
-        const isDrained = ready + delayed + leased === 0;
-        if (isDrained || left === 0 || options.signal?.aborted || this.#stopped !== null) return isDrained;
-        await wait;
-      }
+  drained: Queue['drained'] = (name, { timeoutMs, signal } = {}) =>
+    this.#run(() => {
+      const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+      const isDrained = async (): Promise<boolean> => {
+        if (!isPrefix(name)) return this.#engine.execute(() => this.#engine.state.topic(name).isDrained);
+        const { ready, delayed, leased } = (await topic(this.#engine, name)).counts;
+        return ready + delayed + leased === 0;
+      };
+      return this.#signals.until(`drained/${name}`, ms, signal, isDrained, Boolean);
     });
-  }
 
   // ── schedules ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-  setSchedule(name: string, input: ScheduleInput) {
-    return this.#run(async () => setSchedule(this.#engine, name, input, this.#log));
-  }
-
-  schedule(name: string) {
-    return this.#run(async () => schedule(this.#engine, name));
-  }
-
-  schedules(request: Parameters<Queue['schedules']>[0] = {}) {
-    return this.#run(async () => schedules(this.#engine, request));
-  }
-
-  deleteSchedule(name: string): Promise<void> {
-    return this.#run(async () => deleteSchedule(this.#engine, name));
-  }
+  setSchedule: Queue['setSchedule'] = (name, input) =>
+    this.#run(() => setSchedule(this.#engine, name, input, this.#log));
+  schedule: Queue['schedule'] = (name) => this.#run(() => schedule(this.#engine, name));
+  schedules: Queue['schedules'] = (request = {}) => this.#run(() => schedules(this.#engine, request));
+  deleteSchedule: Queue['deleteSchedule'] = (name) => this.#run(() => deleteSchedule(this.#engine, name));
 
   // ── the server ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -405,7 +318,8 @@ export class EngineQueue implements Queue {
   }
 
   status(): QueueStatus {
-    const { store, state, following, counters } = this.#engine;
+    const { store, state, following, counters, survey, env } = this.#engine;
+    const since = survey.readySince();
     const { ready, delayed, leased, dead } = state.folders.all;
     return {
       startedAt: this.#startedAt,
@@ -415,7 +329,7 @@ export class EngineQueue implements Queue {
       shards: { held: store.shards, of: store.shards },
       servers: 1,
       ...{ ready, delayed, leased, dead },
-      oldestReadyMs: this.#oldestReadyMs(),
+      oldestReadyMs: since === null ? null : Math.max(0, env.now() - since),
       waiting: following.waiters.size,
       ...counters,
     };
@@ -427,12 +341,6 @@ export class EngineQueue implements Queue {
     return [{ name: 'this server', address: null, shards, status: this.status() }];
   }
 
-  #oldestReadyMs(): number | null {
-    const { survey, env } = this.#engine;
-    const since = survey.readySince();
-    return since === null ? null : Math.max(0, env.now() - since);
-  }
-
   measures(): Measures {
     return this.#engine.measures;
   }
@@ -442,9 +350,7 @@ export class EngineQueue implements Queue {
     return this.#engine.state.folders.all.leased;
   }
 
-  busiest() {
-    return this.#run(async () => busiest(this.#engine));
-  }
+  busiest: Queue['busiest'] = () => this.#run(() => busiest(this.#engine));
 
   async readiness(): Promise<Readiness> {
     if (this.#stopped !== null) return { ready: false, reasons: ['the server is shutting down'] };
@@ -472,7 +378,7 @@ export class EngineQueue implements Queue {
   }
 
   /** Every call goes through here: refused once the queue stops, which waits for those under way. */
-  async #run<T>(call: () => Promise<T>, seconds?: Distribution): Promise<T> {
+  async #run<T>(call: () => T | Promise<T>, seconds?: Distribution): Promise<T> {
     if (this.#stopped !== null) throw new QueueError('shutting-down');
     this.#running++;
     const startedAt = seconds === undefined ? 0 : this.#engine.env.monotonic();
@@ -510,9 +416,9 @@ export class EngineQueue implements Queue {
   #background(what: string, work: () => Promise<void>): void {
     if (this.#stopped !== null) return;
     this.#run(work).catch((error: unknown) => {
-      // What another server holds by now, that server sees to.
+      // If the topic has another holder by now, that server does the work.
       if (this.#stopped !== null || (error instanceof QueueError && error.code === 'not-holder')) return;
-      this.#log.warn({ err: error }, `failed to see to ${what}; will retry`);
+      this.#log.warn({ err: error }, `failed to process ${what}; will retry`);
       this.#engine.env.timer(AGAIN_MS, () => this.#background(what, work));
     });
   }

@@ -1,11 +1,8 @@
 /** Finds the topics with the most tasks, the longest waits or the most failures, among all or below a prefix. */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { SURVEY_ORDERS, type SurveyOrder, type TopicCounts, type TopicFolder } from '../queue/api.ts';
-import type { Clock } from '../queue/environment.ts';
-import type { Workers } from '../queue/workers.ts';
 import { Best } from './best.ts';
-import type { Looks } from './looks.ts';
-import type { Survey } from './survey.ts';
+import type { Engine } from './engine.ts';
 import type { Topic } from './topics.ts';
 
 /** Topics of one order. */
@@ -21,60 +18,49 @@ export interface Ranking {
   readonly folders: readonly TopicFolder[];
 }
 
-export class Rankings {
-  readonly #survey: Survey;
-  readonly #looks: Looks;
-  readonly #env: Clock;
-  readonly #workers: Workers;
+/** @param only the topics that the caller may see begin with one of these; null: all */
+export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
+  engine.looks.share(JSON.stringify([prefix, only]), () => rankAll(engine, prefix, only));
 
-  constructor(survey: Survey, looks: Looks, env: Clock, workers: Workers) {
-    this.#survey = survey;
-    this.#looks = looks;
-    this.#env = env;
-    this.#workers = workers;
-  }
-
-  /** @param only the topics that the caller may see begin with one of these; null: all */
-  below(prefix: string, only: readonly string[] | null): Promise<Ranking> {
-    return this.#looks.share(JSON.stringify([prefix, only]), () => this.#look(prefix, only));
-  }
-
-  async #look(prefix: string, only: readonly string[] | null): Promise<Ranking> {
-    const first = SURVEY_ORDERS.map((order) => ({ order, rankOf: RANKS[order], best: new Best<Topic>(RANKED) }));
-    const folders = new Best<TopicFolder>(FOLDERS);
-    const sum = new Sum('');
-    // Topics of one folder come one after the other.
-    let folder = new Sum('');
-    let since = Number.POSITIVE_INFINITY;
-    const seen = glance();
-    const areWorkersThere = this.#workers.inOrder(this.#env.now());
-    /** Other topics only wait for their turn. */
-    const isStuck = (topic: Topic): boolean => topic.gate(this.#env).allowed === 0 || !areWorkersThere(topic.name);
-    await this.#survey.each((topic) => {
-      const { name } = topic;
-      if (only !== null && !only.some((one) => name.startsWith(one))) return;
-      look(topic, seen);
-      if (seen.readySince < since) since = seen.readySince;
-      sum.add(seen);
-      for (const { order, rankOf, best } of first) {
-        const rank = rankOf(seen, topic);
-        if (rank > 0 && best.wants(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
-      }
-      if (folder.prefix === '' || !name.startsWith(folder.prefix)) {
-        if (folder.topics > 0) folders.add(folder.toFolder(), folder.topics);
-        folder = new Sum(name.slice(0, name.indexOf('/', prefix.length) + 1));
-      }
-      if (folder.prefix !== '') folder.add(seen);
-    }, prefix);
-    if (folder.topics > 0) folders.add(folder.toFolder(), folder.topics);
-    if (prefix === '' && only === null) this.#survey.noteReadySince(since);
-    const { topics: count, counts } = sum.toFolder();
-    const ranked = first.map(({ order, best }) => [order, best.take()]);
-    return { count, counts, folders: folders.take(), first: Object.fromEntries(ranked) as Ranking['first'] };
-  }
+async function rankAll(
+  { survey, env, following }: Engine,
+  prefix: string,
+  only: readonly string[] | null,
+): Promise<Ranking> {
+  const first = SURVEY_ORDERS.map((order) => ({ order, rankOf: RANKS[order], best: new Best<Topic>(RANKED) }));
+  const folders = new Best<TopicFolder>(FOLDERS);
+  const sum = emptyFolder('');
+  // Topics of one folder come one after the other.
+  let folder = emptyFolder('');
+  let since = Number.POSITIVE_INFINITY;
+  const seen = glance();
+  const areWorkersThere = following.workers.inOrder(env.now());
+  /** Other topics only wait for their turn. */
+  const isStuck = (topic: Topic): boolean => topic.gate(env).allowed === 0 || !areWorkersThere(topic.name);
+  await survey.each((topic) => {
+    const { name } = topic;
+    if (only !== null && !only.some((one) => name.startsWith(one))) return;
+    look(topic, seen);
+    if (seen.readySince < since) since = seen.readySince;
+    addTo(sum, seen);
+    for (const { order, rankOf, best } of first) {
+      const rank = rankOf(seen, topic);
+      if (rank > 0 && best.wants(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
+    }
+    if (folder.prefix === '' || !name.startsWith(folder.prefix)) {
+      if (folder.topics > 0) folders.add(folder, folder.topics);
+      folder = emptyFolder(name.slice(0, name.indexOf('/', prefix.length) + 1));
+    }
+    if (folder.prefix !== '') addTo(folder, seen);
+  }, prefix);
+  if (folder.topics > 0) folders.add(folder, folder.topics);
+  if (prefix === '' && only === null) survey.noteReadySince(since);
+  const { topics: count, counts } = sum;
+  const ranked = first.map(({ order, best }) => [order, best.take()]);
+  return { count, counts, folders: folders.take(), first: Object.fromEntries(ranked) as Ranking['first'] };
 }
 
-/** What the orders go by. One object serves for all topics, since there may be a million of them. */
+/** The numbers that topics are ranked by. One object serves for all topics, since there may be a million of them. */
 interface Glance {
   ready: number;
   delayed: number;
@@ -106,30 +92,14 @@ function look({ logs }: Topic, seen: Glance): void {
   }
 }
 
-class Sum {
-  readonly prefix: string;
-  topics = 0;
-  #ready = 0;
-  #delayed = 0;
-  #leased = 0;
-  #dead = 0;
+const emptyFolder = (prefix: string) => ({ prefix, topics: 0, counts: { ready: 0, delayed: 0, leased: 0, dead: 0 } });
 
-  constructor(prefix: string) {
-    this.prefix = prefix;
-  }
-
-  add({ ready, delayed, leased, dead }: Glance): void {
-    this.topics++;
-    this.#ready += ready;
-    this.#delayed += delayed;
-    this.#leased += leased;
-    this.#dead += dead;
-  }
-
-  toFolder(): TopicFolder {
-    const counts = { ready: this.#ready, delayed: this.#delayed, leased: this.#leased, dead: this.#dead };
-    return { prefix: this.prefix, topics: this.topics, counts };
-  }
+function addTo(folder: ReturnType<typeof emptyFolder>, { ready, delayed, leased, dead }: Glance): void {
+  folder.topics++;
+  folder.counts.ready += ready;
+  folder.counts.delayed += delayed;
+  folder.counts.leased += leased;
+  folder.counts.dead += dead;
 }
 
 /** Since when tasks are ready, and none is handed out. */
@@ -139,7 +109,7 @@ export function stuckSince(topic: Topic): number {
   return Math.max(seen.readySince, seen.leasedAt);
 }
 
-/** What has waited since an earlier time ranks higher. */
+/** A longer wait ranks higher. */
 const byAge = (since: number): number => Number.MAX_SAFE_INTEGER - since;
 
 /** Higher comes first. 0: the topic is not in this order. */

@@ -106,6 +106,13 @@ export class Ring {
     this.add(topic);
   }
 
+  /** The next topics of a selection. */
+  first(selection: Selection, count: number): readonly Topic[] {
+    const topics: Topic[] = [];
+    for (const topic of this.select(selection)) if (topics.push(topic) >= count) break;
+    return topics;
+  }
+
   /** Topics of a selection, next first. */
   select({ names, prefixes, tiers }: Selection): Iterable<Topic> {
     if (prefixes.includes('') && tiers === null) return this.#all.values();

@@ -14,7 +14,7 @@
  */
 import { COLUMNS } from '../storage/columns.ts';
 import type { Change } from '../storage/store.ts';
-import type { KeyOf, Rows, Table, TaskRow } from '../storage/tables.ts';
+import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../storage/tables.ts';
 import { type Folder, Folders } from './folders.ts';
 import type { Held, HeldTable } from './held.ts';
 import { SortedTopics } from './sorted-topics.ts';
@@ -23,7 +23,7 @@ import { isSettled, isUntouched, Log, type Topic } from './topics.ts';
 export type Want =
   | { readonly [T in HeldTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] } }[HeldTable]
   | { readonly topic: string }
-  /** So many tasks of a log, from an id on. */
+  /** A range of the tasks of a log. */
   | { readonly log: Log; readonly from: number; readonly limit: number };
 
 /** Rows that a decision needs and memory lacks. It is no Error, because a stack trace costs more than the decision. */
@@ -57,11 +57,11 @@ export interface Follower {
   givenUp(): void;
 }
 
-/** So many tasks at the front of a log stay in memory, however long the log is. */
+/** This many tasks at the front of a log stay in memory, however long the log is. */
 const FRONT_TASKS = 1_000;
-/** What a row takes without its payload. */
+/** The memory that a row takes without its payload. */
 const ROW_BYTES = 500;
-/** So many rows are looked at after a commit, to forget some. */
+/** After each commit, `forget` looks at this many rows. */
 const FORGET_ROWS = 1_000;
 
 export class State {
@@ -79,7 +79,7 @@ export class State {
   #changed: Held[] = [];
   /** Logs and folders whose counts have changed. */
   readonly #changedCounts = new Set<Log | Folder>();
-  /** What the present decision has done. */
+  /** The changes of the present decision. */
   #steps: Step[] = [];
   #changes = 0;
   /** Commits so far. */
@@ -132,6 +132,12 @@ export class State {
   need<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): void {
     const missing = keys.filter((key) => this.peek(table, key) === undefined);
     if (missing.length > 0) throw this.#missing(table, missing);
+  }
+
+  /** The rows with these keys, without those that do not exist. @throws Missing */
+  all<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): readonly Rows[T][] {
+    this.need(table, keys);
+    return keys.map((key) => this.get(table, key)).filter((row) => row !== null);
   }
 
   /** Memory holds a task only with its topic. So the topic is loaded first, or the task would be read for ever. */
@@ -200,7 +206,7 @@ export class State {
     return this.#changed.length + this.#changedCounts.size > 0;
   }
 
-  /** What has changed since the last call. */
+  /** The changes since the last call. */
   take(): readonly Change[] {
     this.#taken++;
     const changes: Change[] = [];
@@ -419,35 +425,12 @@ export const changed = <R extends { readonly version: number }>(row: R, patch: P
   version: row.version + 1,
 });
 
-/**
- * The next version of a task, for the caller to fill in. Leases and acknowledgements use it instead of `changed`. V8 gives
- * a spread copy another shape than its original, which slows down all code that reads tasks.
- */
-export function successor(row: TaskRow): { -readonly [C in keyof TaskRow]: TaskRow[C] } {
-  return COLUMNS.task.nextVersion(row);
-}
+/** The next version of a task, for the caller to fill in. It is faster than `changed`, whose copies differ in shape for V8. */
+export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;
 
-/** A row's name in memory. Its parts that hold no line break come first, so that no two rows have the same. */
+/** A row's name in memory. It is unique, because only the last part of a key can hold a line break. */
 function nameOf<T extends HeldTable>(table: T, key: KeyOf<T>): string {
-  const parts = key as unknown as Rows['delayed'] &
-    Rows['message'] &
-    Rows['prefix'] &
-    Rows['schedule'] &
-    Rows['apiKey'];
-  switch (table) {
-    case 'delayed':
-      return `d${parts.dueAt}/${parts.uid}/${parts.topic}`;
-    case 'message':
-      return `m${parts.topic}\n${parts.key}`;
-    case 'content':
-      return `c${parts.uid}/${parts.name}/${parts.topic}`;
-    case 'topic':
-      return `o${parts.topic}`;
-    case 'prefix':
-      return `p${parts.prefix}`;
-    case 'schedule':
-      return `s${parts.name}`;
-    default:
-      return `k${parts.id}`;
-  }
+  let name: string = table;
+  for (const column of TABLES[table as Table].key) name += `\n${key[column as keyof KeyOf<T>]}`;
+  return name;
 }

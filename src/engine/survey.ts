@@ -8,7 +8,7 @@ import type { Topic } from './topics.ts';
 
 /** Some two milliseconds. */
 const TOPICS_PER_SLICE = 5_000;
-/** So many are looked at whenever somebody asks. */
+/** Up to this many topics, each call of `readySince` looks at all. */
 const FEW_TOPICS = 1_000;
 
 export class Survey {

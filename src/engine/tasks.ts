@@ -4,10 +4,20 @@ import { DEAD_TIER } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { dedupWindowOf, messageIdKey, uidKey } from '../core/message.ts';
 import { tierOf } from '../core/priority.ts';
-import type { DelayedRow, MessageRow, Task, TaskRow, TaskStatus } from '../storage/tables.ts';
+import type { DelayedRow, KeyOf, MessageRow, Task, TaskRow, TaskStatus } from '../storage/tables.ts';
 import { changed, type State, successor } from './state.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeOf, taskIdOf } from './task-id.ts';
-import type { Topic } from './topics.ts';
+import type { Log, Topic } from './topics.ts';
+
+/** Long work changes this many tasks in one decision. Other calls go on in between. */
+export const STEP = 200;
+
+/** The keys of the tasks that a log may have open or waiting now, in steps. */
+export function* stepsOf({ topic, tier, completion, nextId }: Log): Generator<readonly KeyOf<'task'>[]> {
+  for (let at = completion; at < nextId; at += STEP) {
+    yield Array.from({ length: Math.min(STEP, nextId - at) }, (_, nth) => ({ topic: topic.name, tier, id: at + nth }));
+  }
+}
 
 /** A tier: the end of its log. A time: among the delayed tasks. */
 export type Destination = { readonly tier: number } | { readonly dueAt: number };

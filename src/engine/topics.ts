@@ -8,6 +8,7 @@ import { afterLease, afterSettle, closedBy, type Gate, gateOf, hasLimits, type L
 import type { TopicSettings } from '../core/settings.ts';
 import type { TopicCounts } from '../queue/api.ts';
 import { type Clock, settingsBy } from '../queue/environment.ts';
+import { COLUMNS } from '../storage/columns.ts';
 import { contentBytes, isActive, type LogRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { type Folder, Layer } from './folders.ts';
 import type { Held } from './held.ts';
@@ -24,37 +25,16 @@ export interface Mark {
   closed: readonly number[] | null;
 }
 
-/** What stands of a log without tasks. */
-const NOTHING: LogRow = {
-  topic: '',
-  tier: 0,
-  version: 0,
-  nextId: 0,
-  scan: 0,
-  completion: 0,
-  trimmed: 0,
-  ready: 0,
-  delayed: 0,
-  leased: 0,
-  bytes: 0,
-  wakeAt: null,
-  readySince: null,
-  leasedAt: null,
-  settledAt: null,
-};
-
 /** The columns that a `Log` has under the same name. */
-const OF_LOG = Object.keys(NOTHING).filter((name) => !['topic', 'tier', 'version'].includes(name)) as Exclude<
-  keyof LogRow,
-  'topic' | 'tier' | 'version'
->[];
+const OF_LOG = COLUMNS.log.names.filter((name) => !['topic', 'tier', 'version'].includes(name));
+type OfLog = Exclude<keyof LogRow, 'topic' | 'tier' | 'version'>;
 
 interface Again {
   readonly id: number;
   readonly at: number;
 }
 
-/** The tasks of one tier. Only `State` changes what stands here. */
+/** The tasks of one tier. Its counts and cursors follow from their rows. */
 export class Log {
   readonly topic: Topic;
   readonly tier: number;
@@ -91,14 +71,14 @@ export class Log {
     this.topic = topic;
     this.tier = tier;
     this.stored = row;
-    this.restore();
+    if (row !== null) this.restore();
   }
 
-  /** Takes all that the store has of it. */
+  /** Goes back to the row that the store has. */
   restore(): void {
     if (this.stored === undefined) return;
-    const row = this.stored ?? NOTHING;
-    for (const column of OF_LOG) this[column] = row[column]!;
+    const row = this.stored ?? new Log(this.topic, this.tier, null).rowOf(0);
+    for (const column of OF_LOG as OfLog[]) this[column] = row[column]!;
     this.#version = row.version;
     if (this.stored !== null) this.stored = undefined;
   }
@@ -175,11 +155,11 @@ export class Topic {
   /** The closest one. */
   readonly folder: Folder;
   #row: TopicRow | null = null;
-  /** What was set for the topic itself; null: nothing. */
+  /** The topic's own settings. Null: it has none. */
   #layer: Layer | null = null;
   /** Lowest tier first. Some may be empty, since a decision that needed them was taken back: see `isKnown`. */
   logs: readonly Log[];
-  /** What the limits remember, by the monotonic clock. Null: no more than the logs say. There may be a million topics. */
+  /** The state of the limits, by the monotonic clock. Null: no more than the logs say. There may be a million topics. */
   #limits: LimitState | null = null;
   /** When it came into the ring, as a count of those that did. */
   ringNth = 0;
@@ -211,7 +191,7 @@ export class Topic {
     return this.#layer === null ? this.folder.settings : this.#layer.over(this.folder.settings);
   }
 
-  /** What was set for the topic itself. */
+  /** The topic's own settings. */
   get own(): Partial<TopicSettings> {
     return this.#layer?.own ?? {};
   }
@@ -327,10 +307,7 @@ export const isOpen = (row: TaskRow): boolean =>
   row.status === 'leased' || (row.status === 'ready' && row.leasedAt !== null);
 
 /** Bytes that a task takes of its topic's quota. */
-export const taskBytes = ({
-  payload,
-  metadata,
-  messageId,
-  history,
-}: Pick<Task, 'payload' | 'metadata' | 'messageId' | 'history'>): number =>
-  120 + contentBytes(payload) + (metadata?.length ?? 0) + (messageId?.length ?? 0) + (history?.length ?? 0);
+export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' | 'history'>): number {
+  const { payload, metadata, messageId, history } = task;
+  return 120 + contentBytes(payload) + (metadata?.length ?? 0) + (messageId?.length ?? 0) + (history?.length ?? 0);
+}

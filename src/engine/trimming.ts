@@ -63,7 +63,7 @@ export class Trimming {
     this.#alarms.set(name, next);
   }
 
-  /** What can be deleted of a log by now, or the first part of it. Notes what was closed, for later. */
+  /** The next ranges of a log that can be deleted by now. It also notes closed segments, for later. */
   take(log: Log, now: number): readonly TrimmedRange[] {
     const { topic, tier } = { topic: log.topic.name, tier: log.tier };
     const size = this.#segmentSize;
@@ -72,7 +72,7 @@ export class Trimming {
       last.closed = this.#hasSegmentsBetween(log)
         ? closableSegments(log.completion, log.scan, log.open ?? [], size)
         : [];
-      // Where this comes late, tasks were settled until now.
+      // If the alarm was late, tasks were settled until now.
       last.at = Math.max(last.at, now - windowOf(log));
     }
     const ranges: TrimmedRange[] = [];

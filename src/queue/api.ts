@@ -126,7 +126,7 @@ export interface SettleRequest {
   readonly release?: readonly ({ readonly leaseId: string } & TaskChange)[];
 }
 
-/** What a worker changes of a task that it gives back. Absent: it stays as it is. */
+/** A worker's changes to a task that it gives back. Absent: it stays as it is. */
 export interface TaskChange {
   readonly payload?: TaskPayload;
   readonly priority?: number;
@@ -194,7 +194,7 @@ export const LIST_ORDERS = ['oldest', 'newest'] as const;
 
 export interface ListRequest {
   readonly state?: TaskState;
-  /** What comes first within a priority. Default `oldest`. Delayed tasks come as they are due. */
+  /** The order within a priority. Default `oldest`. Delayed tasks come as they are due. */
   readonly order?: (typeof LIST_ORDERS)[number];
   /** Only tasks with this text in their payload, message id, metadata or reasons. Upper and lower case are the same. */
   readonly contains?: string;
@@ -303,7 +303,7 @@ export interface LetterGroup {
 export interface LetterSurvey {
   /** All dead letters. */
   readonly dead: number;
-  /** So many of them were looked at: the newest ones of the topics with most. */
+  /** How many of them the server has read: the newest ones of the topics with most. */
   readonly read: number;
   /** The 100 largest. */
   readonly groups: readonly LetterGroup[];
@@ -634,7 +634,7 @@ export interface Queue {
    * @param only for callers that see only topics with one of these prefixes
    */
   letters(prefix?: string, only?: readonly string[]): Promise<LetterSurvey>;
-  /** Who works on what. */
+  /** Lists workers and their leases. */
   workers(): Promise<WorkerSurvey>;
   /**
    * Ends the leases of a worker that is gone, as if they had run out. Does nothing if the worker is connected to another server.

@@ -33,6 +33,25 @@ export const settingsBy = <S extends { readonly blockedUntil: number | null }>(c
     ? settings
     : { ...settings, blockedUntil: settings.blockedUntil - clock.now() + clock.monotonic() };
 
+export const pause = ({ timer }: Pick<Environment, 'timer'>, ms: number): Promise<void> =>
+  new Promise((resolve) => timer(ms, resolve));
+
+/** Calls back when the time is over or the caller has gone. @param ms null: no end @returns cancels that */
+export function whenOver(
+  { timer }: Pick<Environment, 'timer'>,
+  ms: number | null,
+  signal: AbortSignal | undefined,
+  call: () => void,
+): () => void {
+  const cancel = ms === null ? null : timer(ms, call);
+  if (signal?.aborted) call();
+  signal?.addEventListener('abort', call, { once: true });
+  return () => {
+    cancel?.();
+    signal?.removeEventListener('abort', call);
+  };
+}
+
 /** The result of some work, or `late` if the work takes longer than `ms`. */
 export async function within<T>(
   { timer }: Pick<Environment, 'timer'>,

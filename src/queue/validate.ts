@@ -251,15 +251,11 @@ const LEASE_FIELDS: ReadonlySet<string> = new Set<keyof LeaseRequest>([
   'signal',
 ]);
 
-/** Checks the requests of callers. Requests of other servers are not checked: a newer version may have more fields. */
-export function checkLeaseFields(request: LeaseRequest): void {
+export function checkLease(request: LeaseRequest): CheckedLease {
   if (typeof request !== 'object' || request === null) {
     throw invalid('', request, 'a lease request', '{"topics": ["mail/example.org"], "max": 10}');
   }
   checkFields(request, '', 'a lease request', LEASE_FIELDS, '{"topics": ["mail/example.org"]}');
-}
-
-export function checkLease(request: LeaseRequest): CheckedLease {
   const { topics, worker, order } = request;
   if (topics !== undefined) checkCount(topics, '/topics', LEASE_TOPICS, '["mail/example.org", "crawl/*"]');
   const selected = topics?.map((topic, index) => checkSelector(topic, `/topics/${index}`));

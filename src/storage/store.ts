@@ -90,6 +90,22 @@ export interface Store {
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void>;
 }
 
+const PAGE_ROWS = 1_000;
+
+/** All pages of `readPage`. */
+export async function* pagesOf<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+  store: Store,
+  table: T,
+  shard = 0,
+): AsyncGenerator<readonly Rows[T][]> {
+  for (let after: KeyOf<T> | null = null; ; ) {
+    const page: readonly Rows[T][] = await store.readPage(table, shard, after, PAGE_ROWS);
+    yield page;
+    if (page.length < PAGE_ROWS) return;
+    after = page.at(-1) as KeyOf<T>;
+  }
+}
+
 /** The commit may or may not be stored. Only a restart of the process will tell. The engine assumes that it is not. */
 export class OutcomeUnknownError extends Error {
   override readonly name = 'OutcomeUnknownError';

@@ -6,12 +6,9 @@ import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, type DueTasks, dueTime, nextTick } from '../follow.ts';
 import { changed } from '../state.ts';
-import { end, expire, move, tierIn } from '../tasks.ts';
+import { end, expire, move, STEP, tierIn } from '../tasks.ts';
 import { isUntouched, type Log } from '../topics.ts';
 import { fail } from './settle.ts';
-
-/** Tasks that are seen to in one decision; leases go on in between. */
-const STEP = 200;
 
 /** @param due tasks whose time has come, if nothing has changed since it was noted */
 export async function tasksDue(engine: Engine, due: readonly DueTasks[]): Promise<void> {
@@ -85,9 +82,8 @@ async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<
   const rows = await store.readRange('delayed', { topic, dueAt, uid: '' }, STEP);
   return engine.execute(() => {
     const log = state.topic(topic).log(DELAYED_TIER);
-    state.need('delayed', rows);
     const now = env.now();
-    const left = rows.flatMap((key) => state.get('delayed', key) ?? []);
+    const left = state.all('delayed', rows);
     const due = left.filter(({ dueAt }) => dueAt <= now);
     for (const row of due) {
       if (row.era < state.topic(topic).era) end(state, row, 'cancelled', { reason: 'purged' }, now);

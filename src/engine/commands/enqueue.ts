@@ -69,7 +69,7 @@ function count(counters: Counters, results: readonly EnqueueResult[]): void {
   }
 }
 
-/** One that breaks a rule is refused, and the others go on. */
+/** A task that breaks a rule is refused alone. */
 function check(
   input: TaskInput,
   nth: number,

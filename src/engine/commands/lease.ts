@@ -3,11 +3,10 @@ import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
 import { hasLimits } from '../../core/limits.ts';
-import type { JsonValue, LeasedTask, TaskPayload } from '../../queue/api.ts';
+import type { LeasedTask } from '../../queue/api.ts';
 import type { CheckedLease } from '../../queue/validate.ts';
-import { type Content, isApart, type Task, type TaskRow } from '../../storage/tables.ts';
-import { Unread } from '../content.ts';
-import { deferred } from '../deferred.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import { contentOf, decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { passOver } from '../follow.ts';
 import { byOrder } from '../order.ts';
@@ -15,13 +14,11 @@ import { Missing, type State, successor, taskIn, type Want } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
 import { end, expire } from '../tasks.ts';
 import { type Log, type Topic, taskBytes } from '../topics.ts';
-import type { Waiter } from '../waiters.ts';
-import { settle } from './settle.ts';
 
-/** From so many topics a call takes, or from more if they don't have enough. */
+/** A call takes from this many topics, or from more if these have too few tasks. */
 const TOPICS_PER_CALL = 32;
 
-/** What a call has got of a topic, and may still get. */
+/** How many tasks of a topic a call has got, and may still get. */
 interface Share {
   readonly topic: Topic;
   /** In the order in which this call takes from them. */
@@ -40,7 +37,7 @@ interface Call {
 }
 
 /** Decides which tasks a call gets; none: there is nothing for it now. */
-function lease(engine: Engine, request: CheckedLease): readonly LeasedTask[] {
+export function lease(engine: Engine, request: CheckedLease): readonly LeasedTask[] {
   const { env, following } = engine;
   if (engine.isLate) {
     // The worker would hear of its tasks too late.
@@ -56,136 +53,6 @@ function lease(engine: Engine, request: CheckedLease): readonly LeasedTask[] {
     if (request.worker !== null) following.workers.noteLease(request.worker, topic.name, call.now);
   }
   return call.tasks;
-}
-
-/** Leases tasks, and waits for a first one as long as the request says. */
-export async function leaseOrWait(
-  engine: Engine,
-  request: CheckedLease,
-  signal: AbortSignal | undefined,
-): Promise<readonly LeasedTask[]> {
-  const { following, env } = engine;
-  following.workers.noteRequest(request, env.now());
-  let leased: readonly LeasedTask[] = [];
-  let since = env.monotonic();
-  let wait = null as Wait | null;
-  const takeLater = (): readonly LeasedTask[] => {
-    since = env.monotonic();
-    leased = lease(engine, request);
-    return leased;
-  };
-  const takeNow = (): boolean => {
-    leased = lease(engine, request);
-    // The call begins to wait in the step that found nothing for it, so that no task can come in between.
-    if (leased.length === 0 && request.waitMs > 0) wait = beginWait(engine, request, signal, takeLater);
-    return leased.length > 0;
-  };
-  try {
-    await engine.execute(takeNow, (hasTasks) => hasTasks);
-    const tasks = wait === null ? leased : await wait.tasks;
-    if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
-    return tasks;
-  } catch (error) {
-    // The store may have the leases, and no worker has the tasks.
-    if (leased.length > 0) settle(engine, { release: leased.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
-    throw error;
-  } finally {
-    wait?.end();
-  }
-}
-
-interface Wait {
-  /** Empty if the time is over, or the caller has gone. */
-  readonly tasks: Promise<readonly LeasedTask[]>;
-  end(): void;
-}
-
-function beginWait(
-  engine: Engine,
-  request: CheckedLease,
-  signal: AbortSignal | undefined,
-  take: () => readonly LeasedTask[],
-): Wait {
-  const { waiters } = engine.following;
-  const answer = deferred<readonly LeasedTask[]>();
-  // The wait may fail before the caller listens.
-  answer.promise.catch(() => {});
-  const waiter: Waiter = { request, serve: () => engine.serve(waiter, take, answer), end: () => answer.resolve([]) };
-  const giveUp = (): void => waiters.giveUp(waiter);
-  waiters.add(waiter);
-  const cancel = engine.env.timer(request.waitMs, giveUp);
-  if (signal?.aborted) giveUp();
-  signal?.addEventListener('abort', giveUp, { once: true });
-  return {
-    tasks: answer.promise,
-    end: () => {
-      giveUp();
-      cancel();
-      signal?.removeEventListener('abort', giveUp);
-    },
-  };
-}
-
-/** If a server that was told of tasks does not lease them within this time, others are told as well. */
-const TOLD_MS = 200;
-
-/**
- * Waits until there is something for a request of another server, which then leases.
- * @returns how many tasks are ready by tier, as far as the request may take them; an empty list: the time is over
- */
-export async function untilReady(
-  engine: Engine,
-  request: CheckedLease,
-  signal: AbortSignal | undefined,
-): Promise<readonly number[]> {
-  const { following, env } = engine;
-  const census = (): readonly number[] => {
-    const found = readyByTier(engine, request);
-    return found.some((count) => count > 0) ? found : [];
-  };
-  const first = census();
-  if (first.length > 0 || request.waitMs === 0) return first;
-  return new Promise((resolve) => {
-    const end = (found: readonly number[]): void => {
-      following.waiters.delete(waiter);
-      cancel();
-      signal?.removeEventListener('abort', giveUp);
-      resolve(found);
-    };
-    const giveUp = (): void => following.waiters.giveUp(waiter);
-    const waiter: Waiter = {
-      request,
-      serve: () => {
-        const found = census();
-        if (found.length === 0) return false;
-        end(found);
-        env.timer(TOLD_MS, () => {
-          for (const topic of [...following.ring.select(request)].slice(0, request.max)) following.offer(topic);
-        });
-        return true;
-      },
-      end: () => end([]),
-    };
-    const cancel = env.timer(request.waitMs, giveUp);
-    following.waiters.add(waiter);
-    if (signal?.aborted) giveUp();
-    else signal?.addEventListener('abort', giveUp, { once: true });
-  });
-}
-
-function readyByTier({ following }: Engine, request: CheckedLease): readonly number[] {
-  const counts = new Array<number>(TIERS).fill(0);
-  let left = request.max;
-  for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
-    if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of following.ring.select({ ...request, tiers: new Set([tier]) })) {
-      const count = Math.min(left, topic.log(tier).ready);
-      counts[tier]! += count;
-      left -= count;
-      if (left === 0) break;
-    }
-  }
-  return counts;
 }
 
 const isFull = ({ tasks, bytes, request }: Call): boolean => tasks.length >= request.max || bytes >= ANSWER_BYTES;
@@ -219,11 +86,7 @@ function takeByTier(engine: Engine, call: Call): void {
 /** Round after round, so that a large call does not take all from the first topic. */
 function goRound(engine: Engine, call: Call): void {
   const { request } = call;
-  const topics: Topic[] = [];
-  for (const topic of engine.following.ring.select(request)) {
-    topics.push(topic);
-    if (topics.length >= request.max) break;
-  }
+  const topics = engine.following.ring.first(request, request.max);
   if (topics.length === 0) return;
   needFronts(topics, request);
   const shares = topics.map((topic) => shareOf(engine, call, topic));
@@ -287,8 +150,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], mo
 }
 
 /**
- * The next task of a log; null: there is none. A task that came back takes its turn by the time at which it did: whoever
- * keeps failing does not hold up the others. @throws Missing
+ * The next task of a log; null: there is none. A task that came back takes its turn by the time at which it did. So a task
+ * that keeps failing does not hold up the others. @throws Missing
  */
 function next({ state }: Engine, log: Log, wanted: number): TaskRow | null {
   const again = nextAgain(state, log);
@@ -326,8 +189,8 @@ function handOut({ state }: Engine, call: Call, { settings }: Topic, row: TaskRo
     topic: row.topic,
     id: taskIdOf(row),
     messageId: row.messageId,
-    payload: payloadOf(row),
-    metadata: row.metadata === null ? {} : (JSON.parse(row.metadata) as Record<string, string>),
+    payload: contentOf(row, 'payload'),
+    metadata: metadataOf(row),
     priority: row.priority,
     attempt: leased.attempt,
     progress: decode(row.progress),
@@ -336,14 +199,6 @@ function handOut({ state }: Engine, call: Call, { settings }: Topic, row: TaskRo
     leaseUntil: now + leaseMs,
   });
 }
-
-/** A payload that stands apart is read later, for the answer alone. */
-export const payloadOf = (row: Task): TaskPayload =>
-  isApart(row.payload) ? (new Unread(row, 'payload') as unknown as TaskPayload) : decode(row.payload);
-
-/** JSON text as a value; bytes as they are. */
-export const decode = (content: Content | null): JsonValue | Uint8Array =>
-  typeof content === 'string' ? (JSON.parse(content) as JsonValue) : content;
 
 /**
  * Highest tier first; with buckets, in turn. Of a share of the leases, the tier comes first that was served longest ago
@@ -355,7 +210,7 @@ function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly 
   const { buckets, tierShare } = topic.settings;
   if (buckets !== null) {
     const first = topic.leaseTurn++ % buckets;
-    // What was put elsewhere before the topic had buckets comes after them.
+    // Tasks from before the topic had buckets come last.
     const rank = ({ tier }: Log): number =>
       tier < buckets ? (tier - first + buckets) % buckets : TIERS - tier + buckets;
     return logs.sort((a, b) => rank(a) - rank(b));

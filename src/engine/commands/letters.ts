@@ -3,6 +3,7 @@ import { DEAD_TIER } from '../../core/bounds.ts';
 import { reasonKind } from '../../core/reason.ts';
 import type { LetterGroup, LetterSurvey } from '../../queue/api.ts';
 import type { Engine } from '../engine.ts';
+import { rankingBelow } from '../rankings.ts';
 import { taskIdOf } from '../task-id.ts';
 import type { Topic } from '../topics.ts';
 
@@ -10,56 +11,53 @@ import type { Topic } from '../topics.ts';
 const READ = 5_000;
 const READ_OF_TOPIC = 1_000;
 const GROUPS = 100;
-const TOPICS = 10;
-
-type Group = { -readonly [K in keyof LetterGroup]: LetterGroup[K] } & { readonly in: Map<string, number> };
+const TOPICS_OF_GROUP = 10;
 
 export async function letters(engine: Engine, prefix: string, only: readonly string[] | null): Promise<LetterSurvey> {
-  const { counts, first } = await engine.rankings.below(prefix, only);
+  const { counts, first } = await rankingBelow(engine, prefix, only);
   return engine.looks.share(JSON.stringify(['letters', prefix, only]), async () => {
-    const groups = new Map<string, Group>();
-    let read = 0;
+    const surveys: LetterSurvey[] = [];
     for (const topic of first.dead) {
-      if (read >= READ) break;
-      read += await look(engine, topic, groups);
+      if (surveys.reduce((sum, { read }) => sum + read, 0) < READ) surveys.push(await lettersOf(engine, topic));
     }
-    return {
-      dead: counts.dead,
-      read,
-      groups: [...groups.values()]
-        .sort((a, b) => b.count - a.count)
-        .slice(0, GROUPS)
-        .map(({ in: counted, ...group }) => ({
-          ...group,
-          topicCount: counted.size,
-          topics: [...counted]
-            .map(([topic, count]) => ({ topic, count }))
-            .sort((a, b) => b.count - a.count)
-            .slice(0, TOPICS),
-        })),
-    };
+    return { ...joinLetters(surveys), dead: counts.dead };
   });
 }
 
-/** Looks at the newest dead letters of a topic. @returns how many it has seen */
-async function look({ store }: Engine, topic: Topic, groups: Map<string, Group>): Promise<number> {
-  const log = topic.find(DEAD_TIER);
-  if (log === undefined) return 0;
-  const id = Math.max(log.completion, log.nextId - READ_OF_TOPIC);
-  if (id >= log.nextId) return 0;
-  const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, log.nextId - id);
+/** Groups the newest dead letters of a topic that has some. */
+async function lettersOf({ store }: Engine, topic: Topic): Promise<LetterSurvey> {
+  const { completion, nextId, ready } = topic.log(DEAD_TIER);
+  const id = Math.max(completion, nextId - READ_OF_TOPIC);
+  const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, nextId - id);
   const dead = rows.filter(({ status, era }) => status === 'ready' && era >= topic.era);
+  const groups = new Map<string, LetterGroup>();
   for (const row of dead) {
     const reason = reasonKind(row.reason);
+    const count = (groups.get(reason)?.count ?? 0) + 1;
     const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt };
-    let group = groups.get(reason);
-    if (group === undefined) {
-      group = { reason, count: 0, topicCount: 0, topics: [], last, in: new Map() };
-      groups.set(reason, group);
-    }
-    group.count++;
-    if (last.at >= group.last.at) group.last = last;
-    group.in.set(topic.name, (group.in.get(topic.name) ?? 0) + 1);
+    groups.set(reason, { reason, count, topicCount: 1, topics: [{ topic: topic.name, count }], last });
   }
-  return dead.length;
+  return { dead: ready, read: dead.length, groups: [...groups.values()] };
 }
+
+/** Joins the surveys of different topics. */
+export function joinLetters(surveys: readonly LetterSurvey[]): LetterSurvey {
+  const groups = new Map<string, LetterGroup>();
+  for (const group of surveys.flatMap((survey) => survey.groups)) {
+    const known = groups.get(group.reason);
+    groups.set(group.reason, known === undefined ? group : joinGroups(known, group));
+  }
+  return {
+    dead: surveys.reduce((sum, { dead }) => sum + dead, 0),
+    read: surveys.reduce((sum, { read }) => sum + read, 0),
+    groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
+  };
+}
+
+const joinGroups = (a: LetterGroup, b: LetterGroup): LetterGroup => ({
+  reason: a.reason,
+  count: a.count + b.count,
+  topicCount: a.topicCount + b.topicCount,
+  topics: [...a.topics, ...b.topics].sort((one, other) => other.count - one.count).slice(0, TOPICS_OF_GROUP),
+  last: a.last.at > b.last.at ? a.last : b.last,
+});

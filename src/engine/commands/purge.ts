@@ -1,23 +1,9 @@
-/**
- * Cancels all tasks that wait in a topic, or in all topics below a prefix.
- *
- * Each task remembers the era of its topic, which is the number of purges so far. The first commit of a purge raises the era.
- * From then on, workers get no task of an earlier era. The tasks themselves are cancelled in steps, so that other calls get
- * their turn. If the server dies meanwhile, the next one goes on when it loads the topic.
- *
- * A purge can also forget message ids. Each id remembers a generation of the topic. To raise the generation frees all ids at
- * once, however many there are.
- */
-
-import { QueueError } from '../../core/errors.ts';
-import { checkTopic } from '../../core/names.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { end } from '../tasks.ts';
+import { end, STEP, stepsOf } from '../tasks.ts';
 import type { Log } from '../topics.ts';
 import { changePrefix, changeTopic } from './configure.ts';
-
-const STEP = 200;
+import { known } from './topics.ts';
 
 /**
  * Puts the purge of a topic in force. `finishPurge` has to follow.
@@ -27,8 +13,7 @@ const STEP = 200;
 export async function purge(engine: Engine, name: string, forget: boolean): Promise<void> {
   const { state, env } = engine;
   await engine.execute(() => {
-    const topic = state.topic(checkTopic(name));
-    if (!topic.isKnown) throw new QueueError('topic-not-found');
+    const topic = known(engine, name);
     const generation = (topic.row?.generation ?? 0) + Number(forget);
     changeTopic(state, topic, { ...topic.own, purgedAt: env.now() }, { era: topic.era + 1, purging: 1, generation });
   });
@@ -53,16 +38,11 @@ export async function finishPurge(engine: Engine, name: string): Promise<void> {
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {
   const { state, env } = engine;
-  const { tier, nextId } = log;
-  const topic = log.topic.name;
-  for (let at = log.completion; at < nextId; at += STEP) {
+  for (const places of stepsOf(log)) {
     await engine.execute(() => {
-      const { era } = state.topic(topic);
-      const places = Array.from({ length: Math.min(STEP, nextId - at) }, (_, nth) => ({ topic, tier, id: at + nth }));
-      state.need('task', places);
-      for (const place of places) {
-        const row = state.get('task', place);
-        if (row?.status === 'ready' && row.era < era) end(state, row, 'cancelled', { reason: 'purged' }, env.now());
+      const { era } = state.topic(log.topic.name);
+      for (const row of state.all('task', places)) {
+        if (row.status === 'ready' && row.era < era) end(state, row, 'cancelled', { reason: 'purged' }, env.now());
       }
     });
   }
@@ -73,10 +53,8 @@ async function cancelDelayed(engine: Engine, topic: string, era: number): Promis
   for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
     const rows = await store.readRange('delayed', from, STEP);
     await engine.execute(() => {
-      state.need('delayed', rows);
-      for (const { topic, dueAt, uid } of rows) {
-        const row = state.get('delayed', { topic, dueAt, uid });
-        if (row !== null && row.era < era) end(state, row, 'cancelled', { reason: 'purged' }, env.now());
+      for (const row of state.all('delayed', rows)) {
+        if (row.era < era) end(state, row, 'cancelled', { reason: 'purged' }, env.now());
       }
     });
     const last = rows.at(-1);

@@ -11,10 +11,9 @@ import type { Engine } from '../engine.ts';
 import { FRONT_TIER } from '../order.ts';
 import { changed } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
-import { find, isDelayed, move, pointerOf, tierIn } from '../tasks.ts';
+import { find, isDelayed, move, pointerOf, stepsOf, tierIn } from '../tasks.ts';
 
 const REDRIVE_MOST = 1_000_000;
-const STEP = 200;
 
 type Refusal = RedriveResult['refused'][number];
 
@@ -71,17 +70,11 @@ async function redriveTopic(
   const { state } = engine;
   const log = await engine.execute(() => state.topic(name).log(DEAD_TIER));
   const refusals: (Refusal | null)[] = [];
-  const end = log.nextId;
-  for (let at = log.completion; at < end && refusals.length < limit; at += STEP) {
-    const places = Array.from({ length: Math.min(STEP, end - at) }, (_, nth) => ({
-      topic: name,
-      tier: DEAD_TIER,
-      id: at + nth,
-    }));
+  for (const places of stepsOf(log)) {
+    if (refusals.length >= limit) break;
     const some = await engine.execute(() => {
-      state.need('task', places);
-      const dead = places
-        .flatMap((place) => state.get('task', place) ?? [])
+      const dead = state
+        .all('task', places)
         .filter((task) => task.status === 'ready' && (reason === undefined || reasonKind(task.reason) === reason));
       return dead.slice(0, limit - refusals.length).map((task) => bringBack(engine, task));
     });

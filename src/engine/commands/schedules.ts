@@ -4,6 +4,7 @@
  * A firing is enqueued first, under a message id made of the schedule's name, its incarnation and the firing's time. Then
  * the schedule's row moves on. If the server dies in between, the firing is enqueued once more, and finds its id taken.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -22,10 +23,11 @@ import type { ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary, TaskIn
 import { timetableOf } from '../../queue/cron.ts';
 import type { QueueLogger } from '../../queue/logger.ts';
 import { checkSchedule, checkScheduleName, checkScheduleTopic, scheduleNotFound } from '../../queue/validate.ts';
+import { pagesOf } from '../../storage/store.ts';
+import { decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { changed } from '../state.ts';
 import { enqueue } from './enqueue.ts';
-import { decode } from './lease.ts';
 
 /** Firings that are told of in advance. */
 const NEXT = 3;
@@ -41,7 +43,7 @@ export async function setSchedule(
   const topic = checkScheduleTopic(input);
   const settings = await settingsOf(engine, topic);
   const definition = checkSchedule(name, input, settings, env.now());
-  // What was due before fires first, as it was.
+  // Firings that are due already use the old definition.
   await fire(engine, name, log);
   const row = await engine.execute(() => {
     const before = state.get('schedule', { name });
@@ -135,14 +137,11 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
   }
 }
 
-/** Sees to the next firing of each schedule. */
+/** Sets an alarm for the next firing of each schedule. */
 export async function armSchedules(engine: Engine): Promise<void> {
-  for (let after: ScheduleRow | null = null; ; ) {
-    const page: readonly ScheduleRow[] = await engine.store.readPage('schedule', 0, after, SCHEDULE_PAGE);
+  for await (const page of pagesOf(engine.store, 'schedule')) {
     const now = engine.env.now();
     for (const row of page) arm(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);
-    if (page.length < SCHEDULE_PAGE) return;
-    after = page.at(-1)!;
   }
 }
 
@@ -150,7 +149,7 @@ const arm = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'name' |
   if (nextAt !== null) schedules.set(name, nextAt);
 };
 
-/** What fired up to now has fired for good: another pattern begins now. */
+/** A new pattern counts from now on. It adds no firings in the past. */
 function stateUnder(
   { env }: Engine,
   { pattern, timeZone, paused }: ScheduleDefinition,
@@ -173,12 +172,11 @@ function stateUnder(
 
 /** A firing as it is enqueued. Its metadata tell the worker for when it is. */
 function taskOf(row: ScheduleRow, at: number): TaskInput {
-  const metadata = row.metadata === null ? {} : (JSON.parse(row.metadata) as Record<string, string>);
   const own = { [SCHEDULE_METADATA.name]: row.name, [SCHEDULE_METADATA.firedFor]: new Date(at).toISOString() };
   return {
     payload: decode(row.payload),
     messageId: firingId(row, at),
-    metadata: { ...metadata, ...own },
+    metadata: { ...metadataOf(row), ...own },
     ...(row.priority === null ? {} : { priority: row.priority }),
     ...(row.ttlMs === null ? {} : { ttlMs: row.ttlMs }),
     ...(row.maxAttempts === null ? {} : { maxAttempts: row.maxAttempts }),
@@ -188,37 +186,22 @@ function taskOf(row: ScheduleRow, at: number): TaskInput {
 function infoOf({ env }: Engine, row: ScheduleRow): ScheduleInfo {
   const timetable = timetableOf(row.pattern, row.timeZone);
   const next: number[] = [];
-  for (
-    let at = row.paused ? null : timetable.next(Math.max(row.firedUpTo, env.now()));
-    at !== null && next.length < NEXT;
-    at = timetable.next(at)
-  ) {
-    next.push(at);
-  }
-  const metadata = row.metadata === null ? {} : (JSON.parse(row.metadata) as Record<string, string>);
-  return { ...summaryOf(row), payload: decode(row.payload), metadata, next };
+  const first = row.paused ? null : timetable.next(Math.max(row.firedUpTo, env.now()));
+  for (let at = first; at !== null && next.length < NEXT; at = timetable.next(at)) next.push(at);
+  return { ...summaryOf(row), payload: decode(row.payload), metadata: metadataOf(row), next };
 }
 
-function summaryOf({
-  incarnation: _,
-  version: __,
-  payload: ___,
-  metadata: ____,
-  paused,
-  ...summary
-}: ScheduleRow): ScheduleSummary {
+function summaryOf(row: ScheduleRow): ScheduleSummary {
+  const {
+    incarnation: _incarnation,
+    version: _version,
+    payload: _payload,
+    metadata: _metadata,
+    paused,
+    ...summary
+  } = row;
   return { ...summary, paused: paused === 1 };
 }
 
-const isSame = (a: ScheduleRow, b: ScheduleDefinition): boolean =>
-  a.topic === b.topic &&
-  a.pattern === b.pattern &&
-  a.timeZone === b.timeZone &&
-  a.metadata === b.metadata &&
-  a.priority === b.priority &&
-  a.ttlMs === b.ttlMs &&
-  a.maxAttempts === b.maxAttempts &&
-  a.catchUpMs === b.catchUpMs &&
-  a.paused === b.paused &&
-  typeof a.payload === typeof b.payload &&
-  Buffer.compare(Buffer.from(a.payload), Buffer.from(b.payload)) === 0;
+const isSame = (row: ScheduleRow, definition: ScheduleDefinition): boolean =>
+  isDeepStrictEqual({ ...row, ...definition }, { ...row });

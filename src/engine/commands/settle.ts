@@ -18,7 +18,7 @@ import { changed, type State } from '../state.ts';
 import { bury, end, move, tierIn } from '../tasks.ts';
 import type { Topic } from '../topics.ts';
 
-/** What keeps the lease comes first, then what ends it: a position that is saved along with a nack is kept. */
+/** Reports that end a lease come last. So a position that is saved along with a nack is kept. */
 const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;
 type Kind = (typeof KINDS)[number];
 type Input<K extends Kind> = NonNullable<SettleRequest[K]>[number];
@@ -145,7 +145,7 @@ function release(engine: Engine, topic: Topic, row: TaskRow, input: Input<'relea
   else giveBack(state, row, { attempt: row.attempt - 1, ...ended(row, 'released', null, now), ...change }, null, now);
 }
 
-/** What the worker changes of the task that it gives back. */
+/** The worker's changes to the task that it gives back. */
 function changeOf(engine: Engine, { settings, era }: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
   const { priority, payload } = input;
   const fault = priority === undefined ? null : priorityFault(priority, settings);
@@ -231,10 +231,7 @@ function laterInLease(state: State, topic: Topic, first: TaskRow): readonly Task
     .filter((log) => log.tier < TIERS && byOrder(first, log) <= 0)
     .flatMap(({ tier, open }) => [...(open ?? [])].map((id) => ({ topic: topic.name, tier, id })))
     .filter(({ tier, id }) => tier !== first.tier || id > first.id);
-  state.need('task', places);
-  return places
-    .map((place) => state.get('task', place)!)
-    .filter(({ status, leaseId }) => status === 'leased' && leaseId === first.leaseId);
+  return state.all('task', places).filter(({ status, leaseId }) => status === 'leased' && leaseId === first.leaseId);
 }
 
 const ended = (row: TaskRow, outcome: AttemptOutcome, reason: string | null, at: number): Pick<TaskRow, 'history'> => ({

@@ -3,7 +3,7 @@ import { invalid } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { SURVEY_ORDERS, type SurveyedTopic, type SurveyRequest, type TopicSurvey } from '../../queue/api.ts';
 import type { Engine } from '../engine.ts';
-import { RANKED, stuckSince } from '../rankings.ts';
+import { RANKED, rankingBelow, stuckSince } from '../rankings.ts';
 import { readySince } from '../survey.ts';
 import type { Topic } from '../topics.ts';
 import { areWorkersThere, summaryOf } from './topics.ts';
@@ -16,7 +16,7 @@ export async function survey(
 ): Promise<TopicSurvey> {
   if (!SURVEY_ORDERS.includes(sort)) throw invalid('/sort', sort, `one of ${SURVEY_ORDERS.join(', ')}`, 'oldest');
   const shown = optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
-  const { count, counts, first, folders } = await engine.rankings.below(prefix, only);
+  const { count, counts, first, folders } = await rankingBelow(engine, prefix, only);
   return {
     count,
     counts,

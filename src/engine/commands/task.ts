@@ -13,25 +13,23 @@ import {
   TASK_STATES,
   type TaskInfo,
   type TaskPage,
-  type TaskPayload,
   type TaskState,
 } from '../../queue/api.ts';
 import { checkMessageId, invalidCursor } from '../../queue/validate.ts';
 import { contentBytes, DELAYED_TIER, type DelayedRow, isApart, type TaskRow } from '../../storage/tables.ts';
-import { Unread } from '../content.ts';
+import { contentOf, decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { type AnyTask, taskIdOf } from '../task-id.ts';
 import { find, follow, isDelayed, isForgotten } from '../tasks.ts';
 import { type Log, type Topic, taskBytes } from '../topics.ts';
-import { decode, payloadOf } from './lease.ts';
 import { known } from './topics.ts';
 
 /** Rows that one page reads, whatever it finds. */
 const ROWS_PER_PAGE = 5_000;
 const ROWS_PER_READ = 500;
-/** So many bytes of tasks one page reads at most, and 500 tasks more. */
+/** A page ends with the read that takes it beyond this size. */
 const READ_BYTES = 4 * ANSWER_BYTES;
-/** What a preview shows of a payload. */
+/** The length of a payload in a preview. */
 const PREVIEW_CHARACTERS = 200;
 
 /** @throws QueueError `task-not-found` */
@@ -71,13 +69,13 @@ export function describe(topic: Topic, task: AnyTask, now: number): TaskInfo {
     messageId: task.messageId,
     state,
     priority: task.priority,
-    payload: payloadOf(task),
-    metadata: task.metadata === null ? {} : (JSON.parse(task.metadata) as Record<string, string>),
+    payload: contentOf(task, 'payload'),
+    metadata: metadataOf(task),
     attempt: task.attempt,
     maxAttempts: task.maxAttempts ?? topic.settings.maxAttempts,
     attempts: attemptsOf(task),
     progress: decode(task.progress),
-    result: isApart(task.result) ? (new Unread(task, 'result') as unknown as TaskPayload) : decode(task.result),
+    result: contentOf(task, 'result'),
     enqueuedAt: task.enqueuedAt,
     dueAt: state === 'delayed' ? task.dueAt : null,
     expiresAt: task.expiresAt,
@@ -91,16 +89,8 @@ export function describe(topic: Topic, task: AnyTask, now: number): TaskInfo {
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
   task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? 'ttlMs is over' : 'purged';
 
-function attemptsOf({
-  history,
-  status,
-  attempt,
-  worker,
-  leasedAt,
-  leaseUntil,
-  changedAt,
-  reason,
-}: AnyTask): readonly AttemptInfo[] {
+function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
+  const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;
   const past: AttemptInfo[] = [...parseHistory(history)];
   if (leaseUntil === null) return past;
   const isOver = status !== 'leased';
@@ -133,7 +123,7 @@ export async function tasks(engine: Engine, name: string, request: ListRequest):
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const text = String(contains).toLowerCase();
   const start = readCursor(request.after);
-  // What is listed is at least as new as all that was answered before.
+  // This waits for earlier commits, so the list is not older than any earlier answer.
   const topic = await engine.execute(() => known(engine, name));
   const found: TaskInfo[] = [];
   let [rows, bytes, readBytes] = [0, 0, 0];

@@ -118,7 +118,7 @@ function behind(topic: Topic, task: AnyTask): readonly Obstacle[] {
   return [{ code: 'behind-others', detail, until: null, remedy, leases: [] }];
 }
 
-/** What a limit is called, says, and can be changed by. */
+/** The code, the explanation and the remedy of a limit. */
 function ofLimit(
   topic: Topic,
   prefixes: Readonly<Record<string, string>>,

@@ -6,11 +6,10 @@ import { Best } from '../best.ts';
 import type { Engine } from '../engine.ts';
 import { changed } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
+import { STEP } from '../tasks.ts';
 
 const WORKERS = 1_000;
 const LEASES = 100;
-/** Leases that are ended in one decision; other calls go on in between. */
-const STEP = 200;
 
 interface Counted {
   leases: number;
@@ -72,10 +71,8 @@ export async function endLeases(engine: Engine, worker: string, only: readonly s
   for (let from = 0; from < leased.length; from += STEP) {
     await engine.execute(() => {
       const places = leased.slice(from, from + STEP).filter(({ topic }) => state.topics.has(topic));
-      state.need('task', places);
-      for (const place of places) {
-        const row = state.get('task', place);
-        const isTheirs = row?.status === 'leased' && row.worker === worker && row.leaseUntil! > env.now();
+      for (const row of state.all('task', places)) {
+        const isTheirs = row.status === 'leased' && row.worker === worker && row.leaseUntil! > env.now();
         if (isTheirs) state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
       }
     });

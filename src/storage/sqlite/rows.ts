@@ -154,7 +154,8 @@ export class TableRows<T extends Table> {
       own |= this.#columns.differences(first, other.after as never);
     }
     const shared = this.#columns.filled(first) & ~own;
-    const { statement, valuesOf, sharedOf } = this.#severals.get(`${shared} ${own}`) ?? this.#prepareSeveral(shared, own);
+    const { statement, valuesOf, sharedOf } =
+      this.#severals.get(`${shared} ${own}`) ?? this.#prepareSeveral(shared, own);
     const values = sharedOf(first);
     for (let nth = at; nth < at + ROWS_AT_ONCE; nth++) {
       for (const value of valuesOf(changes[nth]!.after as never)) values.push(value);

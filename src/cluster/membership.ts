@@ -1,0 +1,193 @@
+/** Connects this server to a keyspace, and keeps it a member. If peers presume it dead and take its shards, it joins again. */
+import { QueueError } from '../core/errors.ts';
+import type { TlsSource } from '../core/tls.ts';
+import { reasonOf } from '../engine/errors.ts';
+import { EngineQueue } from '../engine/queue.ts';
+import type { Queue, Readiness } from '../queue/api.ts';
+import { type Environment, pause } from '../queue/environment.ts';
+import type { QueueLogger } from '../queue/logger.ts';
+import type { Keyspace } from '../storage/cassandra/keyspace.ts';
+import { joinKeyspace } from '../storage/cassandra/open.ts';
+import type { CassandraStore } from '../storage/cassandra/store.ts';
+import { StoreUnavailableError } from '../storage/store.ts';
+import { Members } from './members.ts';
+import { Peers } from './peers.ts';
+
+const AGAIN_MS = 500;
+const OPEN_AGAIN_MS = 1_000;
+/** A start waits this long until all topics have a holder. After that, calls wait for it. */
+const START_MS = 10_000;
+
+/** The parts that this server has from one join until it loses its shards. */
+export interface Session {
+  readonly keyspace: Keyspace;
+  readonly store: CassandraStore;
+  readonly queue: EngineQueue;
+  readonly members: Members;
+}
+
+export class Membership {
+  readonly env: Environment;
+  readonly peers: Peers;
+  /** Null: the database was not reached yet. */
+  session: Session | null = null;
+  isStopped = false;
+  readonly #log: QueueLogger;
+  readonly #everywhere: Queue;
+  readonly #changed: () => void;
+  #unreached = '';
+  #address: string | null = null;
+  #wasReady = false;
+
+  /** @param changed is called when shards have changed hands */
+  constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Queue, changed: () => void) {
+    // One clock for all servers: the database's.
+    this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
+    this.peers = new Peers(tls, log);
+    this.#log = log;
+    this.#everywhere = everywhere;
+    this.#changed = changed;
+  }
+
+  /**
+   * @param reachMs how long to wait for the database. After that, the server keeps trying in the background, and calls fail
+   * with `store-unavailable`. Absent: the database must answer at once
+   */
+  async start(open: () => Promise<Keyspace>, reachMs: number | undefined): Promise<void> {
+    const deadline = this.env.monotonic() + (reachMs ?? 0);
+    for (let isLate = false; !isLate; ) {
+      try {
+        await this.#begin(open);
+        await this.#untilComplete(START_MS);
+        return;
+      } catch (error) {
+        isLate = this.env.monotonic() >= deadline;
+        const isAway = error instanceof StoreUnavailableError;
+        if (!isAway || (isLate && reachMs === undefined)) throw error;
+        this.#tellUnreached(error);
+        if (!isLate) await pause(this.env, OPEN_AGAIN_MS);
+      }
+    }
+    void this.#reach(open);
+  }
+
+  /** Waits for all shards, so that a call right after the start finds all tasks. */
+  async #untilComplete(ms: number): Promise<void> {
+    const deadline = this.env.monotonic() + ms;
+    const { members } = this.joined;
+    while (!members.isComplete && this.env.monotonic() < deadline) await members.look();
+  }
+
+  /** Tries until the database answers. An operator may mend the cause of any error meanwhile. */
+  async #reach(open: () => Promise<Keyspace>): Promise<void> {
+    while (!this.isStopped) {
+      await pause(this.env, OPEN_AGAIN_MS);
+      try {
+        await this.#begin(open);
+        return;
+      } catch (error) {
+        this.#tellUnreached(error);
+      }
+    }
+  }
+
+  #tellUnreached(error: unknown): void {
+    this.#unreached = `the server has not reached its store yet: ${reasonOf(error)}`;
+    this.#log.warn({ err: error }, 'failed to open the store; will retry');
+  }
+
+  /** @throws QueueError `store-unavailable` */
+  get joined(): Session {
+    if (this.session === null) throw new QueueError('store-unavailable', this.#unreached);
+    return this.session;
+  }
+
+  async #begin(open: () => Promise<Keyspace>): Promise<void> {
+    const keyspace = await open();
+    await this.#join(keyspace).catch(async (error: unknown) => {
+      await keyspace.close();
+      throw error;
+    });
+  }
+
+  async #join(keyspace: Keyspace): Promise<void> {
+    const store = await joinKeyspace(keyspace);
+    const surroundings = { ...this.env, soon: setImmediate, everywhere: this.#everywhere };
+    const queue = await EngineQueue.start(store, surroundings, this.#log);
+    const members = new Members({
+      ...{ store, env: this.env, peers: this.peers, log: this.#log },
+      enter: (shards) => queue.enter(shards),
+      leave: (letGo) => queue.leave(letGo),
+      activeLogs: (shard) => queue.activeLogs(shard),
+      changed: this.#changed,
+      deposed: () => void this.#renew(members),
+    });
+    try {
+      await members.start();
+    } catch (error) {
+      members.stop();
+      queue.stop().catch(() => {});
+      throw error;
+    }
+    this.session = { keyspace, store, queue, members };
+    if (this.#address !== null) await members.reachableAt(this.#address);
+    if (this.isStopped) await this.#leave();
+  }
+
+  /** Another server has taken the shards of this one, which forgets all and takes part again. */
+  async #renew(members: Members): Promise<void> {
+    const { keyspace, queue, members: present } = this.joined;
+    if (members !== present || this.isStopped) return;
+    members.stop();
+    this.#log.warn({}, 'other servers presumed this one dead and took its topics; joining again');
+    queue.stop().catch(() => {});
+    while (!this.isStopped) {
+      try {
+        await this.#join(keyspace);
+        return;
+      } catch (error) {
+        this.#log.warn({ err: error }, 'failed to join the other servers; will retry');
+        await pause(this.env, AGAIN_MS);
+      }
+    }
+  }
+
+  /** Other servers reach this one here from now on. */
+  async reachableAt(address: string): Promise<void> {
+    this.#address = address;
+    await this.session?.members.reachableAt(address);
+  }
+
+  /** The shards that this server holds. */
+  held(): readonly number[] {
+    const { store } = this.joined;
+    return Array.from({ length: store.shards }, (_, shard) => shard).filter((shard) => store.holds(shard));
+  }
+
+  async readiness(): Promise<Readiness> {
+    if (this.isStopped) return { ready: false, reasons: ['the server is shutting down'] };
+    if (this.session === null) return { ready: false, reasons: [this.#unreached] };
+    const readiness = await this.session.queue.readiness();
+    if (!readiness.ready) return readiness;
+    this.#wasReady ||= this.session.members.isComplete;
+    // Later on, calls wait for a topic that has no holder.
+    return this.#wasReady ? readiness : { ready: false, reasons: ['some topics have no server yet'] };
+  }
+
+  async stop(): Promise<void> {
+    this.isStopped = true;
+    await Promise.resolve();
+    this.#changed();
+    if (this.session !== null) await this.#leave();
+    await this.peers.close();
+  }
+
+  async #leave(): Promise<void> {
+    const { keyspace, queue, members, store } = this.joined;
+    members.stop();
+    await queue.stop();
+    await store.shardTable.announce(null, '').catch(() => {});
+    members.tellOthers();
+    await keyspace.close();
+  }
+}

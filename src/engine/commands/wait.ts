@@ -1,0 +1,115 @@
+/** Lease calls that wait for a task, at this server or at a peer. */
+import { TIERS } from '../../core/bounds.ts';
+import type { LeasedTask } from '../../queue/api.ts';
+import { whenOver } from '../../queue/environment.ts';
+import type { CheckedLease } from '../../queue/validate.ts';
+import { type Deferred, deferred } from '../deferred.ts';
+import type { Engine } from '../engine.ts';
+import type { Waiter } from '../waiters.ts';
+import { lease } from './lease.ts';
+import { settle } from './settle.ts';
+
+/** Leases tasks, and waits for a first one as long as the request says. */
+export async function leaseOrWait(
+  engine: Engine,
+  request: CheckedLease,
+  signal: AbortSignal | undefined,
+): Promise<readonly LeasedTask[]> {
+  const { following, env } = engine;
+  following.workers.noteRequest(request, env.now());
+  let leased: readonly LeasedTask[] = [];
+  let since = env.monotonic();
+  let wait = null as Wait<LeasedTask> | null;
+  const takeLater = (): readonly LeasedTask[] => {
+    since = env.monotonic();
+    leased = lease(engine, request);
+    return leased;
+  };
+  const takeNow = (): boolean => {
+    leased = lease(engine, request);
+    // The call begins to wait in the step that found nothing for it, so that no task can come in between.
+    if (leased.length === 0 && request.waitMs > 0)
+      wait = beginWait(engine, request, signal, (waiter, answer) => engine.serve(waiter, takeLater, answer));
+    return leased.length > 0;
+  };
+  try {
+    await engine.execute(takeNow, (hasTasks) => hasTasks);
+    const tasks = wait === null ? leased : await wait.answer;
+    if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
+    return tasks;
+  } catch (error) {
+    // The store may have the leases, and no worker has the tasks.
+    if (leased.length > 0) settle(engine, { release: leased.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
+    throw error;
+  } finally {
+    wait?.end();
+  }
+}
+
+interface Wait<T> {
+  /** Empty if the time is over, or the caller has gone. */
+  readonly answer: Promise<readonly T[]>;
+  end(): void;
+}
+
+/** @param serve is called when there may be tasks, and returns whether the wait is over */
+function beginWait<T>(
+  { env, following: { waiters } }: Engine,
+  request: CheckedLease,
+  signal: AbortSignal | undefined,
+  serve: (waiter: Waiter, answer: Deferred<readonly T[]>) => boolean,
+): Wait<T> {
+  const answer = deferred<readonly T[]>();
+  // The wait may fail before the caller listens.
+  answer.promise.catch(() => {});
+  const waiter: Waiter = { request, serve: () => serve(waiter, answer), end: () => answer.resolve([]) };
+  waiters.add(waiter);
+  const cancel = whenOver(env, request.waitMs, signal, () => waiters.giveUp(waiter));
+  const end = (): void => {
+    waiters.giveUp(waiter);
+    cancel();
+  };
+  return { answer: answer.promise, end };
+}
+
+/** If a server that was told of tasks does not lease them within this time, others are told as well. */
+const TOLD_MS = 200;
+
+/**
+ * Waits until there is something for a request of another server, which then leases.
+ * @returns how many tasks are ready by tier, as far as the request may take them; an empty list: the time is over
+ */
+export async function untilReady(
+  engine: Engine,
+  request: CheckedLease,
+  signal: AbortSignal | undefined,
+): Promise<readonly number[]> {
+  const { following, env } = engine;
+  const first = readyByTier(engine, request);
+  if (first.length > 0 || request.waitMs === 0) return first;
+  const wait = beginWait<number>(engine, request, signal, (_waiter, answer) => {
+    const found = readyByTier(engine, request);
+    if (found.length === 0) return false;
+    answer.resolve(found);
+    env.timer(TOLD_MS, () => {
+      for (const topic of following.ring.first(request, request.max)) following.offer(topic);
+    });
+    return true;
+  });
+  return wait.answer.finally(wait.end);
+}
+
+function readyByTier({ following }: Engine, request: CheckedLease): readonly number[] {
+  const counts = new Array<number>(TIERS).fill(0);
+  let left = request.max;
+  for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
+    if (request.tiers !== null && !request.tiers.has(tier)) continue;
+    for (const topic of following.ring.select({ ...request, tiers: new Set([tier]) })) {
+      const count = Math.min(left, topic.log(tier).ready);
+      counts[tier]! += count;
+      left -= count;
+      if (left === 0) break;
+    }
+  }
+  return left < request.max ? counts : [];
+}
