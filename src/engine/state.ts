@@ -9,8 +9,8 @@
  *                      ▲                    │ the store refuses the commit
  *                      └── as it was ◀──────┘ `revert`
  *
- * A row that is held is newer than any row that is read, so a read never replaces it. A row that changed while a read was
- * under way is not forgotten until that read has ended: otherwise the older row could take its place.
+ * A row that is held is newer than any row that is read, so a read never replaces it. If a row is changed or sent while a
+ * read is under way, memory keeps it until that read has ended. Otherwise the older row could take its place.
  */
 import { COLUMNS } from '../storage/columns.ts';
 import type { Change } from '../storage/store.ts';
@@ -215,6 +215,8 @@ export class State {
       if (row !== stored && !isBack(stored, row)) changes.push({ table, before: stored, after: row } as Change);
       held.stored = row;
       held.isChanged = false;
+      // A read that began after the change, but before this commit, may lack the row as well.
+      held.changedNth = this.#changes;
       // To forget a row that nobody needs is cheaper at once than to let it grow old.
       if (this.#reads.size === 0 && (isOver(table, row) || this.#isFarBehind(held))) this.#drop(held);
     }

@@ -99,11 +99,16 @@ export function nothingLost(facts: Facts): readonly string[] {
  */
 function unseen(facts: Facts, task: TaskFacts, clock: number): string | null {
   const { retentionMs } = facts.settings(task.topic);
+  // If no caller was told that the task is new, a call that got no answer has made it, with its own time to live.
+  const messageId = task.attempts.every(({ fate }) => fate === 'known') ? task.attempts[0]?.messageId : undefined;
+  const unanswered = facts.attempts.filter(
+    (other) => other.fate === 'doubtful' && other.topic === task.topic && other.messageId === messageId,
+  );
   const settled =
     endings(task, 'ack').some(({ call }) => call.began.clock <= clock - retentionMs) ||
     task.cancels.some(({ began }) => began.clock <= clock) ||
     facts.calls('purge').some(({ args, began }) => args.topic === task.topic && began.clock <= clock) ||
-    task.attempts.some(({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock);
+    [...task.attempts, ...unanswered].some(({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock);
   return settled ? null : 'it cannot be found, and nothing settled it so long ago';
 }
 
