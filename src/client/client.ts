@@ -141,9 +141,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
 
   drain(): Promise<void> {
     this.#drain ??= handled(this.#drainAll());
-    return isInHandlerOf((subscriber) => this.#parts.has(subscriber as Drainable))
-      ? handled(Promise.reject(new DrainInHandlerError()))
-      : this.#drain;
+    return isInHandlerOf(this.#parts) ? handled(Promise.reject(new DrainInHandlerError())) : this.#drain;
   }
 
   close(): void {

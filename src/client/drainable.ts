@@ -61,9 +61,7 @@ export abstract class Drainable implements TwoPhase {
 
   drain(): Promise<void> {
     const over = this.finish();
-    return isInHandlerOf((subscriber) => subscriber === this)
-      ? handled(Promise.reject(new DrainInHandlerError()))
-      : over;
+    return isInHandlerOf([this]) ? handled(Promise.reject(new DrainInHandlerError())) : over;
   }
 
   /** Drains, also when a handler asks. */

@@ -1,29 +1,29 @@
-import { AsyncLocalStorage } from 'node:async_hooks';
+/**
+ * Tells whether a handler waits for the present call. Each subscriber runs its handlers in a function with a name of its own,
+ * and V8 lists all functions that await a call in its stack trace. This costs nothing until a caller asks. In Node 20,
+ * AsyncLocalStorage would slow down each promise of the process.
+ *
+ * The trace follows promises, but not callbacks. So it misses a call that a timer or an event makes for a handler.
+ */
+const names = new WeakMap<object, string>();
+let count = 0;
 
-interface Frame {
-  readonly subscriber: object;
-  /** False once the handler has returned. Code that it started may still run. */
-  isRunning: boolean;
-  /** The handler that started this subscriber, if one did. */
-  readonly outer: Frame | undefined;
+/** Wraps a handler, so that `isInHandlerOf` can recognise its calls. */
+export function asHandlerOf<T>(subscriber: object, handler: (task: T) => unknown): (task: T) => Promise<unknown> {
+  const name = names.get(subscriber) ?? `ebbmarkHandler${++count}`;
+  names.set(subscriber, name);
+  return Object.defineProperty(async (task: T) => await handler(task), 'name', { value: name });
 }
 
-const frames = new AsyncLocalStorage<Frame>();
-
-/** Runs a handler, so that `isInHandlerOf` can recognise its calls. */
-export async function asHandlerOf<T>(subscriber: object, handler: () => T | Promise<T>): Promise<T> {
-  const frame: Frame = { subscriber, isRunning: true, outer: frames.getStore() };
+export function isInHandlerOf(subscribers: Iterable<object>): boolean {
+  const { stackTraceLimit, prepareStackTrace } = Error;
   try {
-    return await frames.run(frame, handler);
+    Error.stackTraceLimit = Number.POSITIVE_INFINITY;
+    // Source maps would replace the names.
+    Error.prepareStackTrace = (_error, sites) => sites.map((site) => site.getFunctionName()).join('\n');
+    const waiting = new Set<string | undefined>(new Error().stack?.split('\n'));
+    return [...subscribers].some((subscriber) => waiting.has(names.get(subscriber)));
   } finally {
-    frame.isRunning = false;
+    Object.assign(Error, { stackTraceLimit, prepareStackTrace });
   }
-}
-
-/** Whether the current code belongs to a running handler of a matching subscriber. */
-export function isInHandlerOf(matches: (subscriber: object) => boolean): boolean {
-  for (let frame = frames.getStore(); frame !== undefined; frame = frame.outer) {
-    if (frame.isRunning && matches(frame.subscriber)) return true;
-  }
-  return false;
 }

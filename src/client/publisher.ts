@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { SpanKind } from '@opentelemetry/api';
+import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { type ErrorCode, invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
@@ -60,7 +61,7 @@ const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
   readonly #context: ClientContext;
   /** By topic. Calls that cannot be repeated have batchers of their own. */
-  readonly #batchers = new Map<string, Batcher<TaskInput, EnqueueResult>>();
+  readonly #batchers = new Map<string, TaskBatcher>();
 
   constructor(context: ClientContext, onClosed: () => void) {
     super(context.connection, onClosed);
@@ -114,18 +115,23 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     this.checkOpen();
     this.hold();
     try {
-      const [task, bytes] = await this.#check(topic, payload, options);
+      const { topics } = this.#context;
+      checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
+      if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
+      topics.check(topic);
+      if (!topics.isOpen) await topics.parse(topic, payload);
       const isRepeatable = options.onDuplicate !== 'again' || options.messageId === undefined;
-      const answer = await this.#batcher(topic, isRepeatable).add(task, bytes);
+      const answer = await this.#batcher(topic, isRepeatable).publish(payload as TaskPayload, options);
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
-      const { id, replaced } = answer;
+      const { id, settled, replaced } = answer;
       const deduplicated = answer.deduplicated && options.messageId !== undefined;
-      const settled = deduplicated ? answer.settled : undefined;
       const { metadata = {} } = options;
       const result = (wait?: ResultOptions): Promise<TaskPayload> =>
         handled(awaiting({ topic, id, metadata }, () => this.#result(topic, id, wait)));
+      const handle = { topic, id, deduplicated, result };
+      if (!deduplicated) return handle;
       return {
-        ...{ topic, id, deduplicated, result },
+        ...handle,
         ...(settled === undefined ? {} : { settled }),
         ...(replaced === undefined ? {} : { replaced }),
       };
@@ -134,24 +140,11 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     }
   }
 
-  /** @returns the task to send, and its approximate size */
-  async #check(topic: string, payload: unknown, options: PublishOptions): Promise<readonly [TaskInput, number]> {
-    checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
-    if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
-    this.#context.topics.check(topic);
-    await this.#context.topics.parse(topic, payload);
-    const bytes = payload instanceof Uint8Array ? payload.byteLength * 1.4 : jsonText(payload, '/payload').length;
-    const metadata = options.metadata === undefined ? 0 : jsonText(options.metadata, '/metadata').length;
-    // Payload and metadata are JSON, as jsonText has checked.
-    const task: TaskInput = { ...options, payload: payload as TaskPayload };
-    return [task.messageId === undefined ? withKey(task) : task, TASK_BYTES + bytes + metadata];
-  }
-
-  #batcher(topic: string, isRepeatable: boolean): Batcher<TaskInput, EnqueueResult> {
+  #batcher(topic: string, isRepeatable: boolean): TaskBatcher {
     const key = `${isRepeatable ? 'r' : 'o'}${topic}`;
     let batcher = this.#batchers.get(key);
     if (batcher === undefined) {
-      batcher = new Batcher((tasks) => this.#enqueue(topic, tasks, isRepeatable));
+      batcher = new TaskBatcher((tasks) => this.#enqueue(topic, tasks, isRepeatable));
       this.#batchers.set(key, batcher);
       // A publisher can use millions of topics.
       if (this.#batchers.size % 256 === 0) {
@@ -205,10 +198,26 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
   }
 }
 
-const withKey = ({ onDuplicate: _none, ...task }: TaskInput): TaskInput => ({
-  ...task,
-  messageId: messageIdFromKey(randomUUID(), 0),
-});
+/** Collects the tasks of one topic. Tasks without a message id get a random key and a number, so that a store keeps them together. */
+class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
+  #key = '';
+  #count = 0;
+
+  /** @throws QueueError `invalid-input` if the payload or the metadata are not JSON */
+  publish(payload: TaskPayload, options: PublishOptions): Promise<EnqueueResult> {
+    const bytes = payload instanceof Uint8Array ? payload.byteLength * 1.4 : jsonText(payload, '/payload').length;
+    const metadata = options.metadata === undefined ? 0 : jsonText(options.metadata, '/metadata').length;
+    const task = Object.assign({ payload }, options);
+    return this.add(task.messageId === undefined ? this.#withKey(task) : task, TASK_BYTES + bytes + metadata);
+  }
+
+  #withKey(task: TaskInput): TaskInput {
+    const nth = this.#count++ % ENQUEUE_TASKS;
+    if (nth === 0) this.#key = randomUUID();
+    const messageId = messageIdFromKey(this.#key, nth);
+    return Object.assign(task, task.onDuplicate === undefined ? { messageId } : { messageId, onDuplicate: 'keep' });
+  }
+}
 
 const mayHaveBeenDone = (error: unknown): boolean =>
   error instanceof ConnectionError

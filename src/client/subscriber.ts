@@ -172,7 +172,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       throw invalid('/handler', handler, 'a function', 'async (task) => send(task.payload)');
     }
     integer(concurrency, '/concurrency', 1, LEASE_TASKS);
-    return handled(this.#run(handler, concurrency));
+    return handled(this.#run(asHandlerOf(this, handler), concurrency));
   }
 
   /**
@@ -269,7 +269,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     const begunAt = performance.now();
     let settle: () => Promise<void>;
     try {
-      const result = await work.run(() => asHandlerOf(this, () => handler(asTask<K>(delivery))));
+      const result = await work.run(() => handler(asTask<K>(delivery)));
       work.end();
       settle = () => this.#succeed(delivery, result);
     } catch (error) {

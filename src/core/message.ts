@@ -24,6 +24,12 @@ const FROM_KEY = 'idempotency-key:';
 export const messageIdFromKey = (key: string, index: number): string => `${FROM_KEY}${key}:${index}`;
 export const isFromKey = (messageId: string): boolean => messageId.startsWith(FROM_KEY);
 
+/** Undoes `messageIdFromKey`. Null: the message id comes from no key. */
+export function keyIn(messageId: string): { readonly key: string; readonly index: number } | null {
+  const parts = isFromKey(messageId) ? /^(.*):(\d{1,3})$/.exec(messageId.slice(FROM_KEY.length)) : null;
+  return parts && { key: parts[1]!, index: Number(parts[2]) };
+}
+
 /**
  * The bucket of a key, the same on every server. It uses the hash FNV-1a (http://www.isthe.com/chongo/tech/comp/fnv/).
  */

@@ -1,7 +1,7 @@
 /** Puts tasks into a topic. */
 import { ENQUEUE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { dedupWindowOf, messageIdFromKey, messageIdKey } from '../../core/message.ts';
+import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
@@ -15,6 +15,8 @@ import type { Engine } from '../engine.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../task-id.ts';
 import { follow, isDelayed, move, place, tierIn } from '../tasks.ts';
 import { type Topic, taskBytes } from '../topics.ts';
+
+const IDS_AHEAD = 32;
 
 type Checked = CheckedTask | QueueError;
 
@@ -35,12 +37,7 @@ export async function enqueue(
   const results = await engine.execute(() => {
     const topic = state.topic(name);
     tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
-    const ids: KeyOf<'message'>[] = [];
-    for (const task of tasks) {
-      if (!(task instanceof QueueError) && task.messageId !== null)
-        ids.push({ topic: name, key: messageIdKey(task.messageId) });
-    }
-    state.need('message', ids);
+    needMessages(engine, name, tasks);
     const isStoreFull = engine.store.isFull();
     return tasks.map((task): EnqueueResult => {
       if (task instanceof QueueError) return refusal(task);
@@ -59,6 +56,17 @@ export async function enqueue(
   });
   count(engine.counters, results);
   return results;
+}
+
+/** The client numbers its tasks under one key. So a read also fetches the next numbers, and their calls need no read. */
+function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[]): void {
+  const ids = tasks.map((task) => (task instanceof QueueError ? null : task.messageId)).filter((id) => id !== null);
+  const keyOf = (id: string): KeyOf<'message'> => ({ topic, key: messageIdKey(id) });
+  const last = ids.length > 0 && state.peek('message', keyOf(ids.at(-1)!)) === undefined ? keyIn(ids.at(-1)!) : null;
+  for (let nth = 1; last !== null && nth <= Math.min(last.index, IDS_AHEAD); nth++) {
+    ids.push(messageIdFromKey(last.key, last.index + nth));
+  }
+  state.need('message', ids.map(keyOf));
 }
 
 function count(counters: Counters, results: readonly EnqueueResult[]): void {

@@ -16,7 +16,7 @@
  * It is cut into pieces (`part` is `NAME/PIECE`), and the row of the task has `@NAME` in its place.
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
-import { bucketOf } from '../../core/message.ts';
+import { bucketOf, keyIn } from '../../core/message.ts';
 import { type Content, type Rows, TABLES, type Table } from '../tables.ts';
 import { bigint, numberOrNull } from './values.ts';
 
@@ -57,7 +57,8 @@ export const LAYOUT: { readonly [T in Table]: Layout } = {
 /** Key columns that the port does not have. They follow from the others. */
 const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
   segment: ({ id }) => (id === undefined ? 0 : Math.floor((id as number) / SEGMENT_SIZE)),
-  bucket: ({ key }) => bucketOf(key as string, BUCKETS),
+  // The tasks of one idempotency key are read and written together.
+  bucket: ({ key }) => bucketOf(keyIn((key as string).slice(1))?.key ?? (key as string), BUCKETS),
   tier: () => -1,
   shard: () => 0,
 };
