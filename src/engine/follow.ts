@@ -240,8 +240,11 @@ export class Following implements Follower {
     else if (log.readySince === null) log.readySince = row.changedAt;
     // The tasks behind this one have arrived later.
     else if (before !== null && isUntouched(before)) log.readySince = Math.max(log.readySince, before.changedAt);
-    if (before?.status !== 'leased' && after?.status === 'leased') log.leasedAt = after.leasedAt;
-    else if (before?.status === 'leased' && after?.status !== 'leased') log.settledAt = row.changedAt;
+    // A change that is taken back has older times. Limits would count from those after a restart (Q9).
+    if (!isTakenBack && before?.status !== after?.status) {
+      if (after?.status === 'leased') log.leasedAt = after.leasedAt;
+      else if (before?.status === 'leased') log.settledAt = row.changedAt;
+    }
     moveCursors(log, before, after);
     this.trimming.mark(log, row.changedAt);
     this.#touch(topic);

@@ -182,3 +182,57 @@ test('a lease by priority that has to load rows still takes the highest first', 
   const tasks = await queue.lease({ max: 2, order: 'priority' });
   expect(tasks.map(({ payload }) => payload)).toEqual([1, 2]);
 });
+
+test('a worker gets its first task long before a large redrive is over', async () => {
+  const { queue } = await started();
+  await queue.enqueue(
+    'a',
+    Array.from({ length: 1_000 }, (_, payload) => ({ payload })),
+  );
+  const tasks = await queue.lease({ max: 1_000 });
+  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  const leased = queue.lease({ max: 1_000, waitMs: 1_000 });
+  expect(await queue.redrive('a')).toMatchObject({ redriven: 1_000 });
+  expect(await leased).toHaveLength(200);
+});
+
+test('a slow read hides no task that was on its way to the store when the read began', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', { payload: 1 });
+  const queue = await server.start({ heldBytes: 0 });
+  server.store.holdRanges();
+  const [, other] = [queue.enqueue('a', { payload: 2 }), queue.enqueue('a', { payload: 3 })];
+  const leased = queue.lease({ max: 3 });
+  await other;
+  // After each commit, memory forgets all rows that it may.
+  for (let commits = 0; commits < 3; commits++) await queue.topic('a');
+  server.store.answerRange();
+  expect((await leased).map(({ payload }) => payload)).toEqual([1, 2, 3]);
+});
+
+test('a lapse that waits for rows is not begun again and again', async () => {
+  const server = await started();
+  await server.queue.configure('a', { ordered: true });
+  await server.queue.enqueue('a', [{ payload: 1, ttlMs: 500 }, { payload: 2 }]);
+  const [, second] = await server.queue.lease({ max: 2, maxPerTopic: 2, leaseMs: 1_000 });
+  await server.queue.settle({ extend: [{ leaseId: second!.leaseId, leaseMs: 60_000 }] });
+  await server.start();
+  const read = server.store.read.bind(server.store);
+  let reads = 0;
+  // The first task comes at once. The second one, which has to come back with it, takes for ever.
+  server.store.read = (table, keys) => (++reads === 1 || reads > 10 ? read(table, keys) : new Promise(() => {}));
+  await server.pass(5_000);
+  expect(reads).toBe(2);
+});
+
+test('after a restart, an interval counts from the last lease, also if a decision was given up since', async () => {
+  const server = await started();
+  await server.queue.configure('a', { minIntervalMs: 1_000 });
+  await server.queue.enqueue('a', [{ payload: 1, messageId: 'm' }, { payload: 2 }, { payload: 3 }]);
+  const [first] = await server.queue.lease();
+  await server.pass(1_000);
+  expect(await server.queue.lease()).toHaveLength(1);
+  // The acknowledgement lacks the row of the message id, so it is undone once.
+  await (await server.start()).settle({ ack: [{ leaseId: first!.leaseId }] });
+  expect(await (await server.start()).lease()).toEqual([]);
+});

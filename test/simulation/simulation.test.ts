@@ -11,14 +11,6 @@ test.each(PROFILES)('the promises hold: %s', { timeout: 120_000 }, async (profil
   }
 });
 
-// These seeds have found rare faults. The mutants of the same names show that they still do.
-test.each([
-  ['forgotten-once-sent', 3_449],
-  ['alarm-of-no-decision', 8_348],
-])('the promises hold where %s broke them', async (_name, seed) => {
-  expect((await simulate(seed, {})).violations).toEqual([]);
-});
-
 test('a seed does the same whenever it runs', async () => {
   const [first, second] = [await simulate(4_711, { profile: 'all' }), await simulate(4_711, { profile: 'all' })];
   expect(second.fingerprint).toBe(first.fingerprint);

@@ -38,6 +38,8 @@ export interface Settlement {
   readonly dead: boolean;
   /** For an extension: until when, as answered; or as it may be where nobody knows. */
   readonly until: number | null;
+  /** For an extension: the time that the worker asked for. */
+  readonly askedMs: number | null;
 }
 
 /** A delivery. */
@@ -184,6 +186,7 @@ export class Facts {
           result: 'result' in item ? item.result : undefined,
           delayMs: 'delayMs' in item ? ((item.delayMs as number | undefined) ?? null) : null,
           dead: 'dead' in item && item.dead === true,
+          askedMs: asked,
           until: told?.ok === true ? (told.leaseUntil ?? null) : latest,
         });
       }
@@ -216,8 +219,10 @@ export function heldUntil(grant: Grant): number {
 /** Until when a lease held for sure, by the server's clock, where nobody ended it. */
 export function surelyHeldUntil(grant: Grant): number {
   let until = grant.task.leaseUntil;
-  for (const { kind, ok, until: extended } of grant.settlements) {
+  for (const { kind, ok, until: extended, askedMs } of grant.settlements) {
     if (kind === 'extend' && ok === true && extended !== null) until = extended;
+    // An extension whose answer was lost may have made the lease shorter.
+    if (ok === null && askedMs !== null) until = Math.min(until, grant.claimedAt + askedMs);
   }
   return until;
 }

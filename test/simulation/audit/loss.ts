@@ -108,7 +108,9 @@ function unseen(facts: Facts, task: TaskFacts, clock: number): string | null {
     endings(task, 'ack').some(({ call }) => call.began.clock <= clock - retentionMs) ||
     task.cancels.some(({ began }) => began.clock <= clock) ||
     facts.calls('purge').some(({ args, began }) => args.topic === task.topic && began.clock <= clock) ||
-    [...task.attempts, ...unanswered].some(({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock);
+    [...task.attempts, ...unanswered].some(
+      ({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock,
+    );
   return settled ? null : 'it cannot be found, and nothing settled it so long ago';
 }
 
