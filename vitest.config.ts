@@ -18,6 +18,7 @@ const SIDE_BY_SIDE = {
   maxWorkers: Math.max(2, availableParallelism() - 1),
   sequence: { groupOrder: 0 },
   testTimeout: 30_000,
+  hookTimeout: 60_000,
 };
 
 export default defineConfig({

@@ -42,7 +42,7 @@ test('rows that cannot be written move on to the record that takes the place of 
     const stuck = kept.find((write) => write.kind === 'row' && write.cells.topic === 'stuck');
     expect(stuck, `after ${records.length} records`).toMatchObject({ time: 10, cells: { version: 1 } });
   }
-  expect(written.every((name) => name.endsWith('fine'))).toBe(true);
+  expect(new Set(written)).toEqual(new Set(['0/fine']));
   expect(unwritten.find('topic', row('stuck', 0))).toEqual(row('stuck', 1));
   release();
   await new Promise((resolve) => setImmediate(resolve));

@@ -1,5 +1,5 @@
 /**
- * Small wrong changes to production code, each of which the simulator has to catch. README.md, in this folder, says how
+ * Small wrong changes to production code, each of which the simulator or a test has to catch. README.md, in this folder, says how
  * to write one, and what to do where the code they name has changed.
  */
 import type { Profile } from '../scenario.ts';
@@ -20,6 +20,8 @@ export interface Mutant {
   readonly seeds: number;
   /** Only in simulations of this kind, where it takes that trouble to be caught. */
   readonly profile?: Profile;
+  /** A test file that has to fail instead, if simulations never or seldom get to the mistake. */
+  readonly test?: string;
   readonly edits: readonly Edit[];
 }
 
@@ -394,5 +396,63 @@ export const MUTANTS: readonly Mutant[] = [
     'if (ordered) giveBackLater(state, topic, row, patch.leaseId !== null, now);',
     '',
     { seeds: 1_000 },
+  ),
+
+  // ── caught by tests ───────────────────────────────────────────────────────────────────────────────────────────
+  one(
+    'forgotten-once-sent',
+    'memory forgets a row that was sent to the store after a read began',
+    STATE,
+    'held.changedNth = this.#changes;',
+    '',
+    { test: 'test/engine/faults.test.ts' },
+  ),
+  one(
+    'alarm-of-no-decision',
+    'a decision that lacks rows leaves its alarms, which start it again',
+    FOLLOW,
+    'this.alarms.tasks.clear(alarm);',
+    ';',
+    { test: 'test/engine/faults.test.ts' },
+  ),
+  one(
+    'all-in-one-step',
+    'a redrive changes all its tasks in one decision, and leases wait',
+    TASKS,
+    'const STEP = 200;',
+    'const STEP = 1e9;',
+    { test: 'test/engine/faults.test.ts' },
+  ),
+  one(
+    'few-buckets',
+    'the message ids of a topic lie in too few partitions',
+    'src/storage/cassandra/layout.ts',
+    'const BUCKETS = 64;',
+    'const BUCKETS = 16;',
+    { test: 'test/cassandra/layout.test.ts' },
+  ),
+  one(
+    'journal-not-read',
+    'an audit or a new holder reads the tables without the rows of the journal',
+    'src/storage/cassandra/shards.ts',
+    'await tables.writeAll(writes);',
+    '',
+    { test: 'test/slow/cassandra/storage.test.ts' },
+  ),
+  one(
+    'one-partition-stops-all',
+    'a partition that cannot be written holds up the others',
+    'src/storage/cassandra/unwritten.ts',
+    'if (!this.#writing.has(partition)) yield',
+    'if (this.#writing.size === 0) yield',
+    { test: 'test/storage/unwritten.test.ts' },
+  ),
+  one(
+    'limits-set-back',
+    'a change that is taken back makes the last lease look older',
+    FOLLOW,
+    '!isTakenBack && before?.status !== after?.status',
+    'before?.status !== after?.status',
+    { test: 'test/engine/faults.test.ts' },
   ),
 ];

@@ -25,7 +25,7 @@ Ends with 1 where one was not caught, with 2 where one cannot be applied.`;
 
 const ROOT = resolve(import.meta.dirname, '../../..');
 /** What a copy is made of. */
-const COPIED = ['src', 'test/simulation', 'test/engine/support', 'package.json', 'tsconfig.json'];
+const COPIED = ['src', 'test', 'package.json', 'tsconfig.json'];
 
 const { values: opt } = parseArgs({
   options: {
@@ -50,8 +50,10 @@ interface Verdict {
   readonly mutant: Mutant;
   readonly seeds: number;
   readonly seconds: number;
-  /** Null: it survived. */
+  /** Null: no seed has caught it. */
   readonly caught: Broken | null;
+  /** The name of the test that has caught it instead. */
+  readonly failedTest?: string | undefined;
   /** Why nothing can be said. */
   readonly failure: string | null;
 }
@@ -82,6 +84,13 @@ function run(
   });
 }
 
+/** The first test of a file that fails. A file that cannot even be loaded has none. */
+async function firstFailure(file: string, cwd: string, seconds: number): Promise<string | undefined> {
+  const flags = ['--reporter=tap-flat', '--bail=1', '--testTimeout=120000', '--hookTimeout=120000'];
+  const { out } = await run(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', file, ...flags], cwd, seconds);
+  return /^not ok .* > (.*?) # time/m.exec(out)?.[1];
+}
+
 async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
   const began = performance.now();
   const seeds = opt.seeds === undefined ? mutant.seeds : whole('seeds', opt.seeds);
@@ -90,6 +99,10 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
     for (const path of COPIED) cpSync(join(ROOT, path), join(scratch, path), { recursive: true });
     symlinkSync(join(ROOT, 'node_modules'), join(scratch, 'node_modules'));
     apply(scratch, mutant);
+    if (mutant.test !== undefined) {
+      const failedTest = await firstFailure(mutant.test, scratch, seconds);
+      return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught: null, failure: null, failedTest };
+    }
     const profile = mutant.profile === undefined ? [] : ['--profile', mutant.profile];
     const program = join(scratch, 'sim.mjs');
     await build({
@@ -116,10 +129,10 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
 const rulesOf = ({ violations }: Broken): string =>
   [...new Set(violations.map((text) => /^[\w ]+(?=:)/.exec(text)?.[0] ?? 'trouble'))].sort().join(', ');
 
-function row({ mutant, seeds, seconds, caught, failure }: Verdict): string {
+function row({ mutant, seeds, seconds, caught, failure, failedTest }: Verdict): string {
   const where = caught === null ? '–' : `${caught.seed} (${caught.profile})`;
-  const by = caught === null ? (failure ?? 'SURVIVED') : rulesOf(caught);
-  return `${mutant.name.padEnd(28)}${where.padEnd(20)}${String(seeds).padStart(6)}${seconds.toFixed(1).padStart(7)} s  ${by}`;
+  const by = caught === null ? (failedTest ?? failure ?? 'SURVIVED') : rulesOf(caught);
+  return `${mutant.name.padEnd(28)}${where.padEnd(20)}${String(mutant.test === undefined ? seeds : '–').padStart(6)}${seconds.toFixed(1).padStart(7)} s  ${by}`;
 }
 
 function whole(name: string, text: string): number {
@@ -166,7 +179,7 @@ async function main(): Promise<number> {
   const work = async (): Promise<void> => {
     for (let mutant = waiting.shift(); mutant !== undefined; mutant = waiting.shift()) {
       const verdict = await judge(mutant, seconds);
-      if (verdict.caught === null) survivors++;
+      if (verdict.caught === null && verdict.failedTest === undefined) survivors++;
       console.log(row(verdict));
       if (opt.verbose) for (const text of verdict.caught?.violations ?? []) console.log(`    ${text}`);
     }
