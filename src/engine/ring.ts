@@ -74,7 +74,11 @@ const PLACES = 10_000;
 
 export class Ring {
   readonly #all = new Rounds();
-  readonly #views = new LRUCache<string, View>({ max: MOST_VIEWS, dispose: (view) => this.#forget(view) });
+  readonly #views = new LRUCache<string, View>({
+    maxSize: MOST_VIEWS,
+    sizeCalculation: () => 1,
+    dispose: (view) => this.#forget(view),
+  });
   readonly #byName = new Map<string, Set<View>>();
   readonly #byPrefix = new Map<string, Set<View>>();
   /** How many prefixes there are of each length. */

@@ -13,8 +13,8 @@ export class Workers {
   /** Each map has the latest worker at its end. An LRUCache for each topic would take ten times as long to create. */
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
 
-  /** When a worker last asked for a topic, or for a prefix that ends with `*`. */
-  readonly #asked = new LRUCache<string, number>({ max: SELECTORS });
+  /** When a worker last asked for a topic, or for a prefix that ends with `*`. With `max`, the cache would take all its room at once. */
+  readonly #asked = new LRUCache<string, number>({ maxSize: SELECTORS, sizeCalculation: () => 1 });
 
   noteRequest({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {
     for (const name of names ?? []) this.#asked.set(name, now);

@@ -1,19 +1,10 @@
-/**
- * `support/explorer.ts` says what is explored. Here it is a small part; more takes longer:
- *
- *   EBBMARK_STEPS=100000 EBBMARK_TASKS=2 npx vitest run --project fast test/engine/explore.test.ts
- */
+/** A small part of the exploration. `explore.ts` goes further. */
 import { expect, test } from 'vitest';
 import { SeededRandom } from '../../src/testing/seeded-random.ts';
 import { COMMANDS, drain, explore, faultsOf, nameOf, type Step, take, World } from './support/explorer.ts';
 
-const STEPS = Number(process.env.EBBMARK_STEPS ?? 400);
-const TASKS = Number(process.env.EBBMARK_TASKS ?? 3);
-
-test(`keeps its promises in ${STEPS} steps with up to ${TASKS} tasks`, { timeout: 3_600_000 }, async () => {
-  const coverage = await explore(STEPS, TASKS);
-  if (process.env.EBBMARK_STEPS !== undefined) console.log(coverage);
-  expect(coverage.states).toBeGreaterThan(20);
+test('keeps its promises in all sequences of three commands', { timeout: 120_000 }, async () => {
+  expect((await explore(2_500, 3)).depth).toBeGreaterThanOrEqual(3);
 });
 
 const SEEDS = Number(process.env.EBBMARK_SEEDS ?? 10);

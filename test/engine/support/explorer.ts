@@ -230,7 +230,11 @@ export interface Coverage {
 }
 
 /** @throws Error that names the steps behind which something is wrong */
-export async function explore(mostSteps: number, mostTasks = 3): Promise<Coverage> {
+export async function explore(
+  mostSteps: number,
+  mostTasks = 3,
+  onDepth = (_sofar: Coverage): void => {},
+): Promise<Coverage> {
   const seen = new Set<string>();
   let steps = 0;
   let layer: (readonly Step[])[] = [[]];
@@ -273,6 +277,7 @@ export async function explore(mostSteps: number, mostTasks = 3): Promise<Coverag
           for (const kind of ['refused', 'died before', 'died after'] as const) await tryOut({ nth, kind });
       }
     }
+    onDepth({ states: seen.size, steps, depth: depth + 1, isComplete: next.length === 0 });
     if (next.length === 0) return { states: seen.size, steps, depth, isComplete: true };
     layer = next;
   }
