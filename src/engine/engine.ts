@@ -10,8 +10,6 @@
  * arrives while a worker waits is stored and leased in the same commit.
  *
  * If the store refuses a commit, the engine undoes it and all that was decided since, and tells the callers.
- *
- * A known limit: a payload of 16 MiB is written with one commit, and other calls wait meanwhile.
  */
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -142,6 +140,16 @@ export class Engine {
     } finally {
       release?.();
     }
+  }
+
+  /** Like `execute`, for a decision that may bring large content. The store can write that before the commit. */
+  executeWithContent<A>(decide: () => A): Promise<A> {
+    return this.execute(() => {
+      const answer = decide();
+      const written = this.store.writeAhead?.(decide, this.state.decided);
+      if (written) throw new Missing([{ written }]);
+      return answer;
+    });
   }
 
   #attempt<A>(decide: () => A): A | Missing {
@@ -291,6 +299,7 @@ export class Engine {
   }
 
   async #load(want: Want): Promise<void> {
+    if ('written' in want) return want.written;
     if ('topic' in want) return this.#once(want.topic, () => this.#loadTopics([want.topic]));
     if ('log' in want) return this.#once(want.log, () => this.#loadTasks(want));
     const { table, keys } = want as { readonly table: HeldTable; readonly keys: readonly never[] };

@@ -5,9 +5,9 @@ import type { Store } from '../storage/store.ts';
 /** @param clock milliseconds since any moment */
 export function measuredStore(store: Store, measures: Measures, clock: () => number): Store {
   const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(measures.storeCall(name), clock, make);
-  const { description, shards, segmentSize, trimRows, largeBytes, file } = store;
+  const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead } = store;
   return {
-    ...{ description, shards, segmentSize, trimRows, largeBytes, file },
+    ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead },
     ...(store.holds === undefined ? {} : { holds: store.holds }),
     now: () => store.now(),
     isFull: () => store.isFull(),

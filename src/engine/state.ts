@@ -23,6 +23,7 @@ import { isSettled, isUntouched, Log, type Topic } from './topics.ts';
 export type Want =
   | { readonly [T in HeldTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] } }[HeldTable]
   | { readonly topic: string }
+  | { readonly written: Promise<void> }
   /** A range of the tasks of a log. */
   | { readonly log: Log; readonly from: number; readonly limit: number };
 
@@ -180,6 +181,11 @@ export class State {
     if (after !== null && after.version !== (before?.version ?? 0) + 1) throw new Error(`${table}: wrong version`);
     this.#steps.push({ held, before });
     this.#set(held, after);
+  }
+
+  /** The changes of the present decision so far. */
+  get decided(): readonly Change[] {
+    return this.#steps.map(({ held, before }) => ({ table: held.table, before, after: held.row }) as Change);
   }
 
   /** The counts or cursors of a log or a folder are about to change. Its row is stored with the next commit. */

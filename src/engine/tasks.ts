@@ -159,9 +159,13 @@ export function bury(state: State, task: TaskRow, patch: Partial<Content>, now: 
   settlePointer(state, dead, now);
 }
 
-/** The tier in which the topic puts a task of this priority. With buckets, each call deals one task out. */
+/** The tier in which the topic puts a task of this priority. With buckets, the tiers take turns. */
 export const tierIn = (topic: Topic, priority: number): number =>
-  tierOf(priority, topic.settings, topic.settings.buckets === null ? 0 : topic.enqueueTurn++);
+  tierOf(
+    priority,
+    topic.settings,
+    topic.settings.buckets === null ? 0 : topic.logs.reduce((sum, { nextId }) => sum + nextId, 0),
+  );
 
 /** The row by which a task is found; null: it has none, or another task owns its message id by now. */
 export function pointerOf(state: State, task: AnyTask): MessageRow | null {

@@ -165,8 +165,7 @@ export class Topic {
   ringNth = 0;
   /** Turns of the present round that are over. */
   turnsTaken = 0;
-  /** Deals tasks out over buckets, and leases over them. */
-  enqueueTurn = 0;
+  /** Deals leases out over buckets. */
   leaseTurn = 0;
   /** How much of a lease the lower tiers have coming, in percent. */
   shareDue = 0;

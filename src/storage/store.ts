@@ -88,6 +88,13 @@ export interface Store {
    * for earlier ones. So an answer that only needs reads can rely on them.
    */
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void>;
+
+  /**
+   * Lets a driver write the large content of a decision before its commit, so that other commits need not wait for it.
+   * @param call the same object for each decision of one call
+   * @returns null if the decision can stand. Otherwise the engine undoes it, waits, and decides again
+   */
+  readonly writeAhead?: ((call: object, changes: readonly Change[]) => Promise<void> | null) | undefined;
 }
 
 const PAGE_ROWS = 1_000;

@@ -34,7 +34,7 @@ export async function enqueue(
   const now = env.now();
   const own = inputs.map(withOwnBytes);
   let tasks: readonly Checked[] | null = null;
-  const results = await engine.execute(() => {
+  const results = await engine.executeWithContent(() => {
     const topic = state.topic(name);
     tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
     needMessages(engine, name, tasks);

@@ -60,7 +60,7 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
     });
   }
   const places = items.map(({ token }) => token.place);
-  return engine.execute(() => {
+  return engine.executeWithContent(() => {
     const now = env.now();
     state.need('task', places);
     for (const item of inOrderOfTopics(state, items)) results[item.kind][item.nth] = settleOne(engine, item, now);

@@ -1,11 +1,3 @@
-/**
- * The store in a Cassandra keyspace. To follow a change, read `commit` here, then `unwritten.ts`, `journal.ts` and, about a second
- * later, `tables.ts`.
- *
- * Commits that wait at the same time share one record of the journal. When the record is durable, their callers get the answers.
- * The rows go to the tables later. So if a task is settled soon, its row is written once.
- */
-import { randomUUID } from 'node:crypto';
 import { setImmediate, setTimeout as wait } from 'node:timers/promises';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Scanned, ScannedStore } from '../scan.ts';
@@ -14,17 +6,8 @@ import { isActive, type KeyOf, type LogRow, type Rows, shardOfRow, type Table } 
 import { atMost } from './at-most.ts';
 import { type Journal, RECORDS } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import {
-  type Cells,
-  compareRows,
-  contentText,
-  hasParts,
-  LAYOUT,
-  partitionName,
-  type Row,
-  rowName,
-  valueIn,
-} from './layout.ts';
+import { LargeContent } from './large.ts';
+import { compareRows, LAYOUT, partitionName, type Row, rowName, valueIn } from './layout.ts';
 import { type Shard, Shards } from './shards.ts';
 import { AT_ONCE } from './tables.ts';
 import { together } from './together.ts';
@@ -37,7 +20,6 @@ const RECORD_BYTES = 1024 * 1024;
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 /** Content of at least this size gets its own row. The bound is lower if the commit is large. */
 const LARGE_BYTES = { inLargeRecord: 1024, else: 16 * 1024 };
-const CONTENTS = ['payload', 'result', 'progress'] as const;
 /** Rows go to the tables after this time, or earlier if half of the journal is in use. */
 const WRITE_AFTER_MS = 1_000;
 /** Turns of the event loop: the client needs one to lease, the engine one to commit, and either may yield once. */
@@ -75,6 +57,7 @@ export class CassandraStore implements ScannedStore {
   onClose = async (): Promise<void> => {};
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
+  readonly #large: LargeContent;
   readonly #unwritten = new Unwritten(() => performance.now());
   readonly #waiting: Waiting[] = [];
   #committing: Promise<void> | null = null;
@@ -92,6 +75,7 @@ export class CassandraStore implements ScannedStore {
     this.shards = keyspace.shards;
     this.#keyspace = keyspace;
     this.#journal = journal;
+    this.#large = new LargeContent(keyspace.tables);
     this.shardTable = new Shards(keyspace, journal, () => this.commit([], []));
     this.#writeFew = together(PARTITIONS, (some) => this.#inTurn(() => keyspace.tables.write(some.flat())));
     this.#timer = setInterval(() => void this.#writeBehind(performance.now() - WRITE_AFTER_MS), CHECK_MS).unref();
@@ -260,31 +244,13 @@ export class CassandraStore implements ScannedStore {
     this.#committing = null;
   }
 
-  /**
-   * Writes large content to the tables before the commit. In the journal it would be stored twice, which costs more
-   * than the extra request. If this write fails, the content goes into the journal.
-   */
+  readonly writeAhead = (call: object, changes: readonly Change[]): Promise<void> | null =>
+    this.#large.writeAhead(call, changes, this.#journal.lastTime);
+
   async #writeLarge(commits: readonly Sent[], time: number): Promise<void> {
     const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
     const large = bytes > RECORD_BYTES ? LARGE_BYTES.inLargeRecord : LARGE_BYTES.else;
-    if (bytes < large) return;
-    const writes: Promise<void>[] = [];
-    for (const [entry, row] of commits.flatMap(({ changes }) => changes)) {
-      if (row === null || !hasParts(entry.table)) continue;
-      for (const column of CONTENTS) {
-        const content = (row as unknown as Rows['task'])[column];
-        if (content === null || content.length < large || entry.parts?.get(column)?.content === content) continue;
-        if ((entry.durable as Rows['task'] | null)?.[column] === content) continue;
-        const name = randomUUID();
-        const key = row as unknown as Cells;
-        const write = this.#keyspace.tables.writePart(entry.table, key, name, contentText(content), time);
-        const noted = write.then(() => {
-          entry.parts = new Map(entry.parts).set(column, { content, name });
-        });
-        writes.push(noted);
-      }
-    }
-    await Promise.allSettled(writes);
+    if (bytes >= large) await this.#large.writeOf(commits, large, time);
   }
 
   /** Removes the next commits from the queue: as many as fit into one record. */

@@ -315,13 +315,13 @@ export class Unwritten {
 
 /** The changed columns of a row. Large content is replaced by the name of its rows. */
 function cellsOf({ table, parts }: Entry, before: Row | null, after: Row): Cells {
-  const cells = difference(table, before, after);
-  if (parts === null) return cells;
-  const named = { ...cells };
-  for (const [column, { content, name }] of parts) {
-    if (column in cells && (after as unknown as Cells)[column] === content) named[column] = `@${name}`;
+  const named: Record<string, unknown> = {};
+  for (const [column, { content, name }] of parts ?? []) {
+    const isNew =
+      (after as unknown as Cells)[column] === content && (before as unknown as Cells | null)?.[column] !== content;
+    if (isNew) named[column] = `@${name}`;
   }
-  return named;
+  return difference(table, before, parts === null ? after : { ...after, ...named });
 }
 
 /** The approximate size of a change. */
