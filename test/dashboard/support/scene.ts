@@ -1,18 +1,50 @@
 /** A server in the middle of its work: a crawl of many hosts, mails, a topic that is stuck, dead letters, schedules. */
 import { createServer } from '../../../src/http/server.ts';
 import { openLocalQueue } from '../../../src/open.ts';
+import type { Queue } from '../../../src/queue/api.ts';
+import { systemEnvironment } from '../../../src/queue/environment.ts';
 
-export async function startScene(hosts: number) {
-  const queue = await openLocalQueue({ store: 'sqlite::memory:' });
-  const server = await createServer(queue, { leasesHeld: () => queue.leasesHeld });
-  const url = await server.listen('127.0.0.1', 0);
+/** Starts a server. The queue's clock is `agoMs` behind while `fill` runs, so its tasks have that age afterwards. */
+export async function startFilled(fill: (queue: Queue) => Promise<unknown>, { agoMs = 0, needsKeys = false } = {}) {
+  const { now, monotonic, ...system } = systemEnvironment();
+  let passedMs = 0;
+  const environment = { ...system, now: () => now() - agoMs + passedMs, monotonic: () => monotonic() + passedMs };
+  const queue = await openLocalQueue({ store: 'sqlite::memory:', environment });
+  await fill(queue);
+  passedMs = agoMs;
+  const server = await createServer(queue, {
+    leasesHeld: () => queue.leasesHeld,
+    ...(needsKeys && { keys: queue.keys }),
+  });
+  return {
+    url: await server.listen('127.0.0.1', 0),
+    queue,
+    async close() {
+      await server.stop(0);
+      await queue.stop();
+    },
+  };
+}
 
+export const startScene = (hosts: number, agoMs = 0) =>
+  startFilled(
+    async (queue) => {
+      await addCrawl(queue, hosts);
+      await addShop(queue);
+    },
+    { agoMs },
+  );
+
+export async function addCrawl(queue: Pick<Queue, 'enqueue'>, hosts: number): Promise<void> {
   const pages = (host: number): { payload: { url: string } }[] =>
     Array.from({ length: 1 + (host % 7) }, (_, nth) => ({ payload: { url: `https://host-${host}.example/${nth}` } }));
   for (let host = 0; host < hosts; host += 500) {
     const some = Array.from({ length: Math.min(500, hosts - host) }, (_, nth) => host + nth);
     await Promise.all(some.map((one) => queue.enqueue(`crawl/host-${one}.example`, pages(one))));
   }
+}
+
+async function addShop(queue: Queue): Promise<void> {
   const mails = (count: number, priority: number) =>
     Array.from({ length: count }, (_, nth) => ({ payload: { to: `user-${nth}@example.org` }, priority }));
   await queue.enqueue('mail/welcome', mails(240, 5));
@@ -42,12 +74,12 @@ export async function startScene(hosts: number) {
   const [, ...paid] = await queue.lease({
     topics: ['billing/invoices'],
     max: 46,
-    leaseMs: 600_000,
+    leaseMs: 3_600_000,
     worker: 'billing-2',
   });
   await queue.settle({ ack: paid.map(({ leaseId }) => ({ leaseId })) });
   await queue.configure('billing/invoices', { maxInFlight: 1 });
-  const sent = await queue.lease({ topics: ['mail/welcome'], max: 100, worker: 'mailer-1' });
+  const sent = await queue.lease({ topics: ['mail/welcome'], max: 100, leaseMs: 3_600_000, worker: 'mailer-1' });
   await queue.settle({
     ack: sent.slice(0, 70).map(({ leaseId }) => ({ leaseId, result: { sent: true } })),
     nack: sent.slice(70, 92).map(({ leaseId }, nth) => ({
@@ -56,12 +88,4 @@ export async function startScene(hosts: number) {
       reason: nth % 3 === 0 ? `550 mailbox ${nth} is full` : 'connect ETIMEDOUT smtp.example.org:25',
     })),
   });
-  return {
-    url,
-    queue,
-    async close() {
-      await server.stop(0);
-      await queue.stop();
-    },
-  };
 }

@@ -1,0 +1,84 @@
+/** Servers with running workers, for pictures of the dashboard. */
+import { setTimeout as wait } from 'node:timers/promises';
+import type { Queue } from '../../../src/queue/api.ts';
+import { kill, startServer, untilEven, untilReady } from '../../slow/faults/support/servers.ts';
+import { testDatabase } from '../../support/cassandra/database.ts';
+import { addCrawl, startFilled, startScene } from './scene.ts';
+
+export interface LiveScene {
+  readonly url: string;
+  readonly key?: string;
+  /** The topic that is worth a picture. */
+  readonly topic?: string;
+  /** Causes the fault, if the scene starts without it. */
+  fail?(): Promise<void>;
+  close(): Promise<void>;
+}
+
+/** Runs three workers that enqueue a new task for each finished one. One task in fifty fails. @returns their stop */
+export function startWorkers(
+  queue: Pick<Queue, 'lease' | 'settle' | 'enqueue'>,
+  topics: readonly string[],
+): () => Promise<void> {
+  let [isRunning, finished] = [true, 0];
+  const work = async (worker: string): Promise<void> => {
+    const tasks = await queue.lease({ topics, max: 5, worker });
+    await wait(200 + 600 * Math.random());
+    for (const { leaseId, topic, payload } of tasks) {
+      const nack = [{ leaseId, dead: finished % 200 < 50, reason: 'HTTP 503 Service Unavailable' }];
+      await queue.settle(++finished % 50 === 0 ? { nack } : { ack: [{ leaseId }] });
+      await queue.enqueue(topic, [{ payload }]);
+    }
+  };
+  const loops = [1, 2, 3].map(async (nth) => {
+    // Calls fail while a server dies.
+    while (isRunning) await work(`worker-${nth}`).catch(() => wait(500));
+  });
+  return async () => {
+    isRunning = false;
+    await Promise.all(loops);
+  };
+}
+
+export const SCENES = {
+  async idle() {
+    const { url, queue, close } = await startFilled(async () => {}, { needsKeys: true });
+    const { key } = await queue.keys.createKey({ name: 'operator', roles: ['admin'] });
+    return { url, key, close };
+  },
+
+  async crawl() {
+    const { url, queue, close } = await startFilled((queue) => addCrawl(queue, 10_000), { agoMs: 600_000 });
+    await queue.configure('crawl/*', { maxInFlight: 1, cooldownMs: 2_000 });
+    const stop = startWorkers(queue, ['crawl/*']);
+    return { url, topic: 'crawl/host-6.example', close: () => stop().then(close) };
+  },
+
+  async stuck() {
+    const { url, queue, close } = await startScene(100, 1_200_000);
+    const stop = startWorkers(queue, ['*']);
+    return { url, topic: 'billing/invoices', close: () => stop().then(close) };
+  },
+
+  async died() {
+    const database = await testDatabase();
+    if (database === null) throw new Error('failed to start the scene: it needs Cassandra');
+    const address = database.newAddress('replication=1');
+    const survivor = await startServer(address);
+    await untilReady(survivor);
+    const victim = await startServer(address);
+    await untilEven([survivor, victim]);
+    await addCrawl(survivor.queue, 100);
+    const stop = startWorkers(survivor.queue, ['*']);
+    return {
+      url: survivor.url,
+      topic: 'crawl/host-6.example',
+      fail: () => kill(victim),
+      async close() {
+        await stop();
+        await Promise.all([survivor, victim].map(kill));
+        await database.drop(address);
+      },
+    };
+  },
+} satisfies Readonly<Record<string, () => Promise<LiveScene>>>;
