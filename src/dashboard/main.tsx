@@ -1,6 +1,6 @@
 /** The frame around all pages. It shows who the caller is, the menu, and the current page. */
 import { type ComponentType, render } from 'preact';
-import { useContext, useEffect, useState } from 'preact/hooks';
+import { useContext, useLayoutEffect, useState } from 'preact/hooks';
 import type { Role } from '../core/api-key.ts';
 import type { Readiness } from '../queue/api.ts';
 import { isRefused, path, storedKey, storeKey, useLive } from './api.ts';
@@ -39,7 +39,7 @@ const PAGES = [
 function App() {
   const [key, setKey] = useState(storedKey);
   const route = useRoute();
-  useEffect(() => {
+  useLayoutEffect(() => {
     const follow = (): void => setKey(storedKey());
     window.addEventListener('key', follow);
     return () => window.removeEventListener('key', follow);
@@ -104,7 +104,7 @@ function Health() {
 function Page({ route }: { readonly route: Route }) {
   const [page = '', topic, task] = route.path;
   const me = useContext(MeContext);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const title = PAGES.find(({ name }) => name === page)?.title;
     document.title = `${task ?? topic ?? title} · Ebbmark`;
   }, [page, topic, task]);
@@ -119,7 +119,7 @@ function Page({ route }: { readonly route: Route }) {
 
 /** The search for topics, on every page. The key `/` moves the focus here. */
 function Search() {
-  useEffect(() => {
+  useLayoutEffect(() => {
     const focus = (event: KeyboardEvent): void => {
       if (event.key !== '/' || (event.target as Element).matches('input, textarea, select')) return;
       event.preventDefault();

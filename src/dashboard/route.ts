@@ -1,5 +1,5 @@
 /** Page addresses are after the `#`. A browser never sends that part, so no proxy can change the names in it. */
-import { useEffect, useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { type Query, withQuery } from './api.ts';
 
 export interface Route {
@@ -29,7 +29,8 @@ export const toFolder = (prefix: string): string => to(['topics'], { prefix });
 
 export function useRoute(): Route {
   const [route, setRoute] = useState(currentRoute);
-  useEffect(() => {
+  // A plain effect runs after the first paint, and would miss an earlier change.
+  useLayoutEffect(() => {
     const follow = (): void => setRoute(currentRoute());
     window.addEventListener('hashchange', follow);
     return () => window.removeEventListener('hashchange', follow);

@@ -55,14 +55,12 @@ it.each(Object.entries(VIEWS))('%s is accessible, and fits a phone', async (_, [
   await expectAccessible(page);
 });
 
-it('is accessible where there is nothing yet', async () => {
+it.each(Object.entries(EMPTY))('%s is accessible on an empty server', async (hash, text) => {
   const server = await startServer();
   onTestFinished(() => server.close());
-  for (const [hash, text] of Object.entries(EMPTY)) {
-    const page = await open(hash, {}, server.url);
-    await page.getByText(text).first().waitFor();
-    await expectAccessible(page);
-  }
+  const page = await open(hash, {}, server.url);
+  await page.getByText(text).first().waitFor();
+  await expectAccessible(page);
 });
 
 it('loads at most 45 KB at first', async () => {
@@ -83,8 +81,9 @@ describe('an operator', () => {
     await page.keyboard.type('crawl/host-17.');
     const link = page.getByRole('link', { name: 'crawl/host-17.example' });
     await link.waitFor();
-    await link.focus();
-    await page.keyboard.press('Enter');
+    // Rows of a shorter prefix stay until the last answer arrives.
+    await page.locator('tbody tr').nth(1).waitFor({ state: 'detached' });
+    await link.press('Enter');
     await page.getByRole('heading', { name: 'No worker asks for this topic' }).waitFor();
     await page.getByRole('button', { name: 'Pause' }).press('Enter');
     await page.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
@@ -142,13 +141,17 @@ describe('an operator', () => {
   it('finds a task by its message id, and others by a text in them', async () => {
     const page = await open('#/topics/billing%2Finvoices');
     const box = page.getByRole('searchbox', { name: 'Find tasks' });
+    // The unfiltered list has the sought tasks too, so the test waits until the other tasks are gone.
+    const others = (text: string) => page.locator('.preview', { hasNotText: text }).first();
+    await others('"invoice":3004').waitFor();
     await box.fill('invoice-3004');
     await box.press('Enter');
+    await others('"invoice":3004').waitFor({ state: 'detached' });
     await page.getByText('"invoice":3004').waitFor();
     await box.fill('Customer-16"');
     await box.press('Enter');
     await page.getByText('"customer":"customer-16"').first().waitFor();
-    expect(await page.getByText('"customer":"customer-1"').count()).toBe(0);
+    await others('"customer-16"').waitFor({ state: 'detached' });
   });
 
   it('sees when a schedule runs next, and runs it now', async () => {
@@ -276,13 +279,16 @@ it.each([['observe'], ['produce'], ['consume', 'admin']] as const)(
     const { page, faults } = await openPage(browser, `${server.url}/ui/`);
     onTestFinished(() => page.context().close());
     await page.getByLabel('API key').fill(key);
-    faults.length = 0;
     await page.keyboard.press('Enter');
+    await page.getByRole('button', { name: 'Log out' }).waitFor();
+    // The server refuses the calls from before the login. A reload ends them, so no refusal arrives late.
+    await page.reload();
+    faults.length = 0;
     await page.getByRole('link', { name: 'mine/a' }).first().waitFor();
     const pages = await page.getByRole('navigation', { name: 'Pages' }).getByRole('link').allTextContents();
     for (const name of pages) {
       await page.getByRole('link', { name, exact: true }).first().click();
-      await page.waitForLoadState('networkidle');
+      await page.reload({ waitUntil: 'networkidle' });
     }
     await page.getByRole('link', { name: 'Topics', exact: true }).first().click();
     await page.getByRole('link', { name: 'mine/a' }).first().click();
@@ -297,10 +303,11 @@ it('works below a path of a proxy that rewrites the host', async () => {
   const proxy = createServer((from, to) => {
     const path = from.url!.replace(/^\/a\/b\//, '/');
     const headers = { ...from.headers, host: `127.0.0.1:${port}` };
-    const onward = request({ port, path, method: from.method, headers }, (answer) => {
+    const onward = request({ host: '127.0.0.1', port, path, method: from.method, headers }, (answer) => {
       to.writeHead(answer.statusCode!, answer.headers);
       answer.pipe(to);
     });
+    onward.on('error', () => to.destroy());
     from.pipe(onward);
   });
   await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));

@@ -109,6 +109,7 @@ describe('a topic is stuck', () => {
   it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks = false }) => {
     const { queue } = server;
     await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+    onTestFinished(async () => void (await queue.purge(name)));
     await happens(queue, name);
     aheadMs += 400_000;
     const page = await open(`${server.url}/ui/`);
@@ -124,7 +125,6 @@ describe('a topic is stuck', () => {
       await page.getByRole('dialog').getByRole('button', { name: button }).click();
     }
     expect(await queue.lease({ topics: [name], waitMs: 20_000 })).toHaveLength(1);
-    await queue.purge(name);
   });
 
   it('since no worker asks for it', async () => {
@@ -179,6 +179,8 @@ it('the server dies: the page says from when its numbers are', async () => {
   const server = await startServer();
   const page = await open(`${server.url}/ui/`);
   await page.getByRole('heading', { name: 'All is quiet' }).waitFor();
+  // The page repeats a call only after it has read the answer, so two calls prove one answer.
+  for (const _ of [1, 2]) await page.waitForRequest('**/readyz');
   await server.close();
   await page.getByText('This server does not answer. All numbers are from').waitFor();
   await expectAccessible(page);

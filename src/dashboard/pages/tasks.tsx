@@ -1,5 +1,5 @@
 /** The tasks of a topic, by state or by message id. */
-import { useEffect, useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import type { TaskInfo, TaskState, TopicCounts } from '../../queue/api.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { Ago, COUNTED, count, Missing, State } from '../parts.tsx';
@@ -65,7 +65,7 @@ export function Tasks(props: {
 function Find({ topic, find }: { readonly topic: string; readonly find: string }) {
   // Text that the user is typing must stay when the page is drawn again.
   const [text, setText] = useState(find);
-  useEffect(() => setText(find), [find]);
+  useLayoutEffect(() => setText(find), [find]);
   return (
     <input
       type="search"
