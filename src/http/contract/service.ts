@@ -96,6 +96,10 @@ export const Servers = Strict({
       }),
     }),
   ),
+  gone: Type.Array(Strict({ address: Type.String(), lastSeenAt: Time() }), {
+    description:
+      'Servers that stopped or died in the last three days, and that no new server has replaced. The latest comes first.',
+  }),
 });
 
 export const HistoryQuery = Strict({

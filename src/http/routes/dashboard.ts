@@ -6,6 +6,7 @@ import { OBSERVE } from '../access.ts';
 import type { App } from '../app.ts';
 import { HistoryQuery, NoQuery, Recording, Servers } from '../contract/service.ts';
 import { History } from '../history.ts';
+import { Roster } from '../roster.ts';
 
 /** Where `npm run build` puts the dashboard, seen from `src` and from `dist`. */
 const FOLDER = new URL('../../../dist/dashboard/', import.meta.url);
@@ -34,7 +35,9 @@ const readFiles = (): ReadonlyMap<string, Buffer> =>
 
 /** The dashboard, and the history that it shows. Its links are relative, so it works under any path of a proxy. */
 export function dashboardRoutes(app: App, queue: Pick<Queue, 'servers'>, basePath: string): void {
-  const history = new History(queue);
+  // The samples of the history keep the roster up to date.
+  const roster = new Roster(queue);
+  const history = new History(roster);
   app.addHook('onClose', async () => history.stop());
 
   const hidden = { schema: { hide: true }, config: { access: 'open' } } as const;
@@ -64,7 +67,7 @@ export function dashboardRoutes(app: App, queue: Pick<Queue, 'servers'>, basePat
       },
       config: { access: { ...OBSERVE, allTopics: true } },
     },
-    async () => ({ servers: await queue.servers() }),
+    async () => ({ servers: await roster.servers(), gone: roster.gone }),
   );
 
   app.get(
