@@ -28,7 +28,8 @@ const POLL_MS = 5_000;
 /** What the overview asks for. */
 const CALLS = [
   '/v1/admin/history?span=hour',
-  ...['stuck', 'dead', 'ready'].map((sort) => `/v1/admin/topics?sort=${sort}&limit=8`),
+  '/v1/admin/servers',
+  ...['stuck', 'ready', 'oldest', 'dead', 'paused'].map((sort) => `/v1/admin/topics?sort=${sort}&limit=5`),
 ];
 
 const say = (text: string): boolean => process.stderr.write(`${text}\n`);

@@ -41,7 +41,7 @@ export function Chart({ title, at, lines, show }: Props) {
         ))}
       </figcaption>
       <div class="scale" aria-hidden="true">
-        {at.length < LEAST_SAMPLES ? 'The server has just started. Lines begin in a few seconds.' : show(most)}
+        {at.length < LEAST_SAMPLES ? 'The server has too few samples yet.' : show(most)}
       </div>
       <svg
         viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
@@ -61,19 +61,20 @@ export function Chart({ title, at, lines, show }: Props) {
         {pointed !== null && <path class="grid" d={`M${x(at[pointed]!)} 0V${HEIGHT}`} />}
       </svg>
       <div class="times">
-        <time>{clock(first)}</time>
-        {pointed !== null && <time>{clock(at[pointed]!)}</time>}
-        <time>{clock(last)}</time>
+        <time>{clock(first, last - first)}</time>
+        {pointed !== null && <time>{clock(at[pointed]!, last - first)}</time>}
+        <time>{clock(last, last - first)}</time>
       </div>
     </figure>
   );
 }
 
-const clock = (at: number): string =>
+const clock = (at: number, spanMs: number): string =>
   new Date(at).toLocaleString(undefined, {
     ...(Date.now() - at > 86_400_000 && { weekday: 'short' }),
     hour: '2-digit',
     minute: '2-digit',
+    ...(spanMs < 600_000 && { second: '2-digit' }),
   });
 
 const pathOf = (points: readonly (readonly [number, number] | null)[]): string =>

@@ -9,6 +9,9 @@ import { toTopic } from './route.ts';
 
 export { count, size } from '../core/text.ts';
 
+/** `1 task`, `1,200 tasks`. */
+export const counted = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+
 /** The rights of the caller's key. */
 export interface Me {
   readonly requiresKeys: boolean;

@@ -114,7 +114,8 @@ describe('a topic is stuck', () => {
     aheadMs += 400_000;
     const page = await open(`${server.url}/ui/`);
     await page.getByRole('heading', { name: '1 topic is stuck' }).waitFor();
-    await page.getByRole('link', { name }).first().click();
+    const [obstacle] = (await queue.why(name)).obstacles;
+    await page.locator('.why', { hasText: obstacle!.detail }).getByRole('link', { name }).click();
     const why = page.locator('.why.held');
     await why.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
     await why.getByText(says).waitFor();
@@ -131,6 +132,9 @@ describe('a topic is stuck', () => {
     await server.queue.enqueue('nobody', { payload: 1 });
     aheadMs += 400_000;
     const page = await open(`${server.url}/ui/`);
+    await page.getByText('No worker asks for it.').waitFor();
+    await page.getByRole('link', { name: 'Longest wait' }).waitFor();
+    await expectAccessible(page);
     await page.getByRole('link', { name: 'nobody' }).first().click();
     await page.getByText('1 task is ready, but no worker has asked for this topic within the last minute.').waitFor();
     await server.queue.purge('nobody');
@@ -143,12 +147,22 @@ it('a paused topic is not stuck, and stands in a list of its own', async () => {
   await server.queue.enqueue('mail/a', { payload: 1 });
   await server.queue.pause('mail/*');
   const page = await open(`${server.url}/ui/`);
-  await page.getByRole('heading', { name: '1 topic is active, none is stuck.' }).waitFor();
+  await page.getByRole('heading', { name: '1 topic is active, none is stuck. 1 topic is paused.' }).waitFor();
   await page.getByRole('link', { name: 'Paused' }).waitFor();
   await page.getByRole('link', { name: 'mail/a' }).first().click();
   await page.getByText('All topics of mail/* are paused.').waitFor();
   await page.locator('.why').getByRole('button', { name: 'Resume mail/*' }).click();
   expect(await server.queue.lease({ waitMs: 20_000 })).toHaveLength(1);
+});
+
+it('a topic that has just reached its limit is not stuck', async () => {
+  const server = await startServer();
+  onTestFinished(() => server.close());
+  await server.queue.enqueue('polite', [{ payload: 1 }, { payload: 2 }]);
+  await server.queue.configure('polite', { maxInFlight: 1 });
+  await leaseOne(server.queue, 'polite');
+  const page = await open(`${server.url}/ui/#/topics?sort=stuck`);
+  await page.getByText('No topic matches.').waitFor();
 });
 
 it('the key of the workers has ended: the topic says so, and another key takes its place', async () => {

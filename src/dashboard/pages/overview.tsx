@@ -1,56 +1,83 @@
 /** An overview of the queue, and what needs attention. */
 import { useContext } from 'preact/hooks';
 import type { Recording } from '../../http/history.ts';
-import type { TopicSurvey } from '../../queue/api.ts';
+import type { SurveyOrder, TopicCounts, TopicSurvey } from '../../queue/api.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { Chart } from '../chart.tsx';
-import { Ago, brief, count, MeContext, Missing, TopicLink } from '../parts.tsx';
+import { brief, COUNTED, count, counted, MeContext, Missing, TopicLink } from '../parts.tsx';
 import { rate } from '../rates.ts';
 import { to } from '../route.ts';
-import { Reason } from './topics.tsx';
+import { type Cluster, countMissing, Outages } from './outages.tsx';
+import { isStuck, Reason } from './topics.tsx';
 
-/** A topic is stuck if it has had ready tasks for this time, and workers got none of them. */
-const STUCK_MS = 300_000;
-const SHOWN = 8;
+/** The overview reports a server that is gone for this time. The page of the servers reports it for longer. */
+const NEWS_MS = 3_600_000;
+const SHOWN = 5;
 
 export function Overview({ query }: { readonly query: URLSearchParams }) {
   const span = query.get('span') === 'days' ? 'days' : 'hour';
   const isForAll = useContext(MeContext).prefixes === null;
-  const survey = (sort: string): string => withQuery(path('admin', 'topics'), { sort, limit: SHOWN });
-  const [stuck, dead, ready, paused] = [
-    useLive<TopicSurvey>(survey('stuck')),
-    useLive<TopicSurvey>(survey('dead')),
-    useLive<TopicSurvey>(survey('ready')),
-    useLive<TopicSurvey>(survey('paused')),
-  ];
-  if (stuck.data === null) return <Missing live={stuck} />;
-  const late = stuck.data.topics.filter(({ stuckMs }) => (stuckMs ?? 0) > STUCK_MS);
+  const stuck = useSurvey('stuck');
+  const ready = useSurvey('ready').data?.topics;
+  const oldest = useSurvey('oldest').data?.topics;
+  const dead = useSurvey('dead').data?.topics;
+  const paused = useSurvey('paused').data?.topics;
+  const all = useLive<Cluster>(isForAll ? path('admin', 'servers') : null).data;
+  const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => Date.now() - lastSeenAt < NEWS_MS) };
+  const outages = cluster && <Outages cluster={cluster} />;
+  // A survey waits while a shard has no server. The outage explains the wait.
+  if (stuck.data === null)
+    return (
+      <>
+        {outages}
+        <Missing live={stuck} />
+      </>
+    );
+  const late = stuck.data.topics.filter(isStuck);
+  const missing = cluster === null ? 0 : countMissing(cluster);
   return (
     <>
-      <h1 class={late.length > 0 ? 'mark held' : 'mark'}>{sentence(late, stuck.data)}</h1>
+      <h1 class={late.length + missing > 0 ? 'mark held' : 'mark'}>
+        {missing > 0 && `${are(missing, 'server')} missing. `}
+        {headline(late.length, stuck.data.count)}
+        {paused !== undefined && paused.length > 0 && ` ${listed(paused.length)} paused.`}
+        {stuck.data.counts.dead > 0 && ` ${are(stuck.data.counts.dead, 'task')} dead.`}
+      </h1>
+      {outages}
+      {late.length > 0 && <Stuck topics={late} />}
       {stuck.data.count === 0 && (
         <p class="quiet">
           This puts a task into the topic mail: <code>npx ebbmark enqueue mail '{'{"to":"ada@example.org"}'}'</code>
         </p>
       )}
-      {isForAll && <Numbers span={span} />}
-      <div class="lists">
-        <Tops title="Stuck" sort="stuck" topics={late} show={(one) => brief(one.stuckMs ?? 0)} />
-        <Tops title="Most dead letters" sort="dead" topics={dead.data?.topics} show={(one) => count(one.counts.dead)} />
-        <Tops
-          title="Most ready tasks"
-          sort="ready"
-          topics={ready.data?.topics}
-          show={(one) => count(one.counts.ready)}
-        />
-        <Tops title="Paused" sort="paused" topics={paused.data?.topics} show={(one) => count(one.counts.ready)} />
+      {isForAll && <Numbers span={span} counts={stuck.data.counts} />}
+      <div class="lists tops">
+        <Tops title="Paused" sort="paused" topics={paused} show={(one) => `${count(one.counts.ready)} ready`} />
+        <Tops title="Longest wait" sort="oldest" topics={oldest} show={(one) => brief(one.oldestReadyMs ?? 0)} />
+        <Tops title="Most dead letters" sort="dead" topics={dead} show={(one) => count(one.counts.dead)} />
+        <Tops title="Most ready tasks" sort="ready" topics={ready} show={(one) => count(one.counts.ready)} />
       </div>
     </>
   );
 }
 
+const useSurvey = (sort: SurveyOrder) =>
+  useLive<TopicSurvey>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
+
+const Stuck = ({ topics }: { readonly topics: readonly Surveyed[] }) => (
+  <section class="why held">
+    {topics.map(({ topic, counts, stuckMs, obstacle }) => (
+      <p key={topic}>
+        <TopicLink topic={topic} /> has {counted(counts.ready, 'ready task')}, but workers got none for{' '}
+        {brief(stuckMs!)}. <b>{obstacle?.detail ?? 'No worker asks for it.'}</b>
+      </p>
+    ))}
+    {topics.length === SHOWN && <a href={to(['topics'], { sort: 'stuck' })}>More stuck topics</a>}
+  </section>
+);
+
 /** The work of all servers over time. */
-function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
+function Numbers({ span, counts }: { readonly span: 'hour' | 'days'; readonly counts: TopicCounts }) {
   const history = useLive<Recording>(withQuery(path('admin', 'history'), { span }), span === 'hour' ? 5_000 : 60_000);
   if (history.data === null) return <Missing live={history} />;
   const recording = history.data;
@@ -59,15 +86,13 @@ function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
   return (
     <>
       <dl class="numbers">
-        <Figure name="ready" value={count(now('ready'))} />
-        <Figure name="leased" value={count(now('leased'))} />
-        <Figure name="delayed" value={count(now('delayed'))} />
-        <Figure name="dead" value={count(now('dead'))} />
+        {COUNTED.map((state) => (
+          <Figure key={state} name={state} value={count(counts[state])} />
+        ))}
         <Figure name="longest wait" value={now('ready') === 0 ? '–' : brief(now('oldestReadyMs'))} />
         <Figure name="in/s" value={rate(perSecond('enqueued').at(-1) ?? null)} />
         <Figure name="done/s" value={rate(perSecond('succeeded').at(-1) ?? null)} />
       </dl>
-      <Left recording={recording} />
       <nav class="tabs" aria-label="Time">
         <a href={to([''])} aria-current={span === 'hour' ? 'true' : undefined}>
           Last hour
@@ -75,10 +100,11 @@ function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
         <a href={to([''], { span: 'days' })} aria-current={span === 'days' ? 'true' : undefined}>
           Last 3 days
         </a>
+        <small>A restart of this server clears the charts.</small>
       </nav>
       <div class="charts">
         <Chart
-          title="Tasks a second"
+          title="Tasks per second"
           at={recording.at}
           lines={{ in: perSecond('enqueued'), done: perSecond('succeeded'), failed: perSecond('failed') }}
           show={rate}
@@ -94,30 +120,15 @@ function Numbers({ span }: { readonly span: 'hour' | 'days' }) {
   );
 }
 
-/** Says when there were more servers than now. */
-function Left({ recording: { at, servers } }: { readonly recording: Recording }) {
-  const now = servers.at(-1)!;
-  const last = servers.findLastIndex((there) => there > now);
-  if (last < 0) return null;
-  const gone = servers[last]! - now;
-  return (
-    <p class="held">
-      {gone === 1 ? '1 server has' : `${count(gone)} servers have`} gone <Ago at={at[last + 1]!} />.{' '}
-      <a href={to(['server'])}>{now === 1 ? 'The other one has' : `The other ${count(now)} have`} its topics</a>.
-    </p>
-  );
-}
-
 type Surveyed = TopicSurvey['topics'][number];
 
-function sentence(stuck: readonly Surveyed[], survey: TopicSurvey): string {
-  const { dead } = survey.counts;
-  if (survey.count === 0) return 'All is quiet: no topic has tasks.';
-  const letters = dead === 0 ? '' : ` ${count(dead)} dead ${dead === 1 ? 'letter is' : 'letters are'} left.`;
-  if (stuck.length === 0)
-    return `${survey.count === 1 ? '1 topic is' : `${count(survey.count)} topics are`} active, none is stuck.${letters}`;
-  const many = `${stuck.length}${stuck.length === SHOWN ? ' or more' : ''}`;
-  return `${stuck.length === 1 ? '1 topic is' : `${many} topics are`} stuck: workers got nothing for 5 minutes.${letters}`;
+const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
+/** A full list may leave topics out. */
+const listed = (topics: number): string => `${topics === SHOWN ? 'At least ' : ''}${are(topics, 'topic')}`;
+
+function headline(stuck: number, active: number): string {
+  if (active === 0) return 'All is quiet: no topic has tasks.';
+  return stuck === 0 ? `${are(active, 'topic')} active, none is stuck.` : `${listed(stuck)} stuck.`;
 }
 
 /** The growth of a counter per second, for each sample. */

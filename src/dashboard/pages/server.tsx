@@ -1,8 +1,8 @@
 /** All servers and their shards, and details of the server that answers. */
 import type { Status } from '../../http/status-page.ts';
-import type { ServerInfo } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
 import { brief, Count, count, Missing, size } from '../parts.tsx';
+import { type Cluster, countShards, Outages } from './outages.tsx';
 
 export function Server() {
   return (
@@ -28,10 +28,10 @@ function Own() {
         title="This server"
         facts={{
           version,
-          running: brief(uptimeMs),
+          uptime: brief(uptimeMs),
           store: queue.store,
           ...(space !== null && {
-            'store size': `${size(space.bytes)}, of it ${size(space.freeBytes)} free`,
+            'store size': `${size(space.bytes)} (${size(space.freeBytes)} free)`,
             'store limit': space.limitBytes === null ? 'none' : size(space.limitBytes),
           }),
           servers: count(queue.servers),
@@ -78,26 +78,21 @@ function Own() {
 }
 
 function All() {
-  const { data } = useLive<{ readonly servers: readonly ServerInfo[] }>(path('admin', 'servers'));
+  const { data } = useLive<Cluster>(path('admin', 'servers'));
   if (data === null) return null;
   const { servers } = data;
   // A single server on a file has nothing that is not shown below.
   if (servers.length === 1 && servers[0]!.address === null) return null;
-  const of = Math.max(...servers.map(({ status }) => status?.shards.of ?? 0));
-  const held = servers.reduce((sum, { shards }) => sum + shards.length, 0);
+  const of = countShards(data);
   return (
-    <section>
-      {held < of && (
-        <p class="problem" role="alert">
-          {count(of - held)} of {count(of)} shards have no server. Calls for their topics wait until one takes them.
-        </p>
-      )}
+    <>
+      <Outages cluster={data} />
       <table>
         <thead>
           <tr>
             <th>Server</th>
             <th class="wide">shards</th>
-            <th class="number">running</th>
+            <th class="number">uptime</th>
             <th class="number">topics</th>
             <th class="number">ready</th>
             <th class="number">leased</th>
@@ -110,7 +105,7 @@ function All() {
               <th scope="row" class="name">
                 {address ?? name}
               </th>
-              <td class="wide">
+              <td class="wide" data-label="shards">
                 {count(shards.length)} of {count(of)}
                 <Shards held={shards} of={of} />
               </td>
@@ -120,7 +115,7 @@ function All() {
                 </td>
               ) : (
                 <>
-                  <td class="number" data-label="running">
+                  <td class="number" data-label="uptime">
                     {brief(Date.now() - status.startedAt)}
                   </td>
                   {(['activeTopics', 'ready', 'leased', 'succeeded'] as const).map((what) => (
@@ -134,7 +129,7 @@ function All() {
           ))}
         </tbody>
       </table>
-    </section>
+    </>
   );
 }
 

@@ -5,7 +5,6 @@ import { path, useLive, withQuery } from '../api.ts';
 import { brief, COUNTED, Count, count, Missing, size, TopicLink, useReach, useSight } from '../parts.tsx';
 import { to, toFolder } from '../route.ts';
 import { Pause, Purge, Resume } from './change.tsx';
-import { isSoon } from './obstacles.tsx';
 import { Settings } from './settings.tsx';
 
 const SORTS: readonly (readonly [SurveyOrder | 'name', string])[] = [
@@ -20,6 +19,10 @@ const SORTS: readonly (readonly [SurveyOrder | 'name', string])[] = [
   ['name', 'By name'],
 ];
 const LIMIT = 100;
+
+/** A topic is stuck if it has had ready tasks for this time, and workers got none of them. */
+const STUCK_MS = 300_000;
+export const isStuck = ({ stuckMs }: TopicSurvey['topics'][number]): boolean => (stuckMs ?? 0) > STUCK_MS;
 
 export function Topics({ query }: { readonly query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
@@ -119,7 +122,8 @@ function Sorted(props: {
   const live = useLive<TopicSurvey>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
   const below = useLive<TopicInfo>(isFolder ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
-  const { count: total, counts, topics, folders } = live.data;
+  const { count: total, counts, folders } = live.data;
+  const topics = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
   return (
     <>
       <div class="title">
@@ -149,7 +153,7 @@ function Sorted(props: {
         <Settings topic={`${prefix}*`} topics={total} settings={below.settings} sources={below.sources} />
       )}
       {tabs}
-      {topics.length > 0 ? <SurveyTable topics={topics} /> : <p class="quiet">None</p>}
+      {topics.length > 0 ? <SurveyTable topics={topics} /> : <p class="quiet">No topic matches.</p>}
       {topics.length === LIMIT && (
         <p class="quiet">These are the first {LIMIT}. To find another one, type the beginning of its name above.</p>
       )}
@@ -240,19 +244,19 @@ export function SurveyTable({ topics }: { readonly topics: TopicSurvey['topics']
 
 const BRIEFLY: Partial<Record<Obstacle['code'], string>> = {
   'no-holder': 'no server',
-  'in-flight-limit': 'limit in flight',
+  'in-flight-limit': 'in-flight limit',
   interval: 'paced',
-  cooldown: 'cools down',
-  rate: 'rate used up',
-  'in-order': 'ordered, waits',
+  cooldown: 'cooldown',
+  rate: 'rate limit',
+  'in-order': 'earlier task first',
 };
 
 /** Why a topic is not served, in a few words. */
 export function Reason({ of }: { readonly of: TopicSurvey['topics'][number] }) {
-  // Somebody wants it so.
+  // A limit is normal until the topic is stuck.
   if (of.obstacle !== null && of.obstacle.code !== 'paused') {
     return (
-      <span class={isSoon(of.obstacle) ? 'quiet' : 'held'} title={of.obstacle.detail}>
+      <span class={isStuck(of) ? 'held' : 'quiet'} title={of.obstacle.detail}>
         {BRIEFLY[of.obstacle.code] ?? of.obstacle.code}
       </span>
     );

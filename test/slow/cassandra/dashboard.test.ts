@@ -1,6 +1,7 @@
 /** The dashboard of two servers on one keyspace: it shows the topics of both, and what happens where one of them dies. */
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { expectAccessible } from '../../dashboard/support/accessible.ts';
 import { openPage, startBrowser } from '../../dashboard/support/browser.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { kill, type ServerProcess, startServer, untilEven, untilReady } from '../faults/support/servers.ts';
@@ -41,8 +42,14 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     await kill(first);
     // The other one takes its topics, and the page tells so by itself.
     await page.getByText('32 of 32').first().waitFor({ timeout: 60_000 });
+    const notice = page.getByText(`The server ${first.url} died or was stopped.`);
+    await notice.waitFor();
+    await expectAccessible(page);
     await page.getByRole('link', { name: 'Overview' }).click();
-    await page.getByText('1 server has gone').waitFor();
+    await page.getByRole('heading', { name: '1 server is missing.' }).waitFor();
+    await notice.waitFor();
+    await page.getByText('The remaining server serves all topics now.').waitFor();
+    await expectAccessible(page);
     await page.getByRole('searchbox').fill('mail/');
     for (const name of names) await page.getByRole('link', { name, exact: true }).waitFor();
     expect(faults).toEqual([]);

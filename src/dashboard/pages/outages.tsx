@@ -1,0 +1,41 @@
+/** Servers that do not answer or are gone, and what that means for their topics. */
+import type { GoneServer } from '../../http/roster.ts';
+import type { ServerInfo } from '../../queue/api.ts';
+import { Ago, count } from '../parts.tsx';
+
+export interface Cluster {
+  readonly servers: readonly ServerInfo[];
+  readonly gone: readonly GoneServer[];
+}
+
+const silent = ({ servers }: Cluster): readonly ServerInfo[] => servers.filter(({ status }) => status === null);
+
+export const countMissing = (cluster: Cluster): number => silent(cluster).length + cluster.gone.length;
+
+export const countShards = ({ servers }: Cluster): number =>
+  Math.max(...servers.map(({ status }) => status?.shards.of ?? 0));
+
+export function Outages({ cluster }: { readonly cluster: Cluster }) {
+  const all = countShards(cluster);
+  const unserved = all - cluster.servers.reduce((sum, { status }) => sum + (status?.shards.held ?? 0), 0);
+  if (countMissing(cluster) === 0 && unserved <= 0) return null;
+  return (
+    <section class="why held">
+      {silent(cluster).map(({ name, address }) => (
+        <p key={name}>
+          The server <b>{address ?? name}</b> does not answer.
+        </p>
+      ))}
+      {cluster.gone.map(({ address, lastSeenAt }) => (
+        <p key={address}>
+          The server <b>{address}</b> died or was stopped. It was last seen <Ago at={lastSeenAt} />.
+        </p>
+      ))}
+      <p>
+        {unserved > 0
+          ? `No server answers for ${count(unserved)} of ${count(all)} shards. Calls for their topics wait until a server takes over.`
+          : `The remaining ${cluster.servers.length === 1 ? 'server serves' : 'servers serve'} all topics now.`}
+      </p>
+    </section>
+  );
+}
