@@ -54,7 +54,7 @@ function Frame({ route }: { readonly route: Route }) {
   if (me.data === null && (me.error !== null || storedKey() !== null)) return <Missing live={me} />;
   // Without a key, the page can be shown before the answer. Until then, it has no buttons.
   const caller = me.data ?? NOBODY;
-  const { name, roles } = caller;
+  const { name } = caller;
   return (
     <MeContext.Provider value={caller}>
       <header>
@@ -72,7 +72,7 @@ function Frame({ route }: { readonly route: Route }) {
         {name !== null && (
           <span class="me">
             {name}
-            {!roles.includes('admin') && <span class="quiet"> · read-only</span>}{' '}
+            {!isFor(caller, 'admin', 'produce') && <span class="quiet"> · read-only</span>}{' '}
             <button type="button" onClick={() => storeKey(null)}>
               Log out
             </button>

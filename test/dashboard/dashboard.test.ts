@@ -165,7 +165,7 @@ describe('an operator', () => {
     await row.getByText('paused', { exact: true }).waitFor();
     expect(await scene.queue.schedule('reports/weekly')).toMatchObject({ paused: true, payload: { kind: 'weekly' } });
     await row.getByRole('button', { name: 'Resume' }).click();
-    await page.getByText('reports/weekly goes on.').waitFor();
+    await page.getByText('Resumed the schedule reports/weekly.').waitFor();
     expect(await scene.queue.topic('reports/weekly')).toMatchObject({ counts: { ready: 1 } });
   });
 
@@ -206,6 +206,15 @@ describe('an operator', () => {
     expect((await scene.queue.topic('shops/a')).sources).toEqual({ maxInFlight: 'shops/*' });
   });
 
+  it('sees tasks being settled while an open task holds the completion cursor', async () => {
+    await scene.queue.enqueue('held', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+    const [, ...later] = await scene.queue.lease({ topics: ['held'], max: 3, leaseMs: 600_000 });
+    const page = await open('#/topics/held');
+    await page.getByText('completion cursor 0 · ▲ scan cursor 3').waitFor();
+    await scene.queue.settle({ ack: later.map(({ leaseId }) => ({ leaseId })) });
+    await page.locator('[data-label="settled/s"]', { hasText: /[1-9]/ }).waitFor();
+  });
+
   it('sees what happened to a task', async () => {
     const [dead] = (await scene.queue.tasks('mail/welcome', { state: 'dead', limit: 1 })).tasks;
     const page = await open(`#/topics/mail%2Fwelcome/${encodeURIComponent(dead!.id)}`);
@@ -213,7 +222,7 @@ describe('an operator', () => {
     await expectAccessible(page);
   });
 
-  it.each(['a b/ü?#%2F&=+', 'https://example.org/?a=1#b', '<img src=x>', '%'])(
+  it.each(['a b/ü?#%2F&=+', 'https://example.org/?a=1#b', '<img src=x>', '%', 'a/../b', '//', '__proto__', '😀'])(
     'works with the topic %s',
     async (topic) => {
       await scene.queue.enqueue(topic, { payload: topic });

@@ -56,7 +56,7 @@ const CASES: Readonly<Record<string, Case>> = {
       await queue.configure(topic, { maxInFlight: 1 });
       await leaseOne(queue, topic);
     },
-    says: 'worker-7 has a task.',
+    says: 'worker-7 has held the task',
     button: 'Allow 2 at a time',
   },
   'it cools down': {
@@ -80,7 +80,7 @@ const CASES: Readonly<Record<string, Case>> = {
       const { leaseId } = await leaseOne(queue, topic);
       await queue.settle({ nack: [{ leaseId, dead: true, reason: 'card declined' }] });
     },
-    says: 'The topic is ordered, and a dead letter stops it.',
+    says: 'failed: card declined',
     button: 'Redrive 1 dead letter',
     asks: true,
   },
@@ -90,7 +90,7 @@ const CASES: Readonly<Record<string, Case>> = {
       const { leaseId } = await leaseOne(queue, topic);
       await queue.settle({ nack: [{ leaseId, delayMs: 2 * HOUR, reason: 'timeout' }] });
     },
-    says: 'a task that failed waits for its next attempt',
+    says: 'failed: timeout',
     button: 'Try it again now',
   },
 };

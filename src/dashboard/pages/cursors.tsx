@@ -1,7 +1,7 @@
 /** Shows the progress of each priority of a topic: settled, leased and ready tasks. */
 import type { PriorityCursors, TopicCursors } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
-import { Ago, brief, Count, count } from '../parts.tsx';
+import { Ago, brief, Count, count, counted } from '../parts.tsx';
 import { rate, useRates } from '../rates.ts';
 import { toTask } from '../route.ts';
 
@@ -18,7 +18,7 @@ export function Cursors({ topic }: { readonly topic: string }) {
           <tr>
             <th>Priority</th>
             <th class="wide">
-              <span class="key settled">settled</span> <span class="key open">in work</span>{' '}
+              <span class="key settled">settled</span> <span class="key open">leased</span>{' '}
               <span class="key ready">ready</span>
             </th>
             <th class="number">in/s</th>
@@ -38,18 +38,13 @@ export function Cursors({ topic }: { readonly topic: string }) {
               <td class="wide">
                 <Picture of={log} />
                 <small>
-                  completed to {count(log.completionCursor)} · handed out to {count(log.scanCursor)} ·{' '}
-                  {count(log.nextId)} in all
+                  ▼ completion cursor {count(log.completionCursor)} · ▲ scan cursor {count(log.scanCursor)} ·{' '}
+                  {counted(log.nextId, 'task')} in all
                 </small>
                 {log.heldBy !== null && overtaken(log) > 0 && (
                   <p class="quiet">
-                    <a href={toTask(topic, log.heldBy.task)}>The oldest open task</a> was overtaken by{' '}
-                    {count(overtaken(log))}.{' '}
-                    {log.heldBy.leaseUntil !== null && (
-                      <>
-                        Its lease ends <Ago at={log.heldBy.leaseUntil} />.
-                      </>
-                    )}
+                    The completion cursor waits for <a href={toTask(topic, log.heldBy.task)}>one open task</a>. Workers
+                    have settled {counted(overtaken(log), 'later task')}.
                   </p>
                 )}
               </td>
@@ -84,10 +79,10 @@ const overtaken = ({ lag, inFlight, open }: PriorityCursors): number => lag - Ma
 
 const growing = (logs: readonly PriorityCursors[]): Record<string, number> =>
   Object.fromEntries(
-    logs.flatMap(({ priority, nextId, scanCursor, completionCursor }) => [
-      [`${priority} in`, nextId],
-      [`${priority} out`, scanCursor],
-      [`${priority} settled`, completionCursor],
+    logs.flatMap((log) => [
+      [`${log.priority} in`, log.nextId],
+      [`${log.priority} out`, log.scanCursor],
+      [`${log.priority} settled`, log.completionCursor + overtaken(log)],
     ]),
   );
 
@@ -101,7 +96,7 @@ interface Part {
   readonly to: number;
 }
 
-/** A bar with settled, leased and ready tasks. The table next to it has the numbers. */
+/** A bar with settled, leased and ready tasks, and a mark for each cursor. The table next to it has the numbers. */
 function Picture({ of }: { readonly of: PriorityCursors }) {
   const { trimmed, completionCursor, scanCursor, nextId } = of;
   const [settled, unsettled] = [completionCursor - trimmed, nextId - completionCursor];
@@ -116,14 +111,22 @@ function Picture({ of }: { readonly of: PriorityCursors }) {
   const whole = left + widths.reduce((sum, width) => sum + width, 0);
   let x = left / whole;
   return (
-    <svg class="picture" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">
-      <rect class="none" width="1" height="1" />
-      {settled > 0 && <rect class="settled" width={x} height="1" />}
-      {parts.map(({ name, from }, nth) => {
-        const width = widths[nth]! / whole;
-        x += width;
-        return width > 0 && <rect key={from} class={name} x={x - width} width={width} height="1" />;
-      })}
+    <svg class="picture marked" aria-hidden="true">
+      <svg y="7" height="14" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">
+        <rect class="none" width="1" height="1" />
+        {settled > 0 && <rect class="settled" width={x} height="1" />}
+        {parts.map(({ name, from }, nth) => {
+          const width = widths[nth]! / whole;
+          x += width;
+          return width > 0 && <rect key={from} class={name} x={x - width} width={width} height="1" />;
+        })}
+      </svg>
+      <svg x={`${(100 * left) / whole}%`} aria-hidden="true">
+        <path d="M-4 0h8L0 7z" />
+      </svg>
+      <svg x={`${100 - (100 * widths.at(-1)!) / whole}%`} aria-hidden="true">
+        <path d="M-4 28h8L0 21z" />
+      </svg>
     </svg>
   );
 }

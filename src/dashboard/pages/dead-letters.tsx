@@ -16,10 +16,10 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
     <>
       <h1>Dead letters{prefix !== '' && <> of {prefix}</>}</h1>
       {dead === 0 ? (
-        <p class="quiet">None. A task that fails too often is kept here for two weeks.</p>
+        <p class="quiet">None. A task that fails too often is kept here for two weeks by default.</p>
       ) : (
         <p class="quiet">
-          {count(dead)} in all{read < dead && `, of which the newest ${count(read)} were looked at`}
+          {count(dead)} in all{read < dead && `; the groups cover the newest ${count(read)}`}
         </p>
       )}
       {groups.length > 0 && (
@@ -45,7 +45,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
                 <td>
                   <Topics of={group} />
                 </td>
-                <td>
+                <td data-label="last">
                   <a href={toTask(group.last.topic, group.last.id)}>
                     <Ago at={group.last.at} />
                   </a>
@@ -89,7 +89,7 @@ function Redrive(props: { readonly below: string; readonly group: LetterGroup; r
   const ask = (
     <p>
       Give {letters} of {topicCount === 1 ? <b>{topics[0]!.topic}</b> : `${count(topicCount)} topics`} another try, with
-      new attempts? They died of: {reason || 'no reason given'}
+      new attempts? Their error: {reason || 'no reason given'}
     </p>
   );
   return (

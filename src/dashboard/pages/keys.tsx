@@ -56,11 +56,11 @@ const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onM
             {key.name} <span class="quiet">{key.id}</span>
           </th>
           <td>{key.roles.join(', ')}</td>
-          <td>{key.prefixes?.map((prefix) => `${prefix}*`).join(', ') ?? 'all'}</td>
-          <td>
+          <td data-label="topics">{key.prefixes?.map((prefix) => `${prefix}*`).join(', ') ?? 'all'}</td>
+          <td data-label="created">
             <Ago at={key.createdAt} />
           </td>
-          <td>
+          <td data-label="ends">
             {key.revokedAt !== null && 'revoked '}
             {endOf(key) === null ? 'never' : <Ago at={endOf(key)!} />}
           </td>
@@ -139,12 +139,7 @@ function Create({ onMade }: { readonly onMade: OnMade }) {
           <input type="checkbox" name="role" value={role} /> {role}
         </label>
       ))}
-      <input
-        name="prefix"
-        placeholder="Topics, such as mail/"
-        aria-label="What its topics begin with"
-        autocomplete="off"
-      />
+      <input name="prefix" placeholder="Prefix, such as mail/" aria-label="Topic prefix" autocomplete="off" />
       <button type="submit" class="main">
         Create
       </button>

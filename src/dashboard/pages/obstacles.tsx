@@ -1,13 +1,17 @@
 /** What keeps workers from a topic or a task, each with its remedy: a button, if there is one. */
 import type { Obstacle, TopicCursors, TopicInfo } from '../../queue/api.ts';
-import { call, path } from '../api.ts';
-import { Action, Ago, count } from '../parts.tsx';
+import { call, path, useLive, withQuery } from '../api.ts';
+import { Action, Ago, brief, count } from '../parts.tsx';
 import { toTask } from '../route.ts';
 import { admin, Redrive, Resume } from './change.tsx';
+import type { WireTask } from './tasks.tsx';
 
-/** What ends within a minute is the pace of a topic. Nobody has to see to it. */
+/** An obstacle that ends within a minute is the normal pace of a topic. */
 const SOON_MS = 60_000;
 export const isSoon = ({ until }: Pick<Obstacle, 'until'>): boolean => until !== null && until < Date.now() + SOON_MS;
+
+/** Each shown lease costs a call. */
+const LEASES_SHOWN = 3;
 
 interface Props {
   readonly info: TopicInfo;
@@ -26,17 +30,55 @@ export const Obstacles = ({ info, obstacles }: Props) => (
             </>
           )}
         </p>
-        {one.leases.map((lease) => (
-          <p key={lease.id}>
-            <a href={toTask(info.topic, lease.id)}>{lease.worker ?? 'A worker'}</a> has a task. Its lease ends{' '}
-            <Ago at={lease.until} />.
-          </p>
+        {one.leases.slice(0, LEASES_SHOWN).map(({ id }) => (
+          <Blocker key={id} topic={info.topic} id={id} />
         ))}
+        {one.code === 'in-order' &&
+          one.leases.length === 0 &&
+          (one.until === null ? <DeadBlocker topic={info.topic} /> : <RetriedBlocker topic={info.topic} />)}
         <Remedy info={info} obstacle={one} />
       </li>
     ))}
   </ul>
 );
+
+/** A task that keeps other tasks waiting: how long its worker has had it, or why it failed. */
+function Blocker({ topic, id }: { readonly topic: string; readonly id: string }) {
+  const task = useLive<WireTask>(path('topics', topic, 'tasks', id)).data;
+  const last = task?.attempts.at(-1);
+  if (task === null || last === undefined || task.state === 'done') return null;
+  const link = <a href={toTask(topic, id)}>{task.messageId ?? id}</a>;
+  return task.state === 'leased' ? (
+    <p>
+      <b>{last.worker ?? 'A worker'}</b> has held the task {link} for <b>{brief(Date.now() - last.leasedAt)}</b>. The
+      lease ends <Ago at={task.leaseUntil!} />.
+    </p>
+  ) : (
+    <p>
+      The task {link} failed: <b>{task.reason ?? last.reason ?? 'no reason given'}</b>
+    </p>
+  );
+}
+
+function DeadBlocker({ topic }: { readonly topic: string }) {
+  const newest = withQuery(path('topics', topic, 'tasks'), {
+    state: 'dead',
+    order: 'newest',
+    limit: 1,
+    preview: 'true',
+  });
+  const id = useLive<{ readonly tasks: readonly WireTask[] }>(newest).data?.tasks[0]?.id;
+  return id === undefined ? null : <Blocker topic={topic} id={id} />;
+}
+
+function RetriedBlocker({ topic }: { readonly topic: string }) {
+  const id = retriedTask(useLive<TopicCursors>(admin(topic, 'cursors')).data);
+  return id === undefined ? null : <Blocker topic={topic} id={id} />;
+}
+
+/** The id of the task whose next attempt an ordered topic waits for. */
+const retriedTask = (cursors: TopicCursors | null): string | undefined =>
+  cursors?.priorities.find(({ heldBy }) => heldBy?.leaseUntil === null)?.heldBy?.task;
 
 const LIMITS = { interval: 'minIntervalMs', cooldown: 'cooldownMs', rate: 'rate' } as const;
 
@@ -62,12 +104,11 @@ function Remedy({ info, obstacle }: { readonly info: TopicInfo; readonly obstacl
       return (
         <div class="buttons">
           <Redrive topic={topic} dead={counts.dead} />
-          <Change topic={topic} change={{ stopAtDead: false }} title="Go on without it" />
+          <Change topic={topic} change={{ stopAtDead: false }} title="Stop waiting for dead letters" />
         </div>
       );
-    // The page of the task has buttons for these.
+    // The page of the task has a button for this.
     case 'not-due':
-    case 'leased':
       return null;
     default:
       return <p class="quiet">{remedy}</p>;
@@ -86,10 +127,8 @@ function Change(props: { readonly topic: string; readonly change: object; readon
 /** For the task that an ordered topic waits for. */
 function TryNow({ topic }: { readonly topic: string }) {
   const run = async (): Promise<string> => {
-    const { priorities } = await call<TopicCursors>('GET', admin(topic, 'cursors'));
-    const waiting = priorities.find(({ heldBy }) => heldBy !== null && heldBy.leaseUntil === null);
-    if (waiting !== undefined)
-      await call('PATCH', path('topics', topic, 'tasks', waiting.heldBy!.task), { delayMs: 0 });
+    const id = retriedTask(await call<TopicCursors>('GET', admin(topic, 'cursors')));
+    if (id !== undefined) await call('PATCH', path('topics', topic, 'tasks', id), { delayMs: 0 });
     return 'The task is ready now.';
   };
   return (

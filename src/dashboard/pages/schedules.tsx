@@ -41,14 +41,14 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                 <td>
                   <TopicLink topic={one.topic} />
                 </td>
-                <td>
+                <td data-label="next">
                   {one.nextAt === null ? (
                     <span class="quiet">{one.paused ? 'paused' : 'never'}</span>
                   ) : (
                     <Next name={one.name} at={one.nextAt} />
                   )}
                 </td>
-                <td>
+                <td data-label="last">
                   {one.refusal !== null ? (
                     <span class="held">{one.refusal}</span>
                   ) : one.lastFiredFor === null ? (
@@ -67,7 +67,7 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                 </td>
                 <td class="actions">
                   <RunNow name={one.name} />
-                  <Rest name={one.name} isPaused={one.paused} />
+                  <Pause name={one.name} isPaused={one.paused} />
                   <Delete name={one.name} topic={one.topic} />
                 </td>
               </tr>
@@ -96,7 +96,7 @@ function Next({ name, at }: { readonly name: string; readonly at: number }) {
   );
 }
 
-/** What sets the schedule again as it is. */
+/** The input that sets the schedule again, unchanged. */
 async function inputOf(name: string) {
   const info = await call<ScheduleInfo & { readonly payloadBase64?: string }>('GET', path('schedules', name));
   const { payload, ...input } = scheduleInputOf(info);
@@ -104,10 +104,10 @@ async function inputOf(name: string) {
   return { ...input, ...(payloadBase64 === undefined ? { payload } : { payloadBase64 }) };
 }
 
-function Rest({ name, isPaused }: { readonly name: string; readonly isPaused: boolean }) {
+function Pause({ name, isPaused }: { readonly name: string; readonly isPaused: boolean }) {
   const run = async (): Promise<string> => {
     await call('PUT', path('schedules', name), { ...(await inputOf(name)), paused: !isPaused });
-    return isPaused ? `${name} goes on.` : `${name} rests until it is resumed.`;
+    return isPaused ? `Resumed the schedule ${name}.` : `Paused the schedule ${name}.`;
   };
   return (
     <Action run={run} roles={['produce']} kind={isPaused ? 'main' : undefined}>
@@ -136,7 +136,7 @@ function Delete({ name, topic }: { readonly name: string; readonly topic: string
   };
   const ask = (
     <p>
-      Delete the schedule <b>{name}</b>? It puts no more tasks into <b>{topic}</b>. Those that are there stay.
+      Delete the schedule <b>{name}</b>? It puts no more tasks into <b>{topic}</b>. Existing tasks stay.
     </p>
   );
   return (

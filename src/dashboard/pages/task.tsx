@@ -77,7 +77,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
           </Action>
         )}
       </div>
-      {!isOver && mayLook && <Why topic={topic} id={id} />}
+      {isWaiting && mayLook && <Why topic={topic} id={id} />}
       <dl>
         <Fact name="Id">
           <code>{task.id}</code>
@@ -89,6 +89,11 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
         {task.dueAt !== null && (
           <Fact name="Due">
             <Ago at={task.dueAt} />
+          </Fact>
+        )}
+        {task.leaseUntil !== null && (
+          <Fact name="Lease ends">
+            <Ago at={task.leaseUntil} />
           </Fact>
         )}
         {task.expiresAt !== null && (
@@ -127,10 +132,11 @@ function Why({ topic, id }: { readonly topic: string; readonly id: string }) {
   const { data } = useLive<Explanation>(withQuery(path('admin', 'topics', topic, 'why'), { task: id }));
   const info = useLive<TopicInfo>(path('topics', topic));
   if (data === null || info.data === null) return null;
-  const { servable, obstacles } = data;
+  const { servable, obstacles, hasWorkers } = data;
   return (
-    <section class={`why ${servable ? 'well' : 'held'}`}>
-      <h2>{servable ? 'The next worker gets it' : 'Why it is not handed out'}</h2>
+    <section class={`why ${servable ? 'well' : 'idle'}`}>
+      <h2>{servable ? 'The next worker gets it' : 'Why this task waits'}</h2>
+      {hasWorkers === false && <p class="held">No worker has asked for this topic within the last minute.</p>}
       <Obstacles info={info.data} obstacles={obstacles} />
     </section>
   );
@@ -139,43 +145,51 @@ function Why({ topic, id }: { readonly topic: string; readonly id: string }) {
 function Attempts({ task }: { readonly task: WireTask }) {
   const { attempts } = task;
   if (attempts.length === 0) return null;
-  const longest = Math.max(...attempts.map(lengthOf), 1);
+  const start = attempts[0]!.leasedAt;
+  const spanMs = Math.max(1, (attempts.at(-1)!.endedAt ?? Date.now()) - start);
   return (
     <section>
       <h2>Attempts</h2>
       <table>
         <thead>
           <tr>
-            <th class="number">Nr.</th>
+            <th>Attempt</th>
             <th>outcome</th>
             <th>worker</th>
             <th>began</th>
             <th class="number">took</th>
-            <th class="wide">reason</th>
+            <th class="timeline">timeline</th>
+            <th>error</th>
           </tr>
         </thead>
         <tbody>
           {attempts.map((attempt) => (
             <tr key={attempt.leasedAt}>
-              <th scope="row" class="number">
+              <th scope="row" data-label="attempt">
                 {attempt.attempt}
               </th>
               <td>
-                <span
-                  class={`state ${attempt.outcome === null ? 'leased' : attempt.outcome === 'done' ? 'done' : 'dead'}`}
-                >
-                  {OUTCOMES[attempt.outcome ?? 'running']}
-                </span>
+                <span class={`state ${colourOf(attempt)}`}>{OUTCOMES[attempt.outcome ?? 'running']}</span>
               </td>
               <td>{attempt.worker ?? '–'}</td>
-              <td>
+              <td data-label="began">
                 <Ago at={attempt.leasedAt} />
               </td>
-              <td class="number">
+              <td class="number" data-label="took">
                 {brief(lengthOf(attempt))}
-                <meter aria-hidden="true" max={longest} value={lengthOf(attempt)} />
               </td>
-              <td class="wide reason">{attempt.reason}</td>
+              <td class="timeline">
+                <svg class="picture" viewBox="0 0 101 1" preserveAspectRatio="none" aria-hidden="true">
+                  <rect class="none" width="101" height="1" />
+                  <rect
+                    class={`state ${colourOf(attempt)}`}
+                    x={(100 * (attempt.leasedAt - start)) / spanMs}
+                    width={1 + (100 * lengthOf(attempt)) / spanMs}
+                    height="1"
+                  />
+                </svg>
+              </td>
+              <td class="reason">{attempt.reason}</td>
             </tr>
           ))}
         </tbody>
@@ -194,6 +208,9 @@ const OUTCOMES = {
   cancelled: 'cancelled',
 } as const;
 
+const colourOf = ({ outcome }: AttemptInfo): string =>
+  outcome === null ? 'leased' : outcome === 'done' ? 'done' : 'dead';
+
 const lengthOf = ({ leasedAt, endedAt }: AttemptInfo): number => Math.max(0, (endedAt ?? Date.now()) - leasedAt);
 
 function Content(props: { readonly name: string; readonly value: TaskPayload; readonly base64: string | undefined }) {
@@ -204,7 +221,7 @@ function Content(props: { readonly name: string; readonly value: TaskPayload; re
       <h2>
         {name} {base64 !== undefined && <span class="quiet">bytes, as base64</span>}
       </h2>
-      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: who has no mouse can scroll it */}
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users can scroll it */}
       <pre tabIndex={0}>{base64 ?? JSON.stringify(value, null, 2)}</pre>
     </section>
   );

@@ -64,7 +64,7 @@ function Why({ info }: { readonly info: TopicInfo }) {
         <h2>No worker asks for this topic</h2>
         <p>
           {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this
-          topic within the last minute. Start one that takes it.
+          topic within the last minute. Start a worker, or check which topics your workers ask for.
         </p>
         <EndedKeys topic={topic} />
       </section>

@@ -1,7 +1,7 @@
 /** Workers, their tasks, and how long they have had them. */
 import type { LeaseInfo, WorkerSurvey } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
-import { Ago, brief, Count, count, Missing, TopicLink } from '../parts.tsx';
+import { Ago, brief, Count, Missing, TopicLink } from '../parts.tsx';
 import { toTask } from '../route.ts';
 
 export function Workers() {
@@ -50,14 +50,14 @@ export function Workers() {
 
 const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
   <section>
-    <h2>{leases.length === 1 ? 'The task in work' : `The ${count(leases.length)} tasks longest in work`}</h2>
+    <h2>Longest leases</h2>
     <table>
       <thead>
         <tr>
           <th>Task</th>
           <th>topic</th>
           <th>worker</th>
-          <th class="number">for</th>
+          <th class="number">held for</th>
           <th class="number">attempt</th>
           <th>lease ends</th>
         </tr>
@@ -74,7 +74,9 @@ const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
               <TopicLink topic={topic} />
             </td>
             <td class="name">{worker ?? '–'}</td>
-            <td class="number">{brief(Date.now() - leasedAt)}</td>
+            <td class="number" data-label="held for">
+              {brief(Date.now() - leasedAt)}
+            </td>
             <td class="number" data-label="attempt">
               {attempt}
             </td>
