@@ -1,125 +1,126 @@
-/** The crawl as a function. It connects all parts. */
-import { mkdirSync } from 'node:fs';
-import { join } from 'node:path';
-import { keyFromEnvironment } from '../src/client/index.ts';
-import { REFUSED } from './address-guard.ts';
-import { Fetcher } from './fetch.ts';
-import { type Frontier, openFrontier } from './frontier.ts';
-import { HttpFrontier } from './frontier-http.ts';
-import { Gate } from './gate.ts';
-import { type CrawlOptions, type CrawlSettings, userAgentOf, withDefaults } from './options.ts';
-import { Outbox } from './outbox.ts';
-import { Pages } from './pages.ts';
-import { Politeness } from './politeness.ts';
-import { type CrawlSummary, newStats } from './progress.ts';
-import { Robots } from './robots.ts';
-import { Run } from './run.ts';
-import { Scope } from './scope.ts';
-import { normaliseUrl } from './url.ts';
-import { Worker } from './worker.ts';
-
-/** How long the crawler repeats a failed call to the queue server. */
-const PATIENCE_MS = 60_000;
-
 /**
- * Crawls until no pages are left, `maxPages` are stored, or `signal` is aborted. Continues the crawl in `dataDir`.
- * @throws Error if a start page is not a URL, or the queue or the pages file fails
+ * A crawl on an Ebbmark queue. Each host has a topic, and the topic's limits keep all crawlers polite together.
+ * The URL is the message id, so the queue takes no page twice.
  */
-export async function crawl(options: CrawlOptions): Promise<CrawlSummary> {
-  const settings = withDefaults(options);
-  const seeds = options.seeds.map((seed) => {
-    const url = normaliseUrl(seed);
-    if (url === null) throw new Error(`"${seed}" is not an http or https URL; for example: https://docs.example.org/`);
-    return url;
-  });
-  const scope = new Scope(settings.followHosts, settings.maxDepth ?? Number.POSITIVE_INFINITY);
-  for (const seed of seeds) scope.admit(seed);
+import { Client, QueueError, type Task, UnrecoverableError } from '../src/client/index.ts';
+import type { Queue } from '../src/index.ts';
+import type { FetchError, Get } from './fetch.ts';
+import { readPage } from './page.ts';
+import type { Pages } from './pages.ts';
+import { fetchRobots, parseRobots } from './robots.ts';
+import { isTrap } from './url.ts';
 
-  mkdirSync(options.dataDir, { recursive: true });
-  const store = settings.store ?? `sqlite:${join(options.dataDir, 'queue.db')}`;
-  const { peerAddress, topicPrefix } = settings;
-  const frontier: Frontier =
-    settings.server === null
-      ? await openFrontier({ store, peerAddress, ...(options.log && { log: options.log }) }, topicPrefix)
-      : new HttpFrontier({
-          server: settings.server,
-          key: keyFromEnvironment(),
-          prefix: topicPrefix,
-          patienceMs: PATIENCE_MS,
-          tls: settings.serverTls,
-        });
-  try {
-    const pages = new Pages(join(options.dataDir, 'pages.db'));
-    const fetcher = newFetcher(settings);
-    try {
-      return await crawlWith({ frontier, pages, fetcher, scope, seeds, settings, options });
-    } finally {
-      await fetcher.close();
-      pages.close();
+export interface CrawlOptions {
+  /** Normalised URLs of the start pages. */
+  readonly seeds: readonly string[];
+  readonly anyHost?: boolean;
+  readonly maxPages?: number;
+  readonly maxDepth?: number;
+  readonly concurrency: number;
+  readonly delayMs: number;
+  readonly backoffMs: number;
+  readonly leaseMs: number;
+  /** Stops the crawl after the pages in progress. */
+  readonly signal?: AbortSignal;
+  readonly log: (line: string) => void;
+}
+
+/** The payload of a task. `depth` counts links from a start page, and `hops` counts redirects in a row. */
+type Link = { readonly url: string; readonly depth: number; readonly hops: number };
+
+const ALL_HOSTS = 'crawl/*';
+const MAX_HOPS = 10;
+
+/** Starts or continues a crawl. @returns whether the crawl is complete */
+export async function crawl(queue: Queue, pages: Pages, get: Get, options: CrawlOptions): Promise<boolean> {
+  const { seeds, concurrency, delayMs, backoffMs, leaseMs, log, maxPages = Infinity, maxDepth = Infinity } = options;
+  await queue.configure(ALL_HOSTS, { maxInFlight: 1, cooldownMs: delayMs || null, backoffMs, dedupWindowMs: null });
+  const client = new Client(queue, { onError: (error) => log(String(error)) });
+  const publisher = client.publisher();
+  const subscriber = client.subscriber(ALL_HOSTS, { leaseMs, prefetch: 0 });
+  const seedHosts = new Set(seeds.map((url) => new URL(url).hostname));
+  let fetches = 0;
+  let fatal: unknown;
+
+  function add(link: Link, onDuplicate: 'keep' | 'again' = 'keep'): Promise<unknown> {
+    const priority = Math.max(0, 9 - link.depth);
+    return publisher.publish(`crawl/${new URL(link.url).host}`, link, { messageId: link.url, priority, onDuplicate });
+  }
+
+  function follows({ url, depth, hops }: Link, from: string): boolean {
+    if (depth > maxDepth || hops > MAX_HOPS || isTrap(url)) return false;
+    const { hostname } = new URL(url);
+    // A start page may redirect to another host, such as www.example.org.
+    return options.anyHost || depth === 0 || seedHosts.has(hostname) || hostname === new URL(from).hostname;
+  }
+
+  async function slowDown(topic: string, cooldownMs: number): Promise<void> {
+    const { settings } = await queue.topic(topic);
+    if (cooldownMs > (settings.cooldownMs ?? 0)) await queue.configure(topic, { cooldownMs });
+  }
+
+  async function visit(task: Task, { url, depth, hops }: Link): Promise<void> {
+    if (pages.find(url)?.error === null) return; // A crash came between the row and the acknowledgement.
+    const { origin } = new URL(url);
+    const known = pages.robots(origin);
+    const text = known ?? (await fetchRobots(get, origin, task.signal));
+    if (known === undefined) pages.saveRobots(origin, text);
+    const robots = parseRobots(origin, text);
+    if (robots.crawlDelayMs !== null) await slowDown(task.topic, Math.max(delayMs, robots.crawlDelayMs));
+    if (!robots.allows(url)) return pages.save({ url, depth, error: 'forbidden by robots.txt' });
+    // The host needs its pause after robots.txt, too. A release counts no attempt.
+    if (known === undefined || subscriber.draining) return task.release();
+
+    if (++fetches >= maxPages) subscriber.startDraining();
+    const answer = await get(url, { signal: task.signal });
+    const { status, location, body } = answer;
+    const { links, title } = readPage(url, answer);
+    const next = links.map((link) => ({ url: link, depth: depth + 1, hops: 0 }));
+    // A redirect becomes a task, so that robots.txt and the pause of its host apply.
+    if (location !== null) next.push({ url: location, depth, hops: hops + 1 });
+    // First the links, then the row, then the acknowledgement. A crash in between repeats the task and loses nothing.
+    await Promise.all(next.filter((link) => follows(link, url)).map((link) => add(link)));
+    pages.save({ url, depth, status, title, bytes: body.length, error: status >= 400 ? `status ${status}` : null });
+    log(`${status} ${url}`);
+  }
+
+  /** The queue tries the page again after a backoff. After five attempts, the page becomes a dead letter. */
+  async function fail(task: Task, { url, depth }: Link, error: Error & Partial<FetchError>): Promise<void> {
+    if (error instanceof QueueError || task.signal.aborted) throw error;
+    pages.save({ url, depth, error: error.message });
+    log(`failed to fetch ${url}: ${error.message}`);
+    if (error.remedy === 'pause-host') {
+      const pauseMs = error.retryAfterMs ?? backoffMs * 2 ** task.attempt;
+      await queue.configure(task.topic, { blockedUntil: Date.now() + pauseMs });
     }
+    await task.fail(error.remedy === 'none' ? new UnrecoverableError(error.message) : error);
+  }
+
+  async function work(task: Task): Promise<void> {
+    const link = task.payload as Link;
+    try {
+      await visit(task, link).catch((error) => fail(task, link, error));
+    } catch (error) {
+      if (error instanceof QueueError || task.signal.aborted) throw error;
+      // A full disk must stop the crawler before all pages become dead letters.
+      fatal ??= error;
+      subscriber.startDraining();
+      throw error;
+    }
+  }
+
+  try {
+    await Promise.all(seeds.map((url) => add({ url, depth: 0, hops: 0 }, pages.find(url)?.error ? 'again' : 'keep')));
+    subscriber.run(work, { concurrency }).catch((error) => (fatal ??= error));
+    options.signal?.addEventListener('abort', () => subscriber.startDraining());
+    let isComplete = false;
+    while (!isComplete && !fatal && !subscriber.draining && !options.signal?.aborted) {
+      isComplete = await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 });
+    }
+    await subscriber.drain();
+    if (fatal) throw fatal;
+    return isComplete;
   } finally {
-    await frontier.close();
+    client.close();
   }
 }
-
-interface CrawlParts {
-  readonly frontier: Frontier;
-  readonly pages: Pages;
-  readonly fetcher: Fetcher;
-  readonly scope: Scope;
-  readonly seeds: readonly string[];
-  readonly settings: CrawlSettings;
-  readonly options: CrawlOptions;
-}
-
-async function crawlWith(parts: CrawlParts): Promise<CrawlSummary> {
-  const { frontier, pages, fetcher, scope, seeds, settings, options } = parts;
-  const ended = new AbortController();
-  for (const { host, admitted } of pages.hosts()) if (admitted === 1) scope.admit(`http://${host}/`);
-  pages.forgetUnreached(settings.attempts);
-  const stats = newStats(pages.totals().states.stored);
-  const politeness = new Politeness(pages, frontier, { ...settings, maxAttempts: settings.attempts });
-  const outbox = new Outbox(frontier, stats);
-  const robots = new Robots(pages, fetcher, {
-    token: settings.product,
-    retryMs: settings.backoffMs,
-    tries: settings.attempts,
-    now: Date.now,
-  });
-  const gate = new Gate({ robots, politeness, scope, outbox, sitemaps: settings.sitemaps, ended: ended.signal });
-  const worker = new Worker({ settings, pages, fetcher, gate, outbox, politeness, scope, stats });
-
-  await politeness.start();
-  const seed = { kind: 'page', depth: 0, referrer: null, hops: 0, seed: true, lastModified: null } as const;
-  // If a start page failed in an earlier run, the caller has probably removed the cause: try it again.
-  const isUnreached = (url: string): boolean => ['failed', 'refused'].includes(pages.page(url)?.state ?? '');
-  await outbox.send(seeds.map((url) => ({ task: { ...seed, url }, again: isUnreached(url) })));
-
-  const run = new Run(frontier, worker, stats, settings, options, ended);
-  const reason = await run.untilEnd();
-  refuseWhereNoSeedIsPublic(pages, seeds);
-  const { states, hosts } = pages.totals();
-  return { reason, states, hosts, stats, elapsedMs: run.elapsedMs };
-}
-
-/** A crawl that could not begin has failed. @throws Error if the address guard refused every start page */
-function refuseWhereNoSeedIsPublic(pages: Pages, seeds: readonly string[]): void {
-  const reasons = seeds.map((url) => {
-    const page = pages.page(url);
-    return page?.state === 'refused' ? (page.reason ?? '') : '';
-  });
-  if (!reasons.every((reason) => reason.includes(REFUSED))) return;
-  const more = seeds.length > 1 ? ` (nor are the other ${seeds.length - 1} start pages)` : '';
-  throw new Error(`${seeds[0]} is not public${more}: ${reasons[0]}. To crawl it anyway, add --allow-private`);
-}
-
-const newFetcher = (settings: CrawlSettings): Fetcher =>
-  new Fetcher({
-    userAgent: userAgentOf(settings),
-    headersTimeoutMs: settings.headersTimeoutMs,
-    totalTimeoutMs: settings.timeoutMs,
-    connectTimeoutMs: settings.headersTimeoutMs,
-    connections: settings.perHost ?? settings.concurrency,
-    allowPrivate: settings.allowPrivate,
-    resolve: settings.resolve,
-  });

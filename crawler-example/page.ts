@@ -1,161 +1,62 @@
-/** Extracts links and metadata from an HTML page, in one pass and without building a tree. */
+/** Finds the title and the links of an HTML page. Obeys `noindex` and `nofollow`, in the page and in X-Robots-Tag. */
 import { Parser } from 'htmlparser2';
-import { parseMetaRobots, type RobotsDirectives } from './headers.ts';
+import { type Answer, PRODUCT } from './fetch.ts';
 import { normaliseUrl } from './url.ts';
 
-export interface ParsedPage {
+/** More links on one page are noise or a trap. */
+const MAX_LINKS = 10_000;
+const TITLE_CHARS = 300;
+/** The parser's time grows with the square of the nesting. A page of open `<b>` could block the crawler for minutes. */
+const MAX_NESTING = 5_000;
+
+interface Page {
   readonly title: string | null;
-  /** Normalised links in the order of the page, without duplicates and without those with rel=nofollow. */
   readonly links: readonly string[];
-  /** The normalised canonical URL. Null: the page has none. */
-  readonly canonical: string | null;
-  readonly robots: RobotsDirectives;
 }
 
-/** The most links of one page. More are noise or a trap. */
-const LINKS = 10_000;
-const TITLE_CHARS = 300;
-/**
- * The deepest nesting of elements. The parser's time grows with the square of the depth, so a page of many open `<b>`
- * could block the crawler for minutes. Normal pages are far below.
- */
-const DEPTH = 5_000;
-/** The encoding must be declared within this many bytes (the prescan of the WHATWG standard). */
-const PRESCAN_BYTES = 1024;
-
-/** Values of `rel` for `link` elements that lead to pages. */
-const LINK_TYPES = new Set(['next', 'prev', 'alternate', 'index', 'contents', 'up', 'help', 'license', 'search']);
-
-/** Whether a body with this media type is parsed. Others are only recorded. */
-export const isHtml = (type: string): boolean => type === 'text/html' || type === 'application/xhtml+xml';
-
-/**
- * @param url the normalised URL of the page
- * @param charset the charset from the Content-Type header
- * @param token the product token of this crawler, in lower case. A meta element with this name is for this crawler
- */
-export function parsePage(body: Buffer, url: string, charset: string | null, token: string): ParsedPage {
-  let base: string | null = null;
-  let canonical: string | null = null;
-  let title: string | null = null;
-  let inTitle = false;
-  let inSvg = 0;
-  let noindex = false;
-  let nofollow = false;
-  // Resolved at the end, because a base element also applies to links before it.
+export function readPage(url: string, { headers, body }: Pick<Answer, 'headers' | 'body'>): Page {
+  const type = String(headers['content-type']);
+  if (!/^(text\/html|application\/xhtml\+xml)/i.test(type)) return { title: null, links: [] };
   const hrefs: string[] = [];
-  const add = (href: string | undefined): void => {
-    if (href !== undefined && hrefs.length < LINKS) hrefs.push(href);
-  };
-
-  const open: Record<string, (attributes: Record<string, string>) => void> = {
-    base: ({ href }) => {
-      base ??= href ?? null;
-    },
-    // SVG has titles too.
-    svg: () => {
-      inSvg++;
-    },
-    title: () => {
-      if (title === null && inSvg === 0) {
-        inTitle = true;
-        title = '';
-      }
-    },
-    a: ({ href, rel }) => {
-      if (!words(rel).includes('nofollow')) add(href);
-    },
-    iframe: ({ src }) => add(src),
-    frame: ({ src }) => add(src),
-    link: ({ href, rel, type }) => {
-      const types = words(rel);
-      if (types.includes('canonical')) canonical ??= href ?? null;
-      const stylesheet = types.includes('stylesheet');
-      const other = type !== undefined && !isHtml(type.trim().toLowerCase());
-      if (!stylesheet && !other && !types.includes('nofollow') && types.some((t) => LINK_TYPES.has(t))) add(href);
-    },
-    meta: (attributes) => {
-      const content = attributes.content ?? '';
-      const name = (attributes.name ?? '').trim().toLowerCase();
-      if (name === 'robots' || name === token) {
-        const said = parseMetaRobots(content);
-        noindex ||= said.noindex;
-        nofollow ||= said.nofollow;
-      }
-      if ((attributes['http-equiv'] ?? '').trim().toLowerCase() === 'refresh') {
-        add(/^\s*[\d.]+\s*[;,]\s*(?:url\s*=\s*)?["']?([^"']+)/i.exec(content)?.[1]);
-      }
-    },
-  };
-  open.area = open.a!;
-
-  let depth = 0;
+  let directives = String(headers['x-robots-tag'] ?? '');
+  let base: string | undefined;
+  let title = '';
+  let inTitle = false;
+  let nesting = 0;
   const parser = new Parser({
-    onopentag: (name, attributes) => {
-      if (++depth > DEPTH) throw new TooDeep();
-      if (Object.hasOwn(open, name)) open[name]!(attributes);
+    onopentag(tag, { href, rel = '', name = '', content }) {
+      if (++nesting > MAX_NESTING) parser.pause();
+      inTitle = tag === 'title' && title === '';
+      if (tag === 'base') base ??= href;
+      if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
+      if (tag === 'a' && href && !/\bnofollow\b/i.test(rel) && hrefs.length < MAX_LINKS) hrefs.push(href);
     },
-    ontext: (text) => {
-      if (inTitle && title !== null && title.length < TITLE_CHARS * 2) title += text;
+    ontext(text) {
+      if (inTitle) title += text;
     },
-    onclosetag: (name) => {
-      depth--;
-      if (name === 'title') inTitle = false;
-      if (name === 'svg' && inSvg > 0) inSvg--;
+    onclosetag() {
+      nesting--;
+      inTitle = false;
     },
   });
-  try {
-    parser.end(decodeHtml(body, charset));
-  } catch (error) {
-    // The part before the error is used.
-    if (!(error instanceof TooDeep)) throw error;
-  }
+  parser.end(decode(body, type));
 
-  const from = (base === null ? null : normaliseUrl(base, url)) ?? url;
-  const links = new Set<string>();
-  if (!nofollow) {
-    for (const href of hrefs) {
-      const link = normaliseUrl(href, from);
-      if (link !== null && link !== url) links.add(link);
-    }
-  }
-  const text = (title as string | null)?.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) ?? '';
+  // `max-image-preview: none` forbids neither. A header that names another crawler counts for this one, too.
+  const words = directives.toLowerCase().replace(/preview:\s*none/g, '');
+  const from = normaliseUrl(base ?? url, url) ?? url;
+  const links = /\b(nofollow|none)\b/.test(words) ? [] : hrefs.flatMap((href) => normaliseUrl(href, from) ?? []);
   return {
-    title: text === '' ? null : text,
-    links: [...links],
-    canonical: canonical === null ? null : normaliseUrl(canonical, from),
-    robots: { noindex, nofollow },
+    title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
+    links: [...new Set(links)],
   };
 }
 
-class TooDeep extends Error {}
-
-const words = (text: string | undefined): readonly string[] => (text ?? '').toLowerCase().split(/\s+/);
-
-/**
- * Decodes a page. The encoding comes from the byte order mark, the header, or the page itself, in this order. The
- * default is UTF-8 (https://encoding.spec.whatwg.org/,
- * https://html.spec.whatwg.org/#determining-the-character-encoding).
- */
-function decodeHtml(body: Buffer, charset: string | null): string {
-  const label = markOf(body) ?? charset ?? declaredIn(body) ?? 'utf-8';
+/** The header or the first 1,024 bytes name the encoding. The default is UTF-8. */
+function decode(body: Buffer, type: string): string {
   try {
-    return new TextDecoder(label).decode(body);
+    const charset = /charset=["']?([\w-]+)/i.exec(`${type} ${body.toString('latin1', 0, 1024)}`)?.[1];
+    return new TextDecoder(charset).decode(body);
   } catch {
-    return new TextDecoder('utf-8').decode(body);
+    return body.toString();
   }
-}
-
-function markOf(body: Buffer): string | null {
-  if (body[0] === 0xef && body[1] === 0xbb && body[2] === 0xbf) return 'utf-8';
-  if (body[0] === 0xff && body[1] === 0xfe) return 'utf-16le';
-  if (body[0] === 0xfe && body[1] === 0xff) return 'utf-16be';
-  return null;
-}
-
-function declaredIn(body: Buffer): string | null {
-  const head = body.subarray(0, PRESCAN_BYTES).toString('latin1');
-  const label = /<meta\b[^>]*?charset\s*=\s*["']?\s*([\w-]+)/i.exec(head)?.[1]?.toLowerCase() ?? null;
-  // If the declaration can be read as ASCII, the page is not in UTF-16.
-  return label?.startsWith('utf-16') ? 'utf-8' : label;
 }

@@ -8,7 +8,7 @@
  */
 
 /** The longest message id. Longer URLs are usually traps. */
-export const URL_BYTES = 2048;
+const URL_BYTES = 2048;
 /** The longest host name. A topic has 255 bytes, and needs room for a port and a prefix. The DNS would allow 253. */
 const HOST_CHARS = 230;
 /** The most segments in a path. The crawler Heritrix allows 20, but some documentation is deeper. */
@@ -67,12 +67,6 @@ function normaliseQuery(search: string): string {
     .filter((part) => part !== '' && !TRACKING.test(part));
   return kept.length === 0 ? '' : `?${kept.join('&')}`;
 }
-
-/** The host of a normalised URL, with its port if that is not the default. Politeness applies to each host. */
-export const hostOf = (url: string): string => new URL(url).host;
-
-/** Scheme, host and port. Each origin has its own robots.txt. */
-export const originOf = (url: string): string => new URL(url).origin;
 
 /**
  * Whether a URL is probably one of endless generated ones. It has too many segments, or a group of one to three

@@ -3,7 +3,6 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { HttpFrontier } from '../../crawler-example/frontier-http.ts';
 import { Client, type ClientOptions, keyFromEnvironment, QueueError } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
 import { eventually, startServer } from '../http/support/server.ts';
@@ -95,19 +94,4 @@ it('over its rate a client waits, and goes on', async () => {
   const publishers = [1, 2, 3, 4].map(() => client.publisher());
   await Promise.all(publishers.map((publisher, nth) => publisher.publish('a', nth)));
   await eventually(() => server.queue.status().ready === 4);
-});
-
-it('the crawler shows its key', async () => {
-  const { server } = await startWithKeys();
-  const { key } = await server.newKey({ prefixes: ['crawl/'] });
-  const frontier = (shown: string | null): HttpFrontier => {
-    const made = new HttpFrontier({ server: server.url, key: shown, prefix: 'crawl/', patienceMs: 0 });
-    onTestFinished(() => made.close());
-    return made;
-  };
-  await expect(frontier(null).counts()).rejects.toMatchObject({ code: 'unauthenticated' });
-  await frontier(key).configure('a.example', { maxInFlight: 1 });
-  await frontier(key).enqueue('a.example', [{ payload: 1 }]);
-  expect(await frontier(key).lease({})).toMatchObject([{ topic: 'a.example' }]);
-  expect(await frontier(key).counts()).toMatchObject({ leased: 1 });
 });

@@ -1,6 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { addressFault, parseHostsFile, parseResolveRule } from '../../crawler-example/address-guard.ts';
-import { newFetcher, serve, site, type Web } from './support/web.ts';
+import { Agent, request } from 'undici';
+import { describe, expect, it } from 'vitest';
+import { addressFault, guardedConnector } from '../../crawler-example/address-guard.ts';
+import { newGet } from '../../crawler-example/fetch.ts';
+import { serve, site } from './support/web.ts';
 
 describe('addressFault', () => {
   it.each([
@@ -61,36 +63,7 @@ describe('addressFault', () => {
   });
 });
 
-describe('resolve rules', () => {
-  it('are read', () => {
-    expect(parseResolveRule('*.Docs.test:127.0.0.1')).toEqual({ host: '*.docs.test', address: '127.0.0.1' });
-    expect(parseResolveRule('a.test:::1')).toEqual({ host: 'a.test', address: '::1' });
-    expect(parseHostsFile('# none\n127.0.0.1 a b # c\n\n::1\tc')).toEqual([
-      { host: 'a', address: '127.0.0.1' },
-      { host: 'b', address: '127.0.0.1' },
-      { host: 'c', address: '::1' },
-    ]);
-    for (const text of ['', 'a', 'a:', ':1.2.3.4', 'a:b', 'a:127.1', 'a:80:1.2.3.4']) {
-      expect(() => parseResolveRule(text)).toThrow('for example');
-    }
-  });
-});
-
 describe('a guarded fetch', () => {
-  const ALL = { maxBytes: 1_000, over: 'refuse', keep: () => true } as const;
-  let web: Web;
-  beforeAll(async () => {
-    web = await serve(site({ '/': { body: 'secret' } }));
-  });
-  afterAll(() => web.close());
-
-  const get = async (host: string, addresses: readonly string[] = ['127.0.0.1'], allowPrivate = false) => {
-    const fetcher = newFetcher({ allowPrivate, addressesOf: async () => addresses, connectTimeoutMs: 500 });
-    const got = await fetcher.get(`http://${host}:${web.port}/`, ALL);
-    await fetcher.close();
-    return got;
-  };
-
   it.each([
     '127.0.0.1',
     '127.1',
@@ -101,44 +74,27 @@ describe('a guarded fetch', () => {
     '[::1]',
     '0.0.0.0',
     '[::]',
+    'localhost',
   ])('does not reach %s', async (host) => {
-    expect(await get(new URL(`http://${host}/`).hostname)).toMatchObject({ kind: 'refused' });
-    expect(web.asked).toEqual([]);
+    const { port, asked } = await serve(site({}));
+    for (const scheme of ['http', 'https']) {
+      await expect(newGet({})(`${scheme}://${host}:${port}/`)).rejects.toMatchObject({ remedy: 'none' });
+    }
+    expect(asked).toEqual([]);
   });
 
-  it('does not reach a name that resolves to a private address', async () => {
-    expect(await get('inner.example.org')).toMatchObject({
-      kind: 'refused',
-      reason: 'address refused: 127.0.0.1 is loopback',
-    });
-    expect(await get('inner.example.org', ['::ffff:7f00:1'])).toMatchObject({ kind: 'refused' });
+  it('checks all addresses of a name, anew for each connection', async () => {
+    const { port, asked } = await serve(site({}));
+    const answers = [['93.184.216.34', '127.0.0.1'], ['127.0.0.2']];
+    const connect = guardedConnector(false, async () => answers.shift()!.map((address) => ({ address, family: 4 })));
+    const dispatcher = new Agent({ connect });
+    await expect(request(`http://a.test:${port}/`, { dispatcher })).rejects.toThrow('127.0.0.1 is loopback');
+    await expect(request(`http://a.test:${port}/`, { dispatcher })).rejects.toThrow('127.0.0.2 is loopback');
+    expect(asked).toEqual([]);
   });
 
-  it('does not reach a name of which one address is private', async () => {
-    expect(await get('mixed.example.org', ['93.184.216.34', '127.0.0.1'])).toMatchObject({ kind: 'refused' });
-    expect(web.asked).toEqual([]);
-  });
-
-  it('asks anew at each connection, so that a name which turns private gains nothing', async () => {
-    const answers = [['127.0.0.1'], ['10.0.0.1']];
-    let asked = 0;
-    const fetcher = newFetcher({ allowPrivate: false, addressesOf: async () => answers[asked++] ?? [] });
-    const url = `http://rebind.example.org:${web.port}/`;
-    expect(await fetcher.get(url, ALL)).toMatchObject({ kind: 'refused' });
-    expect(await fetcher.get(url, ALL)).toMatchObject({ kind: 'refused', reason: expect.stringContaining('10.0.0.1') });
-    expect(asked).toBe(2);
-    await fetcher.close();
-  });
-
-  it('reaches them where it is allowed, names answered from rules too', async () => {
-    expect(await get('inner.example.org', ['127.0.0.1'], true)).toMatchObject({ kind: 'response', status: 200 });
-    const fetcher = newFetcher({ resolve: [parseResolveRule('*.docs.test:127.0.0.1')] });
-    expect(await fetcher.get(`http://a.b.docs.test:${web.port}/`, ALL)).toMatchObject({ kind: 'response' });
-    await fetcher.close();
-    expect(web.asked.map(({ host }) => host)).toEqual([`inner.example.org:${web.port}`, `a.b.docs.test:${web.port}`]);
-  });
-
-  it('says when a name has no address', async () => {
-    expect(await get('none.example.org', [])).toEqual({ kind: 'network', reason: 'ENOTFOUND', retry: true });
+  it('reports a failed lookup', async () => {
+    const dispatcher = new Agent({ connect: guardedConnector(false, () => Promise.reject(new Error('ENOTFOUND'))) });
+    await expect(request('http://a.test/', { dispatcher })).rejects.toThrow('ENOTFOUND');
   });
 });

@@ -1,12 +1,10 @@
-import { afterEach, describe, expect, it } from 'vitest';
-import type { Fetcher } from '../../crawler-example/fetch.ts';
+import { describe, expect, it } from 'vitest';
+import { newGet } from '../../crawler-example/fetch.ts';
 import { Pages } from '../../crawler-example/pages.ts';
-import { parseRobots, Robots } from '../../crawler-example/robots.ts';
-import { newFetcher, send, serve, type Web } from './support/web.ts';
+import { fetchRobots, parseRobots } from '../../crawler-example/robots.ts';
+import { send, serve } from './support/web.ts';
 
-const TOKEN = 'ebbmark-crawler';
-const allows = (text: string, path: string): boolean =>
-  parseRobots('http://a.org', text, TOKEN).allows(`http://a.org${path}`);
+const allows = (text: string, path: string): boolean => parseRobots('http://a.org', text).allows(`http://a.org${path}`);
 
 describe('parseRobots', () => {
   it.each<[string, string, boolean]>([
@@ -45,18 +43,12 @@ describe('parseRobots', () => {
     expect(allows(text, path)).toBe(expected);
   });
 
-  it('reads delay and sitemaps', () => {
-    const rules = parseRobots(
-      'http://a.org',
-      'Sitemap: http://a.org/s.xml\nUser-agent: *\nCrawl-delay: 1.5\nsitemap: /t.xml',
-      TOKEN,
-    );
-    expect(rules.crawlDelayMs).toBe(1_500);
-    expect(rules.sitemaps).toEqual(['http://a.org/s.xml', '/t.xml']);
+  it('reads the delay', () => {
     const delay = (value: string): number | null =>
-      parseRobots('http://a.org', `User-agent: *\nCrawl-delay: ${value}`, TOKEN).crawlDelayMs;
+      parseRobots('http://a.org', `User-agent: *\nCrawl-delay: ${value}`).crawlDelayMs;
+    expect(delay('1.5')).toBe(1_500);
     expect([delay('0'), delay('-1'), delay('x'), delay('1e9')]).toEqual([null, null, null, 3_600_000]);
-    expect(parseRobots('http://a.org', 'User-agent: b\nCrawl-delay: 9', TOKEN).crawlDelayMs).toBeNull();
+    expect(parseRobots('http://a.org', 'User-agent: b\nCrawl-delay: 9').crawlDelayMs).toBeNull();
   });
 
   it('keeps away where the rules are too costly to judge by', () => {
@@ -64,118 +56,43 @@ describe('parseRobots', () => {
   });
 });
 
-describe('Robots', () => {
-  const open: { close(): unknown }[] = [];
-  afterEach(async () => {
-    for (const it of open.splice(0)) await it.close();
-  });
-
-  let now = Date.parse('2026-01-01');
-  const HOUR = 3_600_000;
-  const newRobots = (pages = new Pages(':memory:')) => {
-    const fetcher: Fetcher = newFetcher({
-      headersTimeoutMs: 300,
-      resolve: [{ host: '*.test', address: '127.0.0.1' }],
-    });
-    open.push(fetcher);
-    return new Robots(pages, fetcher, { token: TOKEN, retryMs: 1_000, tries: 3, now: () => now });
-  };
-  const web = async (...args: Parameters<typeof serve>): Promise<Web> => {
-    const it = await serve(...args);
-    open.unshift(it);
-    return it;
-  };
-  const { signal } = new AbortController();
-
-  it('is fetched once an origin and day, also for workers that ask at the same time, and over restarts', async () => {
-    const { origin, asked } = await web((_, r) => send(r, { body: 'User-agent: *\nDisallow: /x' }));
-    const pages = new Pages(':memory:');
-    const robots = newRobots(pages);
-    const answers = await Promise.all([1, 2, 3].map(() => robots.answer(`${origin}/x`, signal)));
-    for (const it of answers) expect(it.kind === 'rules' && it.rules.allows(`${origin}/x`)).toBe(false);
-    expect(await newRobots(pages).answer(`${origin}/y`, signal)).toMatchObject({ kind: 'rules', fetched: false });
-    expect(asked).toHaveLength(1);
-    now += 25 * HOUR;
-    expect(await robots.answer(`${origin}/y`, signal)).toMatchObject({ kind: 'rules', fetched: true });
-    expect(asked).toHaveLength(2);
-  });
+describe('fetchRobots', () => {
+  const get = newGet({ allowPrivate: true });
 
   it.each([401, 403, 404, 410])('%d means that all is allowed', async (status) => {
-    const { origin } = await web((_, r) => send(r, { status, body: 'User-agent: *\nDisallow: /' }));
-    const answer = await newRobots().answer(`${origin}/x`, signal);
-    expect(answer.kind === 'rules' && answer.rules.allows(`${origin}/x`)).toBe(true);
+    const { origin } = await serve((_, r) => send(r, { status, body: 'User-agent: *\nDisallow: /' }));
+    expect(await fetchRobots(get, origin)).toBe('');
   });
 
-  it.each([500, 503, 429, 0])('%d means that nothing is allowed for now, then for a day', async (status) => {
-    const { origin, asked } = await web((request, r) => {
-      if (status === 0) request.socket.destroy();
-      else send(r, { status });
-    });
-    const robots = newRobots();
-    expect(await robots.answer(`${origin}/x`, signal)).toEqual({ kind: 'later', retryAt: now + 1_000 });
-    expect(await robots.answer(`${origin}/x`, signal)).toEqual({ kind: 'later', retryAt: now + 1_000 });
-    expect(asked).toHaveLength(1);
-    now += 1_000;
-    expect(await robots.answer(`${origin}/x`, signal)).toEqual({ kind: 'later', retryAt: now + 2_000 });
-    now += 2_000;
-    expect(await robots.answer(`${origin}/x`, signal)).toMatchObject({ kind: 'never' });
-    now += 25 * HOUR;
-    expect(await robots.answer(`${origin}/x`, signal)).toEqual({ kind: 'later', retryAt: now + 1_000 });
+  it.each([500, 503, 429, 0])('%d means that nothing is allowed for now', async (status) => {
+    const { origin } = await serve((request, r) => (status === 0 ? request.socket.destroy() : send(r, { status })));
+    await expect(fetchRobots(get, origin)).rejects.toMatchObject({ remedy: 'pause-host' });
   });
 
   it('waits as long as it is asked to', async () => {
-    const { origin } = await web((_, r) => send(r, { status: 503, headers: { 'retry-after': '90' } }));
-    expect(await newRobots().answer(`${origin}/x`, signal)).toMatchObject({ kind: 'later' });
+    const { origin } = await serve((_, r) => send(r, { status: 503, headers: { 'retry-after': '90' } }));
+    await expect(fetchRobots(get, origin)).rejects.toMatchObject({ retryAfterMs: 90_000 });
   });
 
-  it('uses an old copy while a new one cannot be had', async () => {
-    let status = 200;
-    const { origin } = await web((_, r) => send(r, { status, body: 'User-agent: *\nDisallow: /x' }));
-    const robots = newRobots();
-    await robots.answer(`${origin}/x`, signal);
-    status = 500;
-    now += 25 * HOUR;
-    const answer = await robots.answer(`${origin}/x`, signal);
-    expect(answer.kind === 'rules' && [answer.rules.allows(`${origin}/x`), answer.rules.allows(`${origin}/y`)]).toEqual(
-      [false, true],
-    );
-    now += 31 * 24 * HOUR;
-    expect(await robots.answer(`${origin}/x`, signal)).toMatchObject({ kind: 'later' });
-  });
-
-  it('follows five redirects, to other hosts too, and takes a sixth for no file', async () => {
+  it('follows five redirects, and takes a sixth for no file', async () => {
     let hops = 5;
-    // Each hop on the other of two host names.
-    const { port } = await web((request, r) => {
-      const n = Number(/\d+/.exec(request.url ?? '')?.[0] ?? 0);
-      const next = `http://${n % 2 === 0 ? 'b' : 'a'}.test:${port}/${n + 1}`;
-      if (n < hops) send(r, { status: 301, headers: { location: next } });
-      else send(r, { body: 'User-agent: *\nDisallow: /' });
-    });
-    const a = `http://a.test:${port}/x`;
-    const five = await newRobots().answer(a, signal);
-    expect(five.kind === 'rules' && five.rules.allows(a)).toBe(false);
+    const { origin } = await serve((_, r) =>
+      send(r, hops-- > 0 ? { status: 301, headers: { location: '/r' } } : { body: 'rules' }),
+    );
+    expect(await fetchRobots(get, origin)).toBe('rules');
     hops = 6;
-    const six = await newRobots().answer(a, signal);
-    expect(six.kind === 'rules' && six.rules.allows(a)).toBe(true);
+    expect(await fetchRobots(get, origin)).toBe('');
   });
 
   it('reads the first 500 KiB', async () => {
-    const body = `User-agent: *\nDisallow: /x\n${'#'.repeat(600 * 1024)}\nDisallow: /y`;
-    const { origin } = await web((_, r) => send(r, { body }));
-    const answer = await newRobots().answer(`${origin}/x`, signal);
-    expect(answer.kind === 'rules' && [answer.rules.allows(`${origin}/x`), answer.rules.allows(`${origin}/y`)]).toEqual(
-      [false, true],
-    );
+    const { origin } = await serve((_, r) => send(r, { body: '#'.repeat(600 * 1024) }));
+    expect(await fetchRobots(get, origin)).toHaveLength(500 * 1024);
   });
+});
 
-  it('says never where the address is off limits', async () => {
-    const fetcher = newFetcher({ allowPrivate: false });
-    open.push(fetcher);
-    const robots = new Robots(new Pages(':memory:'), fetcher, { token: TOKEN, retryMs: 1, tries: 3, now: () => now });
-    expect(await robots.answer('http://127.0.0.1:1/x', signal)).toEqual({
-      kind: 'never',
-      reason: 'address refused: 127.0.0.1 is loopback',
-    });
-  });
+it('a copy of robots.txt is kept for a day', () => {
+  const pages = new Pages(':memory:');
+  pages.saveRobots('http://a.org', 'rules');
+  const after = (hours: number) => pages.robots('http://a.org', Date.now() + hours * 3_600_000);
+  expect([after(23), after(25)]).toEqual(['rules', undefined]);
 });

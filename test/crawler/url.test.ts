@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { hostOf, isTrap, normaliseUrl, originOf } from '../../crawler-example/url.ts';
+import { isTrap, normaliseUrl } from '../../crawler-example/url.ts';
 
 describe('normaliseUrl', () => {
   const BASE = 'http://docs.example.org/a/b/page.html?x=1';
@@ -73,12 +73,6 @@ describe('normaliseUrl', () => {
       }),
       { numRuns: 2_000 },
     );
-  });
-
-  it('tells host and origin', () => {
-    expect(hostOf('https://a.org/x')).toBe('a.org');
-    expect(hostOf('http://a.org:8080/x')).toBe('a.org:8080');
-    expect(originOf('https://a.org/x')).toBe('https://a.org');
   });
 });
 

@@ -1,7 +1,7 @@
 /** A real HTTP server on loopback that answers by a function and remembers what it was asked. */
 import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { Fetcher, type FetcherOptions } from '../../../crawler-example/fetch.ts';
+import { onTestFinished } from 'vitest';
 
 export interface Web {
   /** Of loopback, without a slash at its end. */
@@ -11,9 +11,9 @@ export interface Web {
   readonly asked: readonly { readonly host: string; readonly path: string; readonly at: number }[];
   /** How often a path was asked for, over all hosts. */
   count(path: string): number;
-  close(): Promise<void>;
 }
 
+/** The server ends with its test. */
 export async function serve(listener: RequestListener): Promise<Web> {
   const asked: { host: string; path: string; at: number }[] = [];
   const server = createServer((request, response) => {
@@ -22,17 +22,13 @@ export async function serve(listener: RequestListener): Promise<Web> {
     listener(request, response);
   });
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+  onTestFinished(() => server.close().closeAllConnections());
   const { port } = server.address() as AddressInfo;
   return {
     origin: `http://127.0.0.1:${port}`,
     port,
     asked,
     count: (path) => asked.filter((request) => request.path === path).length,
-    close: () =>
-      new Promise((resolve) => {
-        server.close(() => resolve());
-        server.closeAllConnections();
-      }),
   };
 }
 
@@ -60,16 +56,3 @@ export function send(response: ServerResponse, { status = 200, headers = {}, bod
 export const links = (...hrefs: readonly string[]): Answer => ({
   body: `<!doctype html><title>t</title>${hrefs.map((href) => `<a href="${href}">x</a>`).join(' ')}`,
 });
-
-/** A fetcher for loopback. */
-export const newFetcher = (options: Partial<FetcherOptions> = {}): Fetcher =>
-  new Fetcher({
-    userAgent: 'ebbmark-crawler/0.1 (+test)',
-    headersTimeoutMs: 5_000,
-    totalTimeoutMs: 10_000,
-    connectTimeoutMs: 5_000,
-    connections: 4,
-    allowPrivate: true,
-    resolve: [],
-    ...options,
-  });

@@ -1,12 +1,13 @@
 /**
- * A real documentation tree from outside the project, served on loopback under twenty host names: each file belongs to
+ * A real documentation tree from outside the project, served on loopback on twenty ports, which count as hosts: each file belongs to
  * the host that a hash of its name picks, and links in pages are rewritten to lead there.
  *
  * Nothing here is shared with the crawler, neither code nor library.
  */
 import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:http';
+import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -92,7 +93,6 @@ export function reachable(dir: string): ReadonlySet<string> {
 }
 
 export interface DocsSite {
-  readonly port: number;
   urlOf(file: string): string;
   /** Pages served so far. */
   readonly served: () => number;
@@ -105,12 +105,11 @@ export async function serveDocs(dir: string): Promise<DocsSite> {
   const cache = new Map<string, Buffer>();
   let served = 0;
   let waiting: { readonly count: number; readonly then: () => void }[] = [];
-  const server = createServer((request, response) => {
+  const answer: RequestListener = (request, response) => {
     const file = decodeURIComponent((request.url ?? '/').slice(1));
-    const host = /^h(\d+)\.docs\.test:/.exec(request.headers.host ?? '')?.[1];
     if (!/^[\w.-]+\.html$/.test(file) || !existsSync(join(dir, file))) {
       response.writeHead(404).end();
-    } else if (Number(host) !== hostNumber(file)) {
+    } else if (request.socket.localPort !== portOf(file)) {
       response.writeHead(301, { location: urlOf(file) }).end();
     } else {
       served++;
@@ -120,10 +119,11 @@ export async function serveDocs(dir: string): Promise<DocsSite> {
       cache.set(file, body);
       response.writeHead(200, { 'content-type': 'text/html; charset=utf-8', 'content-length': body.length }).end(body);
     }
-  });
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const { port } = server.address() as AddressInfo;
-  const urlOf = (file: string): string => `http://h${hostNumber(file)}.docs.test:${port}/${file}`;
+  };
+  const servers = Array.from({ length: HOSTS }, () => createServer(answer).listen(0, '127.0.0.1'));
+  await Promise.all(servers.map((server) => once(server, 'listening')));
+  const portOf = (file: string): number => (servers[hostNumber(file)]!.address() as AddressInfo).port;
+  const urlOf = (file: string): string => `http://127.0.0.1:${portOf(file)}/${file}`;
   // Every tenth link is left as it is, so that it leads to its file only by way of a redirect.
   const rewrite = (html: string): Buffer => {
     let n = 0;
@@ -134,14 +134,11 @@ export async function serveDocs(dir: string): Promise<DocsSite> {
     );
   };
   return {
-    port,
     urlOf,
     served: () => served,
     onServed: (count, then) => waiting.push({ count, then }),
-    close: () =>
-      new Promise((resolve) => {
-        server.close(() => resolve());
-        server.closeAllConnections();
-      }),
+    close: async () => {
+      for (const server of servers) server.close().closeAllConnections();
+    },
   };
 }
