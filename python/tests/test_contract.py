@@ -13,15 +13,21 @@ from ebbmark import AsyncPublisher, Client, Publisher
 sys.path.append(str(Path(__file__).parent.parent / "tools"))
 import wire_types
 
-CALLS = {"enqueue": "Publisher.publish", "getTask": "PublishedTask.result", "lease": "Subscriber", "settle": "Task"}
+CALLS = {
+    "enqueue": "Publisher.publish",
+    "getTask": "PublishedTask.result",
+    "lease": "Subscriber",
+    "presence": "Subscriber",
+    "settle": "Task",
+}
 """Operations that the client makes."""
 ELSEWHERE = """
     listTasks cancelTask rescheduleTask listTopics getTopic configureTopic purgeTopic
     listSchedules getSchedule setSchedule deleteSchedule getCursors getWhy pauseTopic resumeTopic redriveTopic
     createKey listKeys revokeKey getBackup health ready metrics errors status getMe
-    surveyTopics surveyDeadLetters listWorkers listServers getHistory presence
+    surveyTopics surveyDeadLetters listWorkers listServers getHistory
 """.split()
-"""Operations for people, their tools, and the client for Node.js, which cannot extend leases while a handler blocks."""
+"""Operations for people and their tools."""
 IN_PYTHON = {
     "payloadBase64": "payload",
     "messageId": "message_id",
@@ -57,4 +63,8 @@ def test_each_field_has_a_parameter(server: Server) -> None:
     assert {IN_PYTHON.get(name, name) for name in task} == set(publish) - {"self", "topic"}
     assert inspect.signature(AsyncPublisher.publish).parameters.keys() == publish.keys()
     subscriber = inspect.signature(Client.subscriber).parameters
-    assert {IN_PYTHON.get(name, name) for name in set(lease) - CLIENT_S_OWN} == set(subscriber) - {"self", "prefetch"}
+    assert {IN_PYTHON.get(name, name) for name in set(lease) - CLIENT_S_OWN} == set(subscriber) - {
+        "self",
+        "prefetch",
+        "return_after",
+    }

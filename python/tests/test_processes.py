@@ -9,6 +9,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
@@ -37,6 +38,52 @@ def test_a_worker_that_is_killed_loses_no_task(client: Client, server: Server, t
         assert task.attempt == 2
         task.success("by another worker")
         assert published.result() == "by another worker"
+
+
+STAYS = """
+subscriber = client.subscriber(topic, lease_time=3600, return_after=1, worker="one-name")
+task = subscriber.next_task()
+if os.fork() == 0:
+    own = subscriber.next_task()
+    own.save_progress("begun")
+    print("ready")
+sys.stdin.read()
+"""
+
+
+def test_only_the_task_of_a_killed_worker_returns_early(client: Client, server: Server, topic: str) -> None:
+    for payload in ("of the parent", "of its child"):
+        client.publisher().publish(topic, payload)
+    with running(START + STAYS, server.url, topic) as worker:
+        assert worker.line() == "ready"
+        worker.process.kill()
+        killed_at = time.monotonic()
+        task = client.subscriber(topic).next_task(timeout=PATIENCE)
+        assert time.monotonic() - killed_at > 0.9
+        assert (task.payload, task.attempt) == ("of the parent", 2)
+        task.success()
+        assert Counter(one["state"] for one in server.tasks(topic)) == {"done": 1, "leased": 1}
+
+
+def test_a_worker_that_reconnects_in_time_keeps_its_task(server: Server, topic: str) -> None:
+    with closing(Proxy(server.port)) as proxy, Client(proxy.url) as client:
+        client.publisher().publish(topic, 1)
+        task = client.subscriber(topic, lease_time=3600, return_after=2).next_task()
+        task.save_progress("begun")
+        proxy.cut()
+        time.sleep(3)  # Nothing must happen, so there is no signal to wait for.
+        assert [one["state"] for one in server.tasks(topic)] == ["leased"]
+        task.success()
+
+
+def test_the_connection_ends_with_its_subscriber() -> None:
+    with server_of_its_own() as server, Client(server.url) as client:
+        client.publisher().publish("a", 1)
+        subscriber = client.subscriber("a", return_after=1)
+        subscriber.next_task().success()
+        before = server.connections()
+        del subscriber
+        eventually(lambda: server.connections() < before)
 
 
 WAITS = """

@@ -42,9 +42,12 @@ class AsyncClient(base.BaseClient):
         priorities: Sequence[int] | None = None,
         order: Order | None = None,
         worker: str | None = None,
+        return_after: Duration | None = None,
     ) -> AsyncSubscriber:
         """See `Client.subscriber`."""
-        return AsyncSubscriber(self, topics, lease_time, prefetch, max_per_topic, priorities, order, worker)
+        return AsyncSubscriber(
+            self, topics, lease_time, prefetch, max_per_topic, priorities, order, worker, return_after
+        )
 
     def task(self, topic: str, id: str) -> AsyncPublishedTask:
         """See `Client.task`."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 import ssl
 from collections.abc import Generator, Sequence
 from concurrent.futures import Future
@@ -150,6 +149,7 @@ class BaseSubscriber:
         priorities: Sequence[int] | None,
         order: Order | None,
         worker: str | None,
+        return_after: Duration | None,
     ) -> None:
         self._client = client
         names = [topics] if isinstance(topics, str) else list(topics)
@@ -162,11 +162,14 @@ class BaseSubscriber:
             maxPerTopic=max_per_topic,
             priorities=None if priorities is None else list(priorities),
             order=order,
-            worker=worker or f"{socket.gethostname()}:{os.getpid()}"[-128:],
         )
         # An extension has to reach the server before the lease ends, even if the server takes as long as it may.
         lead = min(client._options.timeout + 1, lease_seconds / 2)
-        self._options = LeaseOptions(fields, lease_seconds, lead, _count(prefetch, "prefetch", 0))
+        return_after_ms = milliseconds(return_after, "return_after")
+        if return_after_ms is not None and not 100 <= return_after_ms <= 12 * 3_600_000:
+            raise invalid("return_after", repr(return_after), "from 0.1 seconds to 12 hours", "5")
+        prefetch = _count(prefetch, "prefetch", 0)
+        self._options = LeaseOptions(fields, lease_seconds, lead, prefetch, worker, return_after_ms)
         self._leasing: Leasing | None = None
 
     def _use(self) -> Leasing:
@@ -195,6 +198,7 @@ class BaseSubscriber:
         leasing = getattr(self, "_leasing", None)
         if leasing is not None and not leasing.core.engine.is_of_parent:
             leasing.core.engine.submit(leasing.give_back)
+            leasing.core.engine.submit(leasing.presence.stop)
 
     def _give_back(self) -> None:
         leasing = self._use()

@@ -43,6 +43,7 @@ class Client(base.BaseClient):
         priorities: Sequence[int] | None = None,
         order: Order | None = None,
         worker: str | None = None,
+        return_after: Duration | None = None,
     ) -> Subscriber:
         """Takes tasks of these topics.
 
@@ -54,8 +55,10 @@ class Client(base.BaseClient):
         priorities: leases only tasks of these priorities.
         order: `fair` goes round the topics; `priority` takes the highest priority of all topics first.
         worker: names this worker in the history of its tasks; its host and process without one.
+        return_after: if this process dies or is disconnected for so many seconds, the server takes back its tasks, and
+            their attempts count. Without it, they return when their leases end.
         """
-        return Subscriber(self, topics, lease_time, prefetch, max_per_topic, priorities, order, worker)
+        return Subscriber(self, topics, lease_time, prefetch, max_per_topic, priorities, order, worker, return_after)
 
     def task(self, topic: str, id: str) -> PublishedTask:
         """A task that any process has published, to wait for its result."""

@@ -21,6 +21,7 @@ from ._errors import (
 from ._json import encode, encode_fields
 from ._link import pause_after, rest
 from ._log import log
+from ._presence import Presence
 
 if TYPE_CHECKING:
     from . import _wire as wire
@@ -36,11 +37,13 @@ _BEATS = 8
 
 class LeaseOptions(NamedTuple):
     fields: bytes
-    """Of each lease call: all but `max` and `waitMs`, as JSON, each followed by a comma."""
+    """Of each lease call: all but `worker`, `max` and `waitMs`, as JSON, each followed by a comma."""
     lease_seconds: float
     lead_seconds: float
     """How long before its end a lease is extended."""
     prefetch: int
+    worker: str | None
+    return_after_ms: int | None
 
 
 class Held:
@@ -74,6 +77,8 @@ class Leasing:
     def __init__(self, core: Core, options: LeaseOptions) -> None:
         self.held: set[Held] = set()
         self.core = core
+        self.presence = Presence(core, options.worker, options.return_after_ms)
+        self._fields = options.fields + encode_fields(worker=self.presence.worker)
         self._options = options
         self._loop = core.loop
         self._takers: deque[Future[Held]] = deque()
@@ -138,6 +143,7 @@ class Leasing:
             self.release(held)
 
     def close(self) -> None:
+        self.presence.stop()
         self.give_back()
         for held in [held for held in self.held if not held.is_settled]:
             self.drop(held, "the worker closed its client before it settled the task")
@@ -155,6 +161,7 @@ class Leasing:
         self._is_due = False
         takers = sum(not taker.cancelled() for taker in self._takers)
         if takers > 0 and not self.core.is_draining:
+            self.presence.start()
             wanted = takers + self._options.prefetch - len(self._ahead)
             self._stop = self._loop.create_future()
             self._run(self._call(min(wanted, MOST_TASKS), self._stop))
@@ -162,7 +169,7 @@ class Leasing:
     async def _call(self, most: int, stop: asyncio.Future[None]) -> None:
         core = self.core
         core.hold()
-        body = b'{%s"max":%d,"waitMs":%d}' % (self._options.fields, most, _WAIT_SECONDS * 1000)
+        body = b'{%s"max":%d,"waitMs":%d}' % (self._fields, most, _WAIT_SECONDS * 1000)
         asked_at = self._loop.time()
         error: Exception | None = None
         try:
@@ -196,7 +203,7 @@ class Leasing:
         async with self._polling:
             if not self._ahead and not self.core.is_draining:
                 self.core.subscribers.add(self)
-                body = b'{%s"max":%d,"waitMs":0}' % (self._options.fields, most)
+                body = b'{%s"max":%d,"waitMs":0}' % (self._fields, most)
                 answer: dict[str, list[wire.LeasedTask]] = await self.core.link.call(
                     lambda: self.core.request("POST", "/v1/leases", body), retry_for=self.core.retry_for
                 )

@@ -1,0 +1,51 @@
+"""Keeps a connection open, by which the server notices the death of a worker before its leases end."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import socket
+from typing import TYPE_CHECKING
+
+from ._errors import EbbmarkError, is_refusal
+from ._json import encode
+from ._log import log
+
+if TYPE_CHECKING:
+    from ._core import Core
+
+_CONNECTION_SECONDS = 86_400.0
+_LONG_GONE_SECONDS = 10.0
+"""A disconnected worker connects again after at most a third of this."""
+
+
+class Presence:
+    def __init__(self, core: Core, worker: str | None, return_after_ms: int | None) -> None:
+        self.worker = worker or f"{socket.gethostname()}:{os.getpid()}"[-120:]
+        if return_after_ms is not None:
+            # The server ends all leases of a name. Forked children and restarted containers must not share one.
+            self.worker += f"/{os.urandom(3).hex()}"
+        self._core = core
+        self._return_after_ms = return_after_ms
+        self._staying: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        if self._return_after_ms is not None and self._staying is None:
+            self._staying = self._core.loop.create_task(self._stay(self._return_after_ms))
+
+    def stop(self) -> None:
+        if self._staying is not None:
+            self._staying.cancel()
+
+    async def _stay(self, return_after_ms: int) -> None:
+        body = encode({"worker": self.worker, "returnAfterMs": return_after_ms}, "worker")
+        while True:
+            try:
+                await self._core.request("POST", "/v1/leases/presence", body, _CONNECTION_SECONDS)
+            except EbbmarkError as error:
+                if is_refusal(error):
+                    log.warning("failed to stay connected: %s; return_after has no effect", error)
+                    return
+            # The pauses of `Link` could outlast `return_after`.
+            await asyncio.sleep(min(return_after_ms / 1000, _LONG_GONE_SECONDS) * random.uniform(0.1, 0.3))
