@@ -87,6 +87,27 @@ def test_a_start_request_is_repeated_after_an_error_or_a_redirect(topic: str, st
         assert [path for path, _, _ in site.fetched] == ["/", "/1"]
 
 
+VARIANTS = """
+        for changes in ({}, {"method": "HEAD"}, {"body": b"1"}, {"dont_filter": True}, {"headers": {"a": "1"}}):
+            yield response.follow("/1", self.ignore, **changes)
+
+    def ignore(self, response): ...
+
+
+class ByHeader:
+    def fingerprint(self, request):
+        return scrapy.utils.request.fingerprint(request, include_headers=["a"])
+"""
+
+
+@pytest.mark.parametrize(("settings", "count"), [([], 5), (["REQUEST_FINGERPRINTER_CLASS=quotes.ByHeader"], 6)])
+def test_one_url_can_have_several_requests(topic: str, settings: list[str], count: int) -> None:
+    with site_of({"/": [], "/1": []}):
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + VARIANTS)
+        with crawling(topic, "DOWNLOAD_DELAY=0", "RETRY_ENABLED=0", *settings) as crawler:
+            assert f"'scheduler/dequeued/ebbmark': {count}," in log_of(crawler)
+
+
 def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
     count, lease_seconds = 16, 5 if is_long else 2
     pages = [f"/{number}" for number in range(count)]
@@ -113,14 +134,14 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
 def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, server: Server, topic: str) -> None:
     frontier = Frontier(client, topic)
     server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}] * 100})
-    feed = Feed(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None)
+    feed = Feed(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None, frontier.core.engine.submit)
     link: Future[Any] = Future()
     feed.add(link, print)
     for _ in range(65):
         feed.done(eventually(feed.take))
     frontier.core.engine.start(frontier.counts()).result()  # The client's thread has caught up.
     assert Counter(task["state"] for task in server.tasks(f"{topic}/a")) == {"leased": 65, "ready": 35}
-    frontier.core.engine.submit(link.set_result, {"deduplicated": False})
+    frontier.core.engine.submit(link.set_result, {"id": "1", "deduplicated": False})
     eventually(feed.take)
 
 
@@ -160,11 +181,12 @@ def test_requests_that_json_cannot_hold(request_: Request) -> None:
         Form(Shop()).write(request_)
 
 
-def test_such_requests_stay_in_memory(topic: str) -> None:
+@pytest.mark.parametrize("value", ["object()", "'x' * 1_100_000"])
+def test_requests_that_the_server_cannot_hold_stay_in_memory(topic: str, value: str) -> None:
     pages = ["/1", "/2"]
     with site_of({"/": pages, "/1": [], "/2": []}) as site:
         Path("quotes.py").write_text(
-            Path("quotes.py").read_text().replace("a[href^='/']\"", "a[href^='/']\", meta={'lock': object()}")
+            Path("quotes.py").read_text().replace("a[href^='/']\"", f"a[href^='/']\", meta=dict(a={value})")
         )
         with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
             log = log_of(crawler)

@@ -45,7 +45,15 @@ class Engine:
 
     def submit(self, function: Callable[..., object], *arguments: Any) -> None:
         """Has the engine's thread call the function. Takes no lock, so a signal handler may call this."""
+        self.post(function, *arguments)
+        self.wake()
+
+    def post(self, function: Callable[..., object], *arguments: Any) -> None:
+        """Like `submit`, but the call may wait until the next `wake`."""
         self._inbox.append((function, arguments))
+
+    def wake(self) -> None:
+        """Makes a system call, in which the caller may lose the GIL and its core for milliseconds."""
         if not self._is_woken:
             self._is_woken = True
             try:

@@ -19,7 +19,7 @@ from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, inval
 from ._json import encode_fields
 from ._leasing import Held, Leasing
 from ._log import log
-from ._publishing import OnDuplicate, publish
+from ._publishing import OnDuplicate, publish, refusal_of
 
 if TYPE_CHECKING:
     from . import _wire as wire
@@ -92,6 +92,7 @@ class Frontier:
         message_id: str | None,
         priority: int,
         on_duplicate: OnDuplicate | None = None,
+        submit: Callable[..., None] | None = None,
     ) -> Future[wire.Enqueued]:
         """Publishes a request."""
         return publish(
@@ -106,6 +107,7 @@ class Frontier:
             ttl=None,
             max_attempts=None,
             on_duplicate=on_duplicate,
+            submit=submit,
         )
 
     async def counts(self) -> dict[str, int]:
@@ -130,10 +132,20 @@ class Feed:
     crawler.
     """
 
-    def __init__(self, frontier: Frontier, subscriber: BaseSubscriber, ahead: int, wake: Callable[[], None]) -> None:
-        """Wake: called on the engine's thread when the crawler may have something to do."""
-        self.is_over = False
-        """Whether no crawler has anything left to do."""
+    def __init__(
+        self,
+        frontier: Frontier,
+        subscriber: BaseSubscriber,
+        ahead: int,
+        wake: Callable[[], None],
+        submit: Callable[..., None],
+    ) -> None:
+        """Wake: called on the engine's thread when the crawler may have something to do.
+
+        submit: passes a call to the engine's thread, as `Engine.submit` does.
+        """
+        self.is_drained = False
+        """Whether the server has no requests left."""
         self.error: BaseException | None = None
         """Why no further request will arrive."""
         self.duplicates = 0
@@ -144,6 +156,7 @@ class Feed:
         self._leasing: Leasing = subscriber._use()
         self._ahead = ahead
         self._wake = wake
+        self._submit = submit
         self._arrived: deque[Held] = deque()
         self._turns: dict[str, deque[Held]] = {}
         """What has arrived, by topic. The crawler's thread alone uses this."""
@@ -151,7 +164,10 @@ class Feed:
         self._wanted = 0
         """Requests that the crawler has room for, and that have no taker yet."""
         self._is_taking = False
+        self._offered = 0
+        """Requests that the crawler has added."""
         self._added = 0
+        """Those of them that have reached the engine's thread."""
         self._adding: dict[int, Future[wire.Enqueued]] = {}
         """Publishes on their way, by their number, the oldest first."""
         self._done: deque[tuple[int, Held]] = deque()
@@ -161,19 +177,24 @@ class Feed:
 
     # ── called by the crawler, on its own thread ────────────────────────────────────────────────────────────────────
 
+    @property
+    def is_over(self) -> bool:
+        """Whether no crawler has anything left to do."""
+        return self._added == self._offered and self.is_drained
+
     def add(self, answer: Future[wire.Enqueued], refused: Callable[[BaseException], None]) -> None:
         """Takes note of a request that `Frontier.add` publishes.
 
         refused: gets the error, on the engine's thread, if the server does not take the request.
         """
-        self.is_over = False
-        self._core.engine.submit(self._add, answer, refused)
+        self._offered += 1
+        self._submit(self._add, answer, refused)
 
     def take(self) -> Held | None:
         """A request to work on, if one has arrived. The hosts take turns."""
         if not self._is_taking:
             self._is_taking = True
-            self._core.engine.submit(self._take, self._ahead)
+            self._submit(self._take, self._ahead)
         while self._arrived:
             held = self._arrived.popleft()
             self._turns.setdefault(held.task["topic"], deque()).append(held)
@@ -184,22 +205,22 @@ class Feed:
         held = waiting.popleft()
         if waiting:
             self._turns[topic] = waiting
-        self._core.engine.submit(self._take, 1)
+        self._submit(self._take, 1)
         return held
 
     def done(self, held: Held) -> None:
-        self._core.engine.submit(self._finish, held)
+        self._submit(self._finish, held)
 
     def give_up(self, held: Held, reason: str) -> None:
         """No further attempt would help: the request goes to the dead letters."""
         fields = encode_fields(reason=reason[:1000], dead=True)
-        self._core.engine.submit(self._leasing.settle, held, "nack", fields, _to_report())
+        self._submit(self._leasing.settle, held, "nack", fields, _to_report())
 
     def watch(self) -> None:
         """Finds out when the crawl is over, and wakes the crawler then."""
         if not self._is_watching:
             self._is_watching = True
-            self._core.engine.start(self._watch())
+            self._submit(lambda: self._core.engine.start(self._watch()))
 
     # ── on the engine's thread ──────────────────────────────────────────────────────────────────────────────────────
 
@@ -232,7 +253,7 @@ class Feed:
         error = taker.exception()
         if error is None:
             self._changes += 1
-            self.is_over = False
+            self.is_drained = False
             self._arrived.append(taker.result())
         elif not isinstance(error, (ClientClosedError, ClientDrainingError)):
             self.error = error
@@ -240,12 +261,13 @@ class Feed:
 
     def _add(self, answer: Future[wire.Enqueued], refused: Callable[[BaseException], None]) -> None:
         self._changes += 1
+        self.is_drained = False
         self._added += 1
         number = self._added
         self._adding[number] = answer
 
         def added(_: object) -> None:
-            error = answer.exception()
+            error = answer.exception() or refusal_of(answer.result())
             if not isinstance(error, ClientClosedError):
                 del self._adding[number]
             if error is not None:
@@ -274,7 +296,7 @@ class Feed:
                 if await self._frontier.is_drained(_WAIT_SECONDS) and is_quiet and changes == self._changes:
                     break
                 await asyncio.sleep(_PAUSE_SECONDS)
-            self.is_over = True
+            self.is_drained = True
         except EbbmarkError as error:
             if not isinstance(error, ClientClosedError):
                 log.warning("failed to find out whether the crawl is over: %s", error)

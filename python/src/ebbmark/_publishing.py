@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 from uuid import uuid4
 
 from ._batcher import Item, answer_to_come
-from ._errors import invalid, queue_error
+from ._errors import QueueError, invalid, queue_error
 from ._json import encode_content, encode_fields, milliseconds, timestamp
 
 if TYPE_CHECKING:
@@ -37,9 +37,9 @@ def publish(
     ttl: Duration | None,
     max_attempts: int | None,
     on_duplicate: OnDuplicate | None,
-    through: Callable[[str, bool, Item[wire.Enqueued]], None] | None = None,
+    submit: Callable[..., None] | None = None,
 ) -> Future[wire.Enqueued]:
-    """Through: what the engine's thread does with the item, if not `core.publish`."""
+    """Submit: passes the task to the engine's thread, in place of `Engine.submit`."""
     if not isinstance(topic, str) or not topic or topic.endswith("*"):
         raise invalid("topic", repr(topic), "the name of one topic", '"mail/welcome"')
     fields = encode_fields(
@@ -55,12 +55,17 @@ def publish(
     )
     may_repeat = on_duplicate != "again" or message_id is None
     item: Item[wire.Enqueued] = Item("", b"{%s%s}" % (fields, encode_content("payload", payload)), answer_to_come())
-    core.engine.submit(through or core.publish, topic, may_repeat, item)
+    (submit or core.engine.submit)(core.publish, topic, may_repeat, item)
     return item.answer
+
+
+def refusal_of(answer: wire.Enqueued) -> QueueError | None:
+    return queue_error(answer.get("code", "internal"), answer.get("detail", "")) if answer["id"] is None else None
 
 
 def id_of(answer: wire.Enqueued) -> str:
     """Raises the error of a task that the server refused."""
-    if answer["id"] is None:
-        raise queue_error(answer.get("code", "internal"), answer.get("detail", ""))
+    if error := refusal_of(answer):
+        raise error
+    assert answer["id"] is not None
     return answer["id"]

@@ -4,6 +4,7 @@ Left out, with the reason:
 - The classes without `reopen`. They ask for an order among requests that are still on their way to the server.
 - `TestMigration`, `TestIncompatibility`, `TestIntegrationWithDownloaderAwareInMemory` and the functions at the end of
   `test_scheduler.py`. They test queue classes and settings of Scrapy's own scheduler.
+- The other classes of `test_scheduler_base.py`. They test the abstract class and two sample schedulers of that file.
 """
 
 import time
@@ -33,6 +34,7 @@ class Patient(Scheduler):
     def has_pending_requests(self):
         while self._request is None and super().has_pending_requests():
             self._request = super().next_request()
+            self._flush()  # The tests never let the event loop turn.
             time.sleep(0.001)
         return self._request is not None
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from bisect import bisect_right
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
@@ -17,8 +17,9 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, cast
 
 from scrapy.core.scheduler import BaseScheduler
-from scrapy.utils.asyncio import is_asyncio_available
+from scrapy.utils.asyncio import call_later, is_asyncio_available
 from scrapy.utils.httpobj import urlparse_cached
+from scrapy.utils.request import RequestFingerprinter
 from twisted.internet.defer import Deferred
 
 from .._client import Client
@@ -52,8 +53,9 @@ class Scheduler(BaseScheduler):
         """A heap of requests that have no JSON text, or that the server refused."""
         self._refused: deque[tuple[Request, BaseException]] = deque()
         self._working: dict[Request, Held | None] = {}
-        self._seen: dict[str, None] = {}
-        """Ids of the latest requests, so that most duplicates need no call."""
+        self._seen: OrderedDict[str, None] = OrderedDict()
+        """Keys of the latest requests, so that most duplicates need no call."""
+        self._is_gathering = False
         self._has_worked = False
         self._has_warned = False
         self._is_waiting = False
@@ -79,7 +81,7 @@ class Scheduler(BaseScheduler):
         subscriber = self._client.subscriber(
             f"{self._frontier.prefix}*", lease_time=settings.getfloat("EBBMARK_LEASE_TIME", 30.0)
         )
-        self._feed = Feed(self._frontier, subscriber, settings.getint("CONCURRENT_REQUESTS"), self._wake)
+        self._feed = Feed(self._frontier, subscriber, settings.getint("CONCURRENT_REQUESTS"), self._wake, self._submit)
         return self._deferred(self._begin())
 
     def close(self, reason: str) -> Deferred[None]:
@@ -89,6 +91,7 @@ class Scheduler(BaseScheduler):
                 self._name,
                 self._frontier.prefix,
             )
+        self._flush()
         return self._deferred(self._end())
 
     async def _begin(self) -> None:
@@ -102,7 +105,7 @@ class Scheduler(BaseScheduler):
         }
         try:
             await self._frontier.set_limits(limits_for(delay, most), hosts)
-            self._feed.is_over = await self._frontier.is_drained()
+            self._feed.is_drained = await self._frontier.is_drained()
         except EbbmarkError:
             await self._client._use().close()
             raise
@@ -117,18 +120,20 @@ class Scheduler(BaseScheduler):
     # ── called by Scrapy's engine ───────────────────────────────────────────────────────────────────────────────────
 
     def enqueue_request(self, request: Request) -> bool:
-        message_id = self._id_of(request)
-        if message_id is not None:
-            if message_id in self._seen:
+        key = self._key_of(request)
+        if key is not None:
+            if key in self._seen:
                 self._count("dupefilter/filtered")
                 return False
-            self._seen[message_id] = None
+            self._seen[key] = None
             if len(self._seen) > _SEEN:
-                del self._seen[next(iter(self._seen))]
+                self._seen.popitem(last=False)
         try:
             host = request.meta.get("download_slot") or urlparse_cached(request).hostname or "-"
             priority = bisect_right(_PRIORITIES, request.priority)
-            answer = self._frontier.add(host, self._form.write(request), message_id=message_id, priority=priority)
+            answer = self._frontier.add(
+                host, self._form.write(request), message_id=self._id_of(request), priority=priority, submit=self._submit
+            )
         except (NoJson, EbbmarkError) as error:
             self._keep(request, error)
         else:
@@ -185,6 +190,29 @@ class Scheduler(BaseScheduler):
     def _finish_requests(self) -> None:
         for request in [request for request in self._working if request not in self._slot.inprogress]:
             self.finish_request(request)
+
+    def _submit(self, function: Callable[..., object], *arguments: object) -> None:
+        """Passes a call to the client's thread, and wakes that thread once for each turn of Scrapy's event loop.
+
+        That halves the calls to the server. Longer waits save more calls, but leave Scrapy without requests.
+        """
+        self._frontier.core.engine.post(function, *arguments)
+        if not self._is_gathering:
+            self._is_gathering = True
+            call_later(0, self._flush)
+
+    def _flush(self) -> None:
+        self._is_gathering = False
+        self._frontier.core.engine.wake()
+
+    def _key_of(self, request: Request) -> str | None:
+        """Requests with the same key are duplicates. Most links are, and their fingerprints took 7% of a crawl."""
+        is_link = request.method == "GET" and not (
+            request.body or request.dont_filter or "verbatim_url" in request.meta
+        )
+        if is_link and type(self.crawler.request_fingerprinter) is RequestFingerprinter:
+            return request.url.partition("#")[0]
+        return self._id_of(request)
 
     def _id_of(self, request: Request) -> str | None:
         fingerprint = self.crawler.request_fingerprinter
