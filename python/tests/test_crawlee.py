@@ -92,6 +92,17 @@ def test_a_request_from_first_to_last(in_queue: Callable[..., None]) -> None:
     in_queue(use)
 
 
+def test_a_refused_request_is_reported_as_unprocessed(server: Server) -> None:
+    async def add() -> None:
+        queue = await EbbmarkStorageClient(server.url).create_rq_client(name="refused")
+        large = Request.from_url("http://a.example/large", user_data={"a": "x" * 1_100_000})
+        response = await queue.add_batch_of_requests([large, Request.from_url("http://a.example/")])
+        assert [request.url for request in response.unprocessed_requests] == [large.url]
+        assert len(response.processed_requests) == 1
+
+    asyncio.run(add())
+
+
 def test_requests_in_front(in_queue: Callable[..., None]) -> None:
     async def use(queue: RequestQueue) -> None:
         await queue.add_requests([f"http://a.example/{name}" for name in "abc"])

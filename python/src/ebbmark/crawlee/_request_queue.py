@@ -24,6 +24,7 @@ from .._engine import awaited
 from .._errors import LeaseLostError, QueueError
 from .._json import encode_content, encode_fields
 from .._log import log
+from .._publishing import refusal_of
 
 if TYPE_CHECKING:
     from .._async_client import AsyncSubscriber
@@ -72,8 +73,9 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
         response = AddRequestsResponse(processed_requests=[], unprocessed_requests=[])
         for request, answer in zip(requests, answers, strict=True):
-            if isinstance(answer, QueueError):
-                log.warning("failed to add %s: %s", request.url, answer)
+            error = answer if isinstance(answer, BaseException) else refusal_of(answer)
+            if isinstance(error, QueueError):
+                log.warning("failed to add %s: %s", request.url, error)
                 response.unprocessed_requests.append(
                     UnprocessedRequest(unique_key=request.unique_key, url=request.url, method=request.method)
                 )
