@@ -92,7 +92,11 @@ export function Action({ children, roles = ['admin'], run, ask, typed, kind }: A
         {children}
       </button>
       {ask && (
-        <dialog ref={dialog} aria-label={typeof children === 'string' ? children : 'Confirm'}>
+        <dialog
+          ref={dialog}
+          onClose={() => setText('')}
+          aria-label={typeof children === 'string' ? children : 'Confirm'}
+        >
           <form
             onSubmit={(event) => {
               event.preventDefault();
@@ -102,7 +106,9 @@ export function Action({ children, roles = ['admin'], run, ask, typed, kind }: A
             <div class="ask">{ask}</div>
             {typed !== undefined && (
               <label>
-                Type <b>{typed}</b> to go on
+                <span>
+                  Type <b>{typed}</b> to confirm
+                </span>
                 <input value={text} autocomplete="off" onInput={({ currentTarget }) => setText(currentTarget.value)} />
               </label>
             )}

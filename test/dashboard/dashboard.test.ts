@@ -117,9 +117,40 @@ describe('an operator', () => {
     await page.getByRole('row', { name: 'teapot' }).getByRole('button', { name: 'Redrive 1' }).click();
     const dialog = page.getByRole('dialog');
     expect(await dialog.textContent()).toContain('Give 1 task of broken another try');
+    expect(await dialog.evaluate((box) => box.scrollWidth - box.clientWidth), 'hidden width').toBe(0);
     await dialog.getByRole('button', { name: 'Redrive 1' }).click();
     await page.getByText('1 task is ready again.').waitFor();
     expect(await scene.queue.topic('broken')).toMatchObject({ counts: { ready: 1, dead: 1 } });
+  });
+
+  it('redrives all dead letters below a prefix, and types the prefix if there are many', async () => {
+    for (const topic of ['hooks/a', 'hooks/b']) {
+      await scene.queue.enqueue(
+        topic,
+        Array.from({ length: 501 }, (_, payload) => ({ payload })),
+      );
+      while ((await scene.queue.topic(topic)).counts.ready > 0) {
+        const leased = await scene.queue.lease({ topics: [topic], max: 501 });
+        await scene.queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true })) });
+      }
+    }
+    const page = await open('#/topics?prefix=hooks%2F');
+    await page.getByRole('button', { name: 'Redrive 1,002 dead letters' }).click();
+    await page.getByRole('dialog').getByLabel('Type hooks/* to confirm').fill('hooks/*');
+    await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
+    await page.getByText('Redrove 1,002 dead letters of hooks/*.').waitFor();
+    expect(await scene.queue.topic('hooks/b')).toMatchObject({ counts: { ready: 501, dead: 0 } });
+  });
+
+  it('is offered no purge of a folder before its own counts have arrived', async () => {
+    const page = await open('#/topics');
+    await page.getByRole('button', { name: 'Pause…' }).waitFor();
+    await page.route(/prefix=mail/, () => {});
+    await Promise.all([
+      page.waitForRequest(/prefix=mail/),
+      page.getByRole('link', { name: 'mail/', exact: true }).click(),
+    ]);
+    expect(await page.getByRole('button', { name: 'Purge…' }).count()).toBe(0);
   });
 
   it('pauses all topics below a prefix after being told how many that are, and resumes them on the page of one', async () => {

@@ -51,6 +51,8 @@ async function shootPages({ url, key, topic, fail }: LiveScene, path: string): P
   for (const name of ['topics', 'dead', 'workers', 'schedules', 'server']) await visit(name, `#/${name}`);
   if (topic !== undefined) {
     await visit('topic', `#/topics/${encodeURIComponent(topic)}`);
+    await page.getByRole('button', { name: 'Purge…' }).click();
+    await shoot(page, `${path}-dialog`);
     await visit('task', (await page.locator('.why li a, tbody a.name').first().getAttribute('href'))!);
   }
   await visit('overview', '#/');

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, TopicCounts } from '../../queue/api.ts';
 import { call, path } from '../api.ts';
-import { Action, count } from '../parts.tsx';
+import { Action, count, counted } from '../parts.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
 
@@ -34,7 +34,7 @@ export function Redrive({ topic, dead }: { readonly topic: string; readonly dead
   const run = async (): Promise<string> => {
     const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), {});
     const rest = refused.length === 0 ? '' : ` ${count(refused.length)} stay: ${refused[0]!.detail}`;
-    return `${count(redriven)} tasks of ${topic} are ready again.${rest}`;
+    return `Redrove ${letters(redriven)} of ${topic}.${rest}`;
   };
   const ask = (
     <p>
@@ -42,16 +42,16 @@ export function Redrive({ topic, dead }: { readonly topic: string; readonly dead
     </p>
   );
   return (
-    <Action run={run} ask={ask}>
+    <Action run={run} ask={ask} typed={dead > MANY ? topic : undefined}>
       Redrive {letters(dead)}
     </Action>
   );
 }
 
-const letters = (dead: number): string => `${count(dead)} dead letter${dead === 1 ? '' : 's'}`;
+const letters = (dead: number): string => counted(dead, 'dead letter');
 
-/** More tasks than this are purged only if the name of the topic is typed. */
-const MANY = 1_000;
+/** The user must type the name of the topic to purge or redrive more tasks than this. */
+export const MANY = 1_000;
 
 export function Purge(props: { readonly topic: string; readonly counts: TopicCounts; readonly of?: string }) {
   const { topic, counts, of = null } = props;

@@ -1,7 +1,7 @@
 /** Shows the progress of each priority of a topic: settled, leased and ready tasks. */
 import type { PriorityCursors, TopicCursors } from '../../queue/api.ts';
 import { path, useLive } from '../api.ts';
-import { Ago, brief, Count, count, counted } from '../parts.tsx';
+import { brief, Count, count, counted } from '../parts.tsx';
 import { rate, useRates } from '../rates.ts';
 import { toTask } from '../route.ts';
 

@@ -4,6 +4,7 @@ import type { LetterGroup, LetterSurvey, RedriveResult } from '../../queue/api.t
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, count, MeContext, Missing, useReach } from '../parts.tsx';
 import { toTask, toTopic } from '../route.ts';
+import { MANY } from './change.tsx';
 
 export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
@@ -93,7 +94,7 @@ function Redrive(props: { readonly below: string; readonly group: LetterGroup; r
     </p>
   );
   return (
-    <Action run={run} ask={ask}>
+    <Action run={run} ask={ask} typed={group.count > MANY ? below : undefined}>
       Redrive {count(group.count)}
     </Action>
   );

@@ -4,7 +4,7 @@ import type { Obstacle, SurveyOrder, TopicCounts, TopicInfo, TopicPage, TopicSur
 import { path, useLive, withQuery } from '../api.ts';
 import { brief, COUNTED, Count, count, Missing, size, TopicLink, useReach, useSight } from '../parts.tsx';
 import { to, toFolder } from '../route.ts';
-import { Pause, Purge, Resume } from './change.tsx';
+import { Pause, Purge, Redrive, Resume } from './change.tsx';
 import { Settings } from './settings.tsx';
 
 const SORTS: readonly (readonly [SurveyOrder | 'name', string])[] = [
@@ -42,7 +42,8 @@ export function Topics({ query }: { readonly query: URLSearchParams }) {
       ))}
     </nav>
   );
-  if (sort !== 'name') return <Sorted prefix={prefix} sort={sort} title={title} tabs={tabs} />;
+  // The key drops the counts of the last prefix, so no dialog shows them for this prefix.
+  if (sort !== 'name') return <Sorted key={prefix} prefix={prefix} sort={sort} title={title} tabs={tabs} />;
   return (
     <>
       {title}
@@ -181,17 +182,18 @@ function All(props: {
           ask={
             <p>
               Pause {prefix === '' ? <b>all topics</b> : <b>{below}</b>}? Workers get none of the {count(counts.ready)}{' '}
-              ready tasks of {topics}, and none of later topics that begin so.
+              ready tasks of {topics}. New topics with this prefix are paused too.
             </p>
           }
         />
       )}
       {counts.dead > 0 && (
         <a class="button" href={to(['dead'], { prefix })}>
-          {count(counts.dead)} dead {counts.dead === 1 ? 'letter' : 'letters'}
+          Show dead letters
         </a>
       )}
-      {/* Nobody purges all there is by accident. */}
+      {prefix !== '' && counts.dead > 0 && <Redrive topic={below} dead={counts.dead} />}
+      {/* No button purges the whole queue. */}
       {prefix !== '' && counts.ready + counts.delayed > 0 && (
         <Purge topic={below} counts={counts} of={`${topics}, all of ${below}`} />
       )}
