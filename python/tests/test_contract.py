@@ -22,7 +22,7 @@ CALLS = {
 }
 """Operations that the client makes."""
 ELSEWHERE = """
-    listTasks cancelTask rescheduleTask listTopics getTopic configureTopic purgeTopic
+    listTasks cancelTask cancelTasks rescheduleTask listTopics getTopic configureTopic purgeTopic
     listSchedules getSchedule setSchedule deleteSchedule getCursors getWhy pauseTopic resumeTopic redriveTopic
     createKey listKeys revokeKey getBackup health ready metrics errors status getMe
     surveyTopics surveyDeadLetters listWorkers listServers getHistory

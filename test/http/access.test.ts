@@ -194,6 +194,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
   getWhy: { ...OBSERVE, right: 200, call: about('why'), outside: NO_TOPIC },
   pauseTopic: { ...ADMIN, right: 200, call: about('pause', {}), outside: FORBIDDEN },
   resumeTopic: { ...ADMIN, right: 200, call: about('resume', {}), outside: FORBIDDEN },
+  cancelTasks: { ...ADMIN, right: 200, call: about('cancel', { ids: ['x'] }), outside: FORBIDDEN },
   redriveTopic: { ...ADMIN, right: 200, call: about('redrive', {}), outside: FORBIDDEN },
   surveyTopics: {
     ...OBSERVE,

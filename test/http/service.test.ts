@@ -151,6 +151,7 @@ describe('/docs', () => {
         'POST /v1/admin/topics/{topic}/pause',
         'POST /v1/admin/topics/{topic}/resume',
         'POST /v1/admin/topics/{topic}/redrive',
+        'POST /v1/admin/topics/{topic}/cancel',
         'POST /v1/admin/keys',
         'GET /v1/admin/keys',
         'DELETE /v1/admin/keys/{id}',

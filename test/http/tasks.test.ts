@@ -280,6 +280,20 @@ describe('GET /v1/topics/{topic}/tasks', () => {
   });
 });
 
+it('cancels many tasks by their ids, and lists the refused ids', async () => {
+  const [first, second] = await server.enqueue('c0', { payload: 1 }, { payload: 2 }, { payload: 3 });
+  const { json } = await server.post('/v1/admin/topics/c0/cancel?reason=old', { ids: [first, 'x', second, first] });
+  expect(json).toMatchObject({
+    cancelled: 2,
+    refused: [
+      { id: 'x', code: 'task-not-found' },
+      { id: first, code: 'task-settled' },
+    ],
+  });
+  expect((await server.get(taskPath('c0', second!))).json).toMatchObject({ state: 'cancelled', reason: 'old' });
+  expect(await server.lease('c0', { max: 3 })).toMatchObject([{ payload: 3 }]);
+});
+
 describe('DELETE and PATCH /v1/topics/{topic}/tasks/{id}', () => {
   it('cancels a task that waits, once', async () => {
     const [id] = await server.enqueue('c1', { payload: 1 });

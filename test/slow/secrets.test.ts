@@ -80,6 +80,7 @@ const RIGHT_BODIES: Readonly<Record<string, unknown>> = {
   pauseTopic: {},
   resumeTopic: {},
   redriveTopic: {},
+  cancelTasks: { ids: ['x'] },
   presence: { worker: 'secrets', returnAfterMs: 1_000 },
   setSchedule: {
     topic: 'secrets',

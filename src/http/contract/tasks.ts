@@ -221,6 +221,24 @@ export const TaskQuery = Strict({
   ),
 });
 
+export const CancelBody = Strict(
+  {
+    ids: Type.Array(Type.String({ minLength: 1, maxLength: 8192 }), {
+      minItems: 1,
+      maxItems: 100,
+      description: 'The ids of the tasks to cancel.',
+    }),
+  },
+  { examples: [{ ids: ['01MANZGSAAVEYXWTQ4DHEJ000N.5.1'] }] },
+);
+
+export const CancelAnswer = Strict({
+  cancelled: Count(),
+  refused: Type.Array(Strict({ id: Type.String(), code: Type.String(), detail: Type.String() }), {
+    description: 'Tasks that do not exist, or were settled already.',
+  }),
+});
+
 export const CancelQuery = Strict({
   reason: Type.Optional(
     Type.String({

@@ -7,6 +7,8 @@ import type { App, Surroundings } from '../app.ts';
 import { Ref } from '../contract/schema.ts';
 import { NoQuery } from '../contract/service.ts';
 import {
+  CancelAnswer,
+  CancelBody,
   CancelQuery,
   EnqueueAnswer,
   EnqueueBody,
@@ -152,6 +154,32 @@ export function taskRoutes(app: App, { waits }: Surroundings): void {
     },
   );
 
+  app.post(
+    '/v1/admin/topics/:topic/cancel',
+    {
+      schema: {
+        operationId: 'cancelTasks',
+        summary: 'Cancel up to 100 tasks by their ids',
+        description: 'A failed call may have cancelled some of the tasks. The caller can safely repeat it.',
+        tags: ['admin'],
+        params: TopicParams,
+        querystring: CancelQuery,
+        body: CancelBody,
+        response: { 200: CancelAnswer },
+      },
+      config: { access: { roles: ['admin'] }, docs: { codes: ['topic-invalid', 'outcome-unknown'] } },
+    },
+    async ({ caller, params, query, body }) => {
+      const cancel = (id: string) =>
+        caller.queue.cancel(params.topic, id, query.reason).then(
+          () => [],
+          (error: unknown) => [refusalOf(id, error)],
+        );
+      const refused = (await Promise.all(body.ids.map(cancel))).flat();
+      return { cancelled: body.ids.length - refused.length, refused };
+    },
+  );
+
   app.patch(
     '/v1/topics/:topic/tasks/:id',
     {
@@ -174,6 +202,12 @@ export function taskRoutes(app: App, { waits }: Surroundings): void {
       return toWire(await request.caller.queue.reschedule(topic, id, request.body));
     },
   );
+}
+
+/** @throws the error, unless it concerns only this task */
+function refusalOf(id: string, error: unknown) {
+  if (!(error instanceof QueueError) || (error.code !== 'task-not-found' && error.code !== 'task-settled')) throw error;
+  return { id, code: error.code, detail: error.message };
 }
 
 /** If all tasks of a call are refused with one of these codes, the call has the same code. */
