@@ -61,7 +61,7 @@ async function shootPages({ url, key, topic, fail }: LiveScene, path: string): P
 
 async function shootForReadme({ url, topic }: LiveScene): Promise<void> {
   const { page } = await openPage(browser, `${url}/ui/#/topics/${encodeURIComponent(topic!)}`, {
-    viewport: { width: 1000, height: 560 },
+    viewport: { width: 1000, height: 590 },
     deviceScaleFactor: 1.5,
   });
   // Rates are known from the second answer on.

@@ -1,5 +1,6 @@
 /** Servers with running workers, for pictures of the dashboard. */
 import { setTimeout as wait } from 'node:timers/promises';
+import type { HttpQueue } from '../../../src/client/http-queue.ts';
 import type { Queue } from '../../../src/queue/api.ts';
 import { kill, startServer, untilEven, untilReady } from '../../slow/faults/support/servers.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
@@ -16,10 +17,7 @@ export interface LiveScene {
 }
 
 /** Runs three workers that enqueue a new task for each finished one. One task in fifty fails. @returns their stop */
-export function startWorkers(
-  queue: Pick<Queue, 'lease' | 'settle' | 'enqueue'>,
-  topics: readonly string[],
-): () => Promise<void> {
+export function startWorkers(queue: Queue | HttpQueue, topics: readonly string[]): () => Promise<void> {
   let [isRunning, finished] = [true, 0];
   const work = async (worker: string): Promise<void> => {
     const tasks = await queue.lease({ topics, max: 5, worker });

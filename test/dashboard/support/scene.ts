@@ -1,4 +1,5 @@
 /** A server in the middle of its work: a crawl of many hosts, mails, a topic that is stuck, dead letters, schedules. */
+import type { HttpQueue } from '../../../src/client/http-queue.ts';
 import { createServer } from '../../../src/http/server.ts';
 import { openLocalQueue } from '../../../src/open.ts';
 import type { Queue } from '../../../src/queue/api.ts';
@@ -35,7 +36,7 @@ export const startScene = (hosts: number, agoMs = 0) =>
     { agoMs },
   );
 
-export async function addCrawl(queue: Pick<Queue, 'enqueue'>, hosts: number): Promise<void> {
+export async function addCrawl(queue: Queue | HttpQueue, hosts: number): Promise<void> {
   const pages = (host: number): { payload: { url: string } }[] =>
     Array.from({ length: 1 + (host % 7) }, (_, nth) => ({ payload: { url: `https://host-${host}.example/${nth}` } }));
   for (let host = 0; host < hosts; host += 500) {
