@@ -3,6 +3,7 @@
 Left out, with the reason:
 - `test_fanout`. A publisher would have to know the queues that other processes have bound to the exchange.
 - `BaseEventLoop`. Ebbmark's transport waits for messages in a thread of its own, and needs no event loop of kombu's.
+- `BaseFailover`. kombu takes the transport of an alternate address from its scheme, and `http` names no transport.
 """
 
 import os
