@@ -142,7 +142,7 @@ export class Engine {
     }
   }
 
-  /** Like `execute`, for a decision that may bring large content. The store can write that before the commit. */
+  /** Like `execute`, but the store may write large content first. Settlements cannot wait for that: their leases would end. */
   executeWithContent<A>(decide: () => A): Promise<A> {
     return this.execute(() => {
       const answer = decide();
@@ -186,6 +186,8 @@ export class Engine {
 
   /** Sends all changes to the store at once, so that a read sees them. */
   send(): void {
+    // An undone decision leaves logs to write. They must not be written after their shard was given away.
+    if (this.state.hasChanged) void this.#joinCommit();
     this.#commit();
   }
 

@@ -175,6 +175,18 @@ export function pointerOf(state: State, task: AnyTask): MessageRow | null {
   return row?.uid === uid ? row : null;
 }
 
+/** Loads the message rows of many tasks with one read. @throws Missing */
+export function needPointers(state: State, tasks: readonly AnyTask[]): void {
+  const some = tasks.filter(({ messageId, taskId }) => messageId !== null || taskId !== null);
+  state.need(
+    'message',
+    some.map(({ topic, uid, messageId }) => ({
+      topic,
+      key: messageId === null ? uidKey(uid) : messageIdKey(messageId),
+    })),
+  );
+}
+
 function settlePointer(state: State, task: AnyTask, now: number): void {
   const pointer = pointerOf(state, task);
   if (pointer === null) return;

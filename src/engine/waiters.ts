@@ -68,7 +68,7 @@ export class Waiters {
     let left = ready;
     for (const waiter of this.of(topic.name)) {
       if (left <= 0) break;
-      if (!topic.hasReady(waiter.request.tiers)) continue;
+      if (this.#woken.has(waiter) || !topic.hasReady(waiter.request.tiers)) continue;
       left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);
       this.wake(waiter);
     }

@@ -1,3 +1,13 @@
+/**
+ * Cancels all tasks that wait in a topic, or in all topics below a prefix.
+ *
+ * Each task remembers the era of its topic, which is the number of purges so far. The first commit of a purge raises the era.
+ * From then on, workers get no task of an earlier era. The tasks themselves are cancelled in steps, so that other calls get
+ * their turn. If the server dies meanwhile, the next one goes on when it loads the topic.
+ *
+ * A purge can also forget message ids. Each id remembers a generation of the topic. To raise the generation frees all ids at
+ * once, however many there are.
+ */
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { end, STEP, stepsOf } from '../tasks.ts';

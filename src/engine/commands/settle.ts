@@ -15,7 +15,7 @@ import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { byOrder } from '../order.ts';
 import { changed, type State } from '../state.ts';
-import { bury, end, move, tierIn } from '../tasks.ts';
+import { bury, end, move, needPointers, tierIn } from '../tasks.ts';
 import type { Topic } from '../topics.ts';
 
 /** Reports that end a lease come last. So a position that is saved along with a nack is kept. */
@@ -60,9 +60,9 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
     });
   }
   const places = items.map(({ token }) => token.place);
-  return engine.executeWithContent(() => {
+  return engine.execute(() => {
     const now = env.now();
-    state.need('task', places);
+    needPointers(state, state.all('task', places));
     for (const item of inOrderOfTopics(state, items)) results[item.kind][item.nth] = settleOne(engine, item, now);
     return results;
   });

@@ -105,7 +105,7 @@ function readyByTier({ following }: Engine, request: CheckedLease): readonly num
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
     for (const topic of following.ring.select({ ...request, tiers: new Set([tier]) })) {
-      const count = Math.min(left, topic.log(tier).ready);
+      const count = Math.min(left, topic.settings.ordered ? topic.counts().ready : topic.log(tier).ready);
       counts[tier]! += count;
       left -= count;
       if (left === 0) break;

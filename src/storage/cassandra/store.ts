@@ -1,3 +1,10 @@
+/**
+ * The store in a Cassandra keyspace. To follow a change, read `commit` here, then `unwritten.ts`, `journal.ts` and, about a second
+ * later, `tables.ts`.
+ *
+ * Commits that wait at the same time share one record of the journal. When the record is durable, their callers get the answers.
+ * The rows go to the tables later. So if a task is settled soon, its row is written once.
+ */
 import { setImmediate, setTimeout as wait } from 'node:timers/promises';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Scanned, ScannedStore } from '../scan.ts';

@@ -31,7 +31,7 @@ describe.skipIf(database === null)('large content on Cassandra', () => {
     for (const topic of ['large', 'small']) await queue.resume(topic);
     expect(await first(queue.enqueue('large', { payload }))).toBe('small');
     const [task] = await queue.lease({ topics: ['large'], waitMs: 20_000 });
-    expect(await first(queue.settle({ ack: [{ leaseId: task!.leaseId, result }] }))).toBe('small');
+    await queue.settle({ ack: [{ leaseId: task!.leaseId, result }] });
     await queue.stop();
     const found = await (await open(store)).task('large', task!.id);
     expect([isSame(found.payload, payload), isSame(found.result, result)]).toEqual([true, true]);
