@@ -38,7 +38,7 @@ export async function crawl(queue: Queue, pages: Pages, get: Get, options: Crawl
   const client = new Client(queue, { onError: (error) => log(String(error)) });
   const publisher = client.publisher();
   const subscriber = client.subscriber(ALL_HOSTS, { leaseMs, prefetch: 0 });
-  const seedHosts = new Set(seeds.map((url) => new URL(url).hostname));
+  const seedHosts = new Set(seeds.map((url) => new URL(url).host));
   let fetches = 0;
   let fatal: unknown;
 
@@ -49,9 +49,9 @@ export async function crawl(queue: Queue, pages: Pages, get: Get, options: Crawl
 
   function follows({ url, depth, hops }: Link, from: string): boolean {
     if (depth > maxDepth || hops > MAX_HOPS || isTrap(url)) return false;
-    const { hostname } = new URL(url);
+    const { host } = new URL(url);
     // A start page may redirect to another host, such as www.example.org.
-    return options.anyHost || depth === 0 || seedHosts.has(hostname) || hostname === new URL(from).hostname;
+    return options.anyHost || depth === 0 || seedHosts.has(host) || host === new URL(from).host;
   }
 
   async function slowDown(topic: string, cooldownMs: number): Promise<void> {
