@@ -137,8 +137,9 @@ export class State {
 
   /** The rows with these keys, without those that do not exist. @throws Missing */
   all<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): readonly Rows[T][] {
-    this.need(table, keys);
-    return keys.map((key) => this.get(table, key)).filter((row) => row !== null);
+    const rows = keys.map((key) => this.peek(table, key));
+    if (rows.includes(undefined)) this.need(table, keys);
+    return rows.filter((row) => row != null);
   }
 
   /** Memory holds a task only with its topic. So the topic is loaded first, or the task would be read for ever. */

@@ -315,13 +315,14 @@ export class Unwritten {
 
 /** The changed columns of a row. Large content is replaced by the name of its rows. */
 function cellsOf({ table, parts }: Entry, before: Row | null, after: Row): Cells {
+  if (parts === null) return difference(table, before, after);
   const named: Record<string, unknown> = {};
-  for (const [column, { content, name }] of parts ?? []) {
+  for (const [column, { content, name }] of parts) {
     const isNew =
       (after as unknown as Cells)[column] === content && (before as unknown as Cells | null)?.[column] !== content;
     if (isNew) named[column] = `@${name}`;
   }
-  return difference(table, before, parts === null ? after : { ...after, ...named });
+  return difference(table, before, { ...after, ...named });
 }
 
 /** The approximate size of a change. */
