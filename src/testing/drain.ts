@@ -62,8 +62,8 @@ export class Drain {
     this.#queue = queue;
     this.#pace = pace;
     this.#handler = handler;
-    this.#topics = checkLease(options);
     this.#selectors = options.topics === undefined ? {} : { topics: options.topics };
+    this.#topics = checkLease(this.#selectors);
     this.#concurrency = optionalInteger(options.concurrency, '/concurrency', 1, LEASE_TASKS) ?? 1;
     this.#withinMs = withinMs;
     this.#patience = new Patience(pace, realMs);
