@@ -20,7 +20,7 @@ function newCrawl() {
   const dir = tempDir();
   const before = site.served();
   const flags = ['--allow-private', '--delay-ms', '0', '--lease-ms', '3000', '--concurrency', `${CONCURRENCY}`];
-  const start = () => startCrawler([site.urlOf('index.html'), '--data', dir, ...flags]);
+  const start = () => startCrawler([...site.seeds, '--data', dir, ...flags]);
   /** @returns how many pages the site has served twice */
   const finish = async (): Promise<number> => {
     expect((await start()).stdout).toContain('The crawl is complete.');

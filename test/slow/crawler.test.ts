@@ -100,7 +100,7 @@ describe('a crawl', () => {
     ['a redirect of a start page', moved, false, 1],
   ])('leaves its host or not: %s', async (_, answer, anyHost, fetches) => {
     const other = await serve(site({ '/': links('/x') }));
-    const { run } = await newCrawl(site({ '/': answer(`http://localhost:${other.port}/`) }));
+    const { run } = await newCrawl(site({ '/': answer(`${other.origin}/`) }));
     await run({ anyHost });
     expect(other.count('/x')).toBe(fetches);
   });

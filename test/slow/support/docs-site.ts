@@ -94,6 +94,8 @@ export function reachable(dir: string): ReadonlySet<string> {
 
 export interface DocsSite {
   urlOf(file: string): string;
+  /** The index page on each host. All but one of them redirect. */
+  readonly seeds: readonly string[];
   /** Pages served so far. */
   readonly served: () => number;
   /** Calls back as soon as so many pages were served, before the last of them is answered. */
@@ -135,6 +137,7 @@ export async function serveDocs(dir: string): Promise<DocsSite> {
   };
   return {
     urlOf,
+    seeds: servers.map((server) => `http://127.0.0.1:${(server.address() as AddressInfo).port}/index.html`),
     served: () => served,
     onServed: (count, then) => waiting.push({ count, then }),
     close: async () => {
