@@ -68,10 +68,16 @@ export function countsIn(output: string): Counts | null {
   return { passed: count('passed'), failed: count('failed') + count('errors?'), skipped: count('skipped') };
 }
 
+/** The first lines of each failure that vitest reports, or else the end of the output. */
+function failuresIn(output: string): string {
+  const text = stripVTControlCharacters(output);
+  const failures = text.match(/^ FAIL (?:.*\n){1,14}/gm);
+  return failures?.join('\n') ?? text.slice(-3_000);
+}
+
 interface Ended {
   /** Null: the command was killed. */
   readonly code: number | null;
-  /** The end of it will do. */
   readonly output: string;
 }
 
@@ -110,7 +116,7 @@ function run(command: string, minutes: number): Promise<Ended> {
     for (const stream of [child.stdout, child.stderr]) {
       stream.setEncoding('utf8').on('data', (text: string) => {
         process.stdout.write(text);
-        output = (output + text).slice(-10_000);
+        output += text;
       });
     }
     child.on('error', reject).on('close', (code) => {
@@ -140,7 +146,7 @@ async function main(): Promise<void> {
     const start = performance.now();
     const ended = await run(command, values.short ? 3 * suite.minutes : MOST_MINUTES);
     const counts = countsOf(ended);
-    if (counts.failed > 0) failures.push(`\n=== ${suite.name} failed. The end of its output:\n${ended.output}`);
+    if (counts.failed > 0) failures.push(`\n=== ${suite.name} failed:\n${failuresIn(ended.output)}`);
     const minutes = (performance.now() - start) / 60_000;
     add(total, counts);
     const late = values.short && minutes > suite.minutes ? ` (more than its ${suite.minutes})` : '';
