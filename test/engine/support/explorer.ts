@@ -151,6 +151,8 @@ export async function take(world: World, { command, trouble }: Step): Promise<vo
   );
   const hasDied = await Promise.race([done, store.died.then(() => true)]);
   store.hasTrouble(0);
+  // Time passes without the server too. It must not run on into the next step.
+  if (command === 'lapse') await done;
   if (hasDied) await world.start();
   // What nobody has called for goes on by itself, and what the store has refused of it is tried again.
   if (trouble?.kind === 'refused') await world.pass(RETRY_MS);
