@@ -137,6 +137,10 @@ export class Engine {
         release ??= this.state.keep();
         await this.load(answer.wants);
       }
+    } catch (error) {
+      // The settlement that this answer rests on may not be durable yet.
+      if (error instanceof QueueError && error.code === 'task-settled') await this.#joinCommit();
+      throw error;
     } finally {
       release?.();
     }
@@ -297,7 +301,7 @@ export class Engine {
   // ── loading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
   async load(wants: readonly Want[]): Promise<void> {
-    await Promise.all(wants.map((want) => this.#load(want)));
+    await Promise.all(merged(wants).map((want) => this.#load(want)));
   }
 
   async #load(want: Want): Promise<void> {
@@ -404,4 +408,13 @@ export class Engine {
     }
     return open;
   }
+}
+
+/** Joins the keys of each table, so that the store can read them together. */
+function merged(wants: readonly Want[]): readonly Want[] {
+  const rows = wants.filter((want) => 'table' in want);
+  const keysIn = (table: HeldTable) =>
+    rows.flatMap((want): readonly object[] => (want.table === table ? want.keys : []));
+  const tables = [...new Set(rows.map(({ table }) => table))].map((table) => ({ table, keys: keysIn(table) }) as Want);
+  return [...tables, ...wants.filter((want) => !('table' in want))];
 }

@@ -50,6 +50,7 @@ import { readLarge } from './content.ts';
 import { Engine, type Surroundings } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
 import { Signals } from './signals.ts';
+import { taskIdOf } from './task-id.ts';
 
 /** The delay before background work that has failed is tried again. */
 const AGAIN_MS = 500;
@@ -80,9 +81,10 @@ export class EngineQueue implements Queue {
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
       settled: (uid) => this.#signals.happened(uid),
-      failed: ({ topic, uid, worker, attempt }, isLost) =>
+      // A message id may be confidential, so the log names the task by its place.
+      failed: (task, isLost) =>
         warn(
-          { topic, id: uid, worker, attempt },
+          { topic: task.topic, id: taskIdOf({ ...task, messageId: null }), worker: task.worker, attempt: task.attempt },
           isLost ? 'took back a task, because the lease of its worker ran out' : 'failed attempt, reported by a worker',
         ),
       changed: (topic) => {

@@ -36,6 +36,23 @@ export class Missing {
   }
 }
 
+/** Like `map`, but it goes on behind an item that lacks rows. So the engine loads the rows of all items together. */
+export function forAll<I, R>(items: readonly I[], decide: (item: I) => R): R[] {
+  const wants: Want[] = [];
+  const results: R[] = [];
+  for (const item of items) {
+    try {
+      results.push(decide(item));
+    } catch (error) {
+      if (error instanceof Missing) wants.push(...error.wants);
+      // Behind a half-done item, an error means nothing: the decision will be made again.
+      else if (wants.length === 0) throw error;
+    }
+  }
+  if (wants.length > 0) throw new Missing(wants);
+  return results;
+}
+
 interface Step {
   readonly held: Held;
   readonly before: Rows[HeldTable] | null;

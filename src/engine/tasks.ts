@@ -144,8 +144,8 @@ export function end(
   ended.dueAt = null;
   ended.changedAt = now;
   ended.keepUntil = now + retentionMs;
-  state.put('task', row, ended);
   settlePointer(state, ended, now);
+  state.put('task', row, ended);
   return ended;
 }
 
@@ -167,23 +167,11 @@ export const tierIn = (topic: Topic, priority: number): number =>
     topic.settings.buckets === null ? 0 : topic.logs.reduce((sum, { nextId }) => sum + nextId, 0),
   );
 
-/** Null: the task has no message id, and has never moved. */
-function pointerKeyOf({ topic, uid, messageId, taskId }: AnyTask): KeyOf<'message'> | null {
-  if (messageId === null && taskId === null) return null;
-  return { topic, key: messageId === null ? uidKey(uid) : messageIdKey(messageId) };
-}
-
 /** The row by which a task is found; null: it has none, or another task owns its message id by now. */
-export function pointerOf(state: State, task: AnyTask): MessageRow | null {
-  const key = pointerKeyOf(task);
-  const row = key && state.get('message', key);
-  return row?.uid === task.uid ? row : null;
-}
-
-/** Loads the message rows of many tasks with one read. @throws Missing */
-export function needPointers(state: State, tasks: readonly AnyTask[]): void {
-  const keys = tasks.map(pointerKeyOf).filter((key) => key !== null);
-  state.need('message', keys);
+export function pointerOf(state: State, { topic, uid, messageId, taskId }: AnyTask): MessageRow | null {
+  if (messageId === null && taskId === null) return null;
+  const row = state.get('message', { topic, key: messageId === null ? uidKey(uid) : messageIdKey(messageId) });
+  return row?.uid === uid ? row : null;
 }
 
 function settlePointer(state: State, task: AnyTask, now: number): void {

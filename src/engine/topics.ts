@@ -165,10 +165,8 @@ export class Topic {
   ringNth = 0;
   /** Turns of the present round that are over. */
   turnsTaken = 0;
-  /** Deals leases out over buckets. */
+  /** Lease calls that got tasks so far. Buckets and `tierShare` take their turns by it. */
   leaseTurn = 0;
-  /** How much of a lease the lower tiers have coming, in percent. */
-  shareDue = 0;
 
   constructor(name: string, folder: Folder, row: TopicRow | null, logs: readonly LogRow[]) {
     this.name = name;

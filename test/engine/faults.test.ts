@@ -230,9 +230,54 @@ test('after a restart, an interval counts from the last lease, also if a decisio
   await server.queue.configure('a', { minIntervalMs: 1_000 });
   await server.queue.enqueue('a', [{ payload: 1, messageId: 'm' }, { payload: 2 }, { payload: 3 }]);
   const [first] = await server.queue.lease();
+  await server.queue.enqueue('b', { payload: 4, messageId: 'm' });
+  const [other] = await server.queue.lease();
   await server.pass(1_000);
   expect(await server.queue.lease()).toHaveLength(1);
-  // The acknowledgement lacks the row of the message id, so it is undone once.
-  await (await server.start()).settle({ ack: [{ leaseId: first!.leaseId }] });
+  const queue = await server.start();
+  await queue.taskByMessageId('a', 'm');
+  // The second acknowledgement lacks the row of its message id, so the first one is undone once.
+  await queue.settle({ ack: [{ leaseId: first!.leaseId }, { leaseId: other!.leaseId }] });
   expect(await (await server.start()).lease()).toEqual([]);
+});
+
+test('a task does not count as settled because of a commit that is then refused', async () => {
+  const { queue, store } = await started();
+  const { id } = await queue.enqueue('a', { payload: 1 });
+  store.hasTrouble(1);
+  const answers = await Promise.allSettled([queue.cancel('a', id!), queue.cancel('a', id!)]);
+  expect(answers).toMatchObject([{ reason: unavailable }, { reason: unavailable }]);
+});
+
+test('the log of an undone decision is written before its shard leaves', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
+  const { queue, store } = { queue: await server.start(), store: server.store };
+  await queue.enqueue('a', { payload: 1, messageId: 'm' });
+  store.read = () => new Promise(() => {});
+  void queue.enqueue('a', [{ payload: 2 }, { payload: 3, messageId: 'm', onDuplicate: 'replace' }]);
+  await server.settle();
+  const commits = queue.leave(() => store.commits);
+  await queue.topic('a');
+  expect(store.commits).toBe(commits);
+});
+
+test('tasks in three topics wake three workers that wait for their prefix', async () => {
+  const server = await started();
+  const { queue } = server;
+  const topics = ['p/a', 'p/b', 'p/c'];
+  for (const topic of topics) await queue.resume(topic);
+  for (const _ of topics) void queue.lease({ topics: ['p/*'], waitMs: 1_000 });
+  await server.settle();
+  await Promise.all(topics.map((topic) => queue.enqueue(topic, { payload: 1 })));
+  expect(queue.status()).toMatchObject({ leased: 3, waiting: 0 });
+});
+
+test('peers hear of a task that was redriven in an ordered topic', async () => {
+  const { queue } = await started();
+  await queue.configure('a', { ordered: true });
+  await queue.enqueue('a', { payload: 1 });
+  await queue.settle({ nack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, dead: true })) });
+  await queue.redrive('a');
+  expect(await queue.ready({})).toContain(1);
 });

@@ -11,7 +11,7 @@ test('names the task of a lost worker, and one that a worker has failed, but nev
   const log = { ...silentLogger, warn: (fields: object, message: string) => void lines.push([fields, message]) };
   const queue = await EngineQueue.start(server.store, { ...server.clock.environment, soon: queueMicrotask }, log);
   const tasks = [1, 2, 3].map((payload) => ({ payload, messageId: `secret ${payload}` }));
-  const ids = (await queue.enqueue('a', tasks)).map(({ id }) => id!.slice(0, 26));
+  const ids = (await queue.enqueue('a', tasks)).map(({ id }, nth) => `${id!.slice(0, 26)}.5.${nth}`);
   const [first, second] = await queue.lease({ max: 3, worker: 'w', leaseMs: 60_000 });
   await queue.settle({
     nack: [{ leaseId: first!.leaseId, reason: 'a secret' }],
@@ -22,5 +22,6 @@ test('names the task of a lost worker, and one that a worker has failed, but nev
     [{ topic: 'a', id: ids[0], worker: 'w', attempt: 1 }, 'failed attempt, reported by a worker'],
     [{ topic: 'a', id: ids[2], worker: 'w', attempt: 1 }, 'took back a task, because the lease of its worker ran out'],
   ]);
+  expect(await queue.task('a', ids[2]!)).toMatchObject({ payload: 3 });
   expect(queue.status().failed).toBe(2);
 });

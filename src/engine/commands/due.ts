@@ -5,7 +5,7 @@ import type { TaskRow } from '../../storage/tables.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, type DueTasks, dueTime, nextTick } from '../follow.ts';
-import { changed } from '../state.ts';
+import { changed, forAll } from '../state.ts';
 import { end, expire, move, STEP, tierIn } from '../tasks.ts';
 import { isUntouched, type Log } from '../topics.ts';
 import { fail } from './settle.ts';
@@ -22,10 +22,10 @@ export async function tasksDue(engine: Engine, due: readonly DueTasks[]): Promis
         const open = ids.slice(from, from + STEP).filter((id) => id >= log.scan || log.open?.has(id));
         const places = open.map((id) => ({ topic: name, tier: log.tier, id }));
         state.need('task', places);
-        for (const place of places) {
+        forAll(places, (place) => {
           const row = state.get('task', place);
           if (row !== null) taskDue(engine, log, row, env.now());
-        }
+        });
       });
     }
   }
@@ -85,10 +85,10 @@ async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<
     const now = env.now();
     const left = state.all('delayed', rows);
     const due = left.filter(({ dueAt }) => dueAt <= now);
-    for (const row of due) {
+    forAll(due, (row) => {
       if (row.era < state.topic(topic).era) end(state, row, 'cancelled', { reason: 'purged' }, now);
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
-    }
+    });
     // All that were read are gone, and there may be others behind them.
     if (due.length === left.length && rows.length === STEP) return true;
     const next = Math.min(left[due.length]?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt);

@@ -12,6 +12,7 @@ import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
+import { forAll } from '../state.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../task-id.ts';
 import { follow, isDelayed, move, place, tierIn } from '../tasks.ts';
 import { type Topic, taskBytes } from '../topics.ts';
@@ -39,7 +40,7 @@ export async function enqueue(
     tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
     needMessages(engine, name, tasks);
     const isStoreFull = engine.store.isFull();
-    return tasks.map((task): EnqueueResult => {
+    return forAll(tasks, (task): EnqueueResult => {
       if (task instanceof QueueError) return refusal(task);
       const owner =
         task.messageId === null ? null : state.get('message', { topic: name, key: messageIdKey(task.messageId) });

@@ -10,9 +10,9 @@ import { contentOf, decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { passOver } from '../follow.ts';
 import { byOrder } from '../order.ts';
-import { Missing, type State, successor, taskIn, type Want } from '../state.ts';
+import { forAll, Missing, type State, successor, taskIn, type Want } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
-import { end, expire } from '../tasks.ts';
+import { end, expire, STEP } from '../tasks.ts';
 import { type Log, type Topic, taskBytes } from '../topics.ts';
 
 /** A call takes from this many topics, or from more if these have too few tasks. */
@@ -33,29 +33,42 @@ interface Call {
   readonly now: number;
   readonly tasks: LeasedTask[];
   readonly shares: Map<Topic, Share>;
+  /** The topic of each purged or expired task that the call has ended. */
+  readonly ended: Topic[];
   bytes: number;
 }
 
-/** Decides which tasks a call gets; none: there is nothing for it now. */
-export function lease(engine: Engine, request: CheckedLease): readonly LeasedTask[] {
+/** Decides which tasks a call gets. Null: it found only purged or expired tasks, and has to look again. */
+export function lease(engine: Engine, request: CheckedLease): readonly LeasedTask[] | null {
   const { env, following } = engine;
   if (engine.isLate) {
     // The worker would hear of its tasks too late.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
-  const call: Call = { request, leaseId: env.token(), now: env.now(), tasks: [], shares: new Map(), bytes: 0 };
+  const call: Call = {
+    request,
+    leaseId: env.token(),
+    now: env.now(),
+    tasks: [],
+    shares: new Map(),
+    ended: [],
+    bytes: 0,
+  };
   if (request.order === 'priority') takeByTier(engine, call);
   else goRound(engine, call);
   for (const { topic, count } of call.shares.values()) {
     if (count === 0) continue;
     topic.countLeases(count, env);
+    topic.leaseTurn++;
     if (request.worker !== null) following.workers.noteLease(request.worker, topic.name, call.now);
   }
-  return call.tasks;
+  if (call.ended.length >= STEP) following.ring.served(call.ended.at(-1)!, 1);
+  return call.tasks.length === 0 && call.ended.length > 0 ? null : call.tasks;
 }
 
-const isFull = ({ tasks, bytes, request }: Call): boolean => tasks.length >= request.max || bytes >= ANSWER_BYTES;
+const isFull = ({ tasks, bytes, ended, request }: Call): boolean =>
+  tasks.length >= request.max || bytes >= ANSWER_BYTES || ended.length >= STEP;
 
 /** Whether nobody works at once on what the call gets next. */
 const isAhead = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
@@ -133,8 +146,7 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], mo
     while (left > 0 && log.ready > 0 && !isFull(call)) {
       const row = next(engine, log, left);
       if (row === null) break;
-      if (row.era < topic.era) end(engine.state, row, 'cancelled', { reason: 'purged' }, call.now);
-      else if (row.expiresAt !== null && row.expiresAt <= call.now) expire(engine.state, row, call.now);
+      if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
         if (isAhead(call) && !mayWait(topic, row)) return share.count - before;
         if (call.tasks.length > 0 && call.bytes + taskBytes(row) > ANSWER_BYTES) return share.count - before;
@@ -147,6 +159,20 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], mo
     }
   }
   return share.count - before;
+}
+
+const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
+  row.era < era || (row.expiresAt !== null && row.expiresAt <= now);
+
+/** Ends a purged or expired task, together with those that follow closely. */
+function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: number): void {
+  const near = Array.from({ length: STEP }, (_, nth) => taskIn(log, from + nth) ?? []).flat();
+  const stale = near.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
+  forAll(stale, (row) => {
+    if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
+    else expire(state, row, now);
+    ended.push(log.topic);
+  });
 }
 
 /**
@@ -209,15 +235,12 @@ function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly 
   const logs = topic.logs.filter(({ tier }) => tier < TIERS && (tiers === null || tiers.has(tier))).reverse();
   const { buckets, tierShare } = topic.settings;
   if (buckets !== null) {
-    const first = topic.leaseTurn++ % buckets;
+    const first = topic.leaseTurn % buckets;
     // Tasks from before the topic had buckets come last.
     const rank = ({ tier }: Log): number =>
       tier < buckets ? (tier - first + buckets) % buckets : TIERS - tier + buckets;
     return logs.sort((a, b) => rank(a) - rank(b));
   }
-  if (tierShare === null) return logs;
-  topic.shareDue += tierShare;
-  if (topic.shareDue < 100) return logs;
-  topic.shareDue -= 100;
+  if (tierShare === null || ((topic.leaseTurn * tierShare) % 100) + tierShare < 100) return logs;
   return logs.sort((a, b) => a.servedNth - b.servedNth || b.tier - a.tier);
 }

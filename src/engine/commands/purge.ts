@@ -10,6 +10,8 @@
  */
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { forAll } from '../state.ts';
+import type { AnyTask } from '../task-id.ts';
 import { end, STEP, stepsOf } from '../tasks.ts';
 import type { Log } from '../topics.ts';
 import { changePrefix, changeTopic } from './configure.ts';
@@ -39,34 +41,27 @@ export async function finishPurge(engine: Engine, name: string): Promise<void> {
   const { state } = engine;
   const { logs, era } = await engine.execute(() => state.topic(name));
   for (const log of [...logs])
-    await (log.tier === DELAYED_TIER ? cancelDelayed(engine, name, era) : cancelReady(engine, log));
+    await (log.tier === DELAYED_TIER ? cancelDelayed(engine, name) : cancelReady(engine, log));
   await engine.execute(() => {
     const topic = state.topic(name);
     if (topic.era === era && topic.row!.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
   });
 }
 
-async function cancelReady(engine: Engine, log: Log): Promise<void> {
-  const { state, env } = engine;
-  for (const places of stepsOf(log)) {
-    await engine.execute(() => {
-      const { era } = state.topic(log.topic.name);
-      for (const row of state.all('task', places)) {
-        if (row.status === 'ready' && row.era < era) end(state, row, 'cancelled', { reason: 'purged' }, env.now());
-      }
-    });
-  }
+function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void {
+  const earlier = tasks.filter(({ topic, status, era }) => status === 'ready' && era < state.topic(topic).era);
+  forAll(earlier, (row) => end(state, row, 'cancelled', { reason: 'purged' }, env.now()));
 }
 
-async function cancelDelayed(engine: Engine, topic: string, era: number): Promise<void> {
-  const { state, store, env } = engine;
+async function cancelReady(engine: Engine, log: Log): Promise<void> {
+  for (const places of stepsOf(log))
+    await engine.execute(() => cancelEarlier(engine, engine.state.all('task', places)));
+}
+
+async function cancelDelayed(engine: Engine, topic: string): Promise<void> {
   for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
-    const rows = await store.readRange('delayed', from, STEP);
-    await engine.execute(() => {
-      for (const row of state.all('delayed', rows)) {
-        if (row.era < era) end(state, row, 'cancelled', { reason: 'purged' }, env.now());
-      }
-    });
+    const rows = await engine.store.readRange('delayed', from, STEP);
+    await engine.execute(() => cancelEarlier(engine, engine.state.all('delayed', rows)));
     const last = rows.at(-1);
     if (last === undefined || rows.length < STEP) return;
     from = { topic, dueAt: last.dueAt, uid: `${last.uid}0` };

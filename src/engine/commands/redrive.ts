@@ -9,7 +9,7 @@ import { checkCount } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { FRONT_TIER } from '../order.ts';
-import { changed } from '../state.ts';
+import { changed, forAll } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
 import { find, isDelayed, move, pointerOf, stepsOf, tierIn } from '../tasks.ts';
 
@@ -45,7 +45,7 @@ async function withLetters({ survey }: Engine, prefix: string): Promise<readonly
 
 const redriveTasks = (engine: Engine, name: string, ids: readonly string[]): Promise<(Refusal | null)[]> =>
   engine.execute(() =>
-    ids.map((id): Refusal | null => {
+    forAll(ids, (id): Refusal | null => {
       const { state, env } = engine;
       try {
         const task = find(state, state.topic(name), id, env.now());
@@ -76,7 +76,7 @@ async function redriveTopic(
       const dead = state
         .all('task', places)
         .filter((task) => task.status === 'ready' && (reason === undefined || reasonKind(task.reason) === reason));
-      return dead.slice(0, limit - refusals.length).map((task) => bringBack(engine, task));
+      return forAll(dead.slice(0, limit - refusals.length), (task) => bringBack(engine, task));
     });
     refusals.push(...some);
   }

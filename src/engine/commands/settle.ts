@@ -14,8 +14,8 @@ import type { TaskRow } from '../../storage/tables.ts';
 import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Engine } from '../engine.ts';
 import { byOrder } from '../order.ts';
-import { changed, type State } from '../state.ts';
-import { bury, end, move, needPointers, tierIn } from '../tasks.ts';
+import { changed, forAll, type State } from '../state.ts';
+import { bury, end, move, tierIn } from '../tasks.ts';
 import type { Topic } from '../topics.ts';
 
 /** Reports that end a lease come last. So a position that is saved along with a nack is kept. */
@@ -62,8 +62,8 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
   const places = items.map(({ token }) => token.place);
   return engine.execute(() => {
     const now = env.now();
-    needPointers(state, state.all('task', places));
-    for (const item of inOrderOfTopics(state, items)) results[item.kind][item.nth] = settleOne(engine, item, now);
+    state.need('task', places);
+    forAll(inOrderOfTopics(state, items), (item) => (results[item.kind][item.nth] = settleOne(engine, item, now)));
     return results;
   });
 }

@@ -20,20 +20,26 @@ export async function leaseOrWait(
   let leased: readonly LeasedTask[] = [];
   let since = env.monotonic();
   let wait = null as Wait<LeasedTask> | null;
-  const takeLater = (): readonly LeasedTask[] => {
-    since = env.monotonic();
-    leased = lease(engine, request);
+  let isDecided = false;
+  const take = (): readonly LeasedTask[] => {
+    const tasks = lease(engine, request);
+    isDecided = tasks !== null;
+    leased = tasks ?? [];
     return leased;
   };
-  const takeNow = (): boolean => {
-    leased = lease(engine, request);
+  const takeLater = (waiter: Waiter): readonly LeasedTask[] => {
+    since = env.monotonic();
+    if (take().length === 0 && !isDecided) env.soon(() => following.waiters.wake(waiter));
+    return leased;
+  };
+  const takeNow = (): void => {
     // The call begins to wait in the step that found nothing for it, so that no task can come in between.
-    if (leased.length === 0 && request.waitMs > 0)
-      wait = beginWait(engine, request, signal, (waiter, answer) => engine.serve(waiter, takeLater, answer));
-    return leased.length > 0;
+    if (take().length === 0 && isDecided && request.waitMs > 0)
+      wait = beginWait(engine, request, signal, (one, answer) => engine.serve(one, () => takeLater(one), answer));
   };
   try {
-    await engine.execute(takeNow, (hasTasks) => hasTasks);
+    do await engine.execute(takeNow, () => leased.length > 0 || !isDecided);
+    while (!isDecided && wait === null && !signal?.aborted);
     const tasks = wait === null ? leased : await wait.answer;
     if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
     return tasks;

@@ -176,8 +176,8 @@ export const MUTANTS: readonly Mutant[] = [
     'purged-is-leased',
     'a task that was purged, and not cancelled yet, is handed out',
     LEASE,
-    'if (row.era < topic.era) end(',
-    'if (row.era < 0) end(',
+    'row.era < era ||',
+    'row.era < 0 ||',
     { profile: 'unavailable', seeds: 600 },
   ),
   one(

@@ -1,0 +1,71 @@
+/** After a restart, memory lacks the rows of message ids. Work on many tasks must not load them one after the other. */
+import { afterEach, expect, test, vi } from 'vitest';
+import { State } from '../../src/engine/state.ts';
+import type { TaskInput } from '../../src/queue/api.ts';
+import { Server } from './support/server.ts';
+
+const TASKS = 1_000;
+
+const tasksWith = (more: Partial<TaskInput> = {}): TaskInput[] =>
+  Array.from({ length: TASKS }, (_, payload) => ({ payload, messageId: `m${payload}`, ...more }));
+
+async function filled(more?: Partial<TaskInput>): Promise<Server> {
+  const server = new Server();
+  await (await server.start()).enqueue('a', tasksWith(more));
+  return server;
+}
+
+async function takesFewDecisions(server: Server, work: () => Promise<unknown>): Promise<void> {
+  await server.start();
+  const decisions = vi.spyOn(State.prototype, 'attempt').mockClear();
+  await work();
+  expect(decisions.mock.calls.length).toBeLessThan(TASKS / 10);
+}
+
+afterEach(() => void vi.restoreAllMocks());
+
+test('settlements and a redrive', async () => {
+  const server = await filled();
+  const leased = await server.queue.lease({ max: TASKS });
+  const nack = leased.map(({ leaseId }) => ({ leaseId, dead: true }));
+  await takesFewDecisions(server, () => server.queue.settle({ nack }));
+  await takesFewDecisions(server, () => server.queue.redrive('a', { ids: leased.slice(500).map(({ id }) => id) }));
+  await takesFewDecisions(server, () => server.queue.redrive('a'));
+  expect(server.queue.status()).toMatchObject({ deadLettered: 0, dead: 0, ready: TASKS });
+});
+
+test('replacements', async () => {
+  const server = await filled();
+  await takesFewDecisions(server, () => server.queue.enqueue('a', tasksWith({ onDuplicate: 'replace' })));
+});
+
+test.each([
+  [{ delayMs: 1_000 }, TASKS],
+  [{ ttlMs: 1_000 }, 0],
+])('tasks with %j', async (more, ready) => {
+  const server = await filled(more);
+  await takesFewDecisions(server, async () => {
+    await server.pass(2_000);
+    await vi.waitFor(async () => {
+      await server.pass(100);
+      expect(server.queue.status()).toMatchObject({ delayed: 0, ready });
+    });
+  });
+});
+
+test.each([0, 1_000])('a lease beside a purge finds the task behind it, with waitMs %i', async (waitMs) => {
+  const server = await filled();
+  await takesFewDecisions(server, async () => {
+    const { queue } = server;
+    const calls = [queue.purge('a'), queue.enqueue('a', { payload: 'new' }), queue.lease({ waitMs })];
+    expect((await Promise.all(calls))[2]).toMatchObject([{ payload: 'new' }]);
+  });
+});
+
+test('a lease beside a purge goes on to another topic, long before the purge is over', async () => {
+  const { queue } = await filled();
+  await queue.enqueue('b', { payload: 'other' });
+  void queue.purge('a');
+  expect(await queue.lease()).toMatchObject([{ payload: 'other' }]);
+  expect(queue.status().ready).toBeGreaterThan(0);
+});
