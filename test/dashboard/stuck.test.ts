@@ -84,6 +84,15 @@ const CASES: Readonly<Record<string, Case>> = {
     button: 'Redrive 1 dead letter',
     asks: true,
   },
+  'a worker holds the first task of an ordered topic': {
+    happens: async (queue, topic) => {
+      await queue.configure(topic, { ordered: true });
+      await leaseOne(queue, topic);
+    },
+    says: 'has held the task',
+    button: 'Cancel the first task…',
+    asks: true,
+  },
   'a task of an ordered topic waits for another attempt': {
     happens: async (queue, topic) => {
       await queue.configure(topic, { ordered: true });

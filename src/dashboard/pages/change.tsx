@@ -1,7 +1,7 @@
-/** Buttons that change a topic, or all topics below a prefix. */
+/** Buttons that change a task, a topic, or all topics below a prefix. */
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, TopicCounts } from '../../queue/api.ts';
-import { call, path } from '../api.ts';
+import { call, path, withQuery } from '../api.ts';
 import { Action, count, counted } from '../parts.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
@@ -75,6 +75,23 @@ export function Purge(props: { readonly topic: string; readonly counts: TopicCou
   return (
     <Action run={run} ask={ask} kind="danger" typed={waiting + counts.dead > MANY ? topic : undefined}>
       Purge…
+    </Action>
+  );
+}
+
+export function Cancel({ topic, id, title }: { readonly topic: string; readonly id: string; readonly title: string }) {
+  const run = async (): Promise<string> => {
+    await call('DELETE', withQuery(path('topics', topic, 'tasks', id), { reason: 'cancelled on the dashboard' }));
+    return 'Cancelled the task.';
+  };
+  const ask = (
+    <p>
+      Cancel this task of <b>{topic}</b>? It does not come back.
+    </p>
+  );
+  return (
+    <Action roles={['produce', 'admin']} run={run} kind="danger" ask={ask}>
+      {title}
     </Action>
   );
 }

@@ -70,6 +70,7 @@ export function Cursors({ topic }: { readonly topic: string }) {
           ))}
         </tbody>
       </table>
+      <p class="quiet">All tasks before ▼ have ended. All tasks before ▲ were handed to workers.</p>
     </section>
   );
 }

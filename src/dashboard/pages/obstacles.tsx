@@ -3,7 +3,7 @@ import type { Obstacle, TopicCursors, TopicInfo } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, count } from '../parts.tsx';
 import { toTask } from '../route.ts';
-import { admin, Redrive, Resume } from './change.tsx';
+import { admin, Cancel, Redrive, Resume } from './change.tsx';
 import type { WireTask } from './tasks.tsx';
 
 /** An obstacle that ends within a minute is the normal pace of a topic. */
@@ -99,7 +99,7 @@ function Remedy({ info, obstacle }: { readonly info: TopicInfo; readonly obstacl
     case 'rate':
       return <Change topic={topic} change={{ [LIMITS[code]]: null }} title="Remove this limit" />;
     case 'in-order':
-      if (leases.length > 0) return null;
+      if (leases.length > 0) return <Cancel topic={topic} id={leases[0]!.id} title="Cancel the first task…" />;
       if (until !== null) return <TryNow topic={topic} />;
       return (
         <div class="buttons">

@@ -4,6 +4,7 @@ import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } 
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, Missing, State, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';
+import { Cancel } from './change.tsx';
 import { Obstacles } from './obstacles.tsx';
 import type { WireTask } from './tasks.tsx';
 
@@ -19,10 +20,6 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
   const change = (what: object, done: string) => async (): Promise<string> => {
     await call('PATCH', at, what);
     return done;
-  };
-  const cancel = async (): Promise<string> => {
-    await call('DELETE', withQuery(at, { reason: 'cancelled on the dashboard' }));
-    return 'Cancelled the task.';
   };
   const redrive = async (): Promise<string> => {
     const { refused } = await call<RedriveResult>('POST', path('admin', 'topics', topic, 'redrive'), { ids: [id] });
@@ -62,20 +59,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
             Redrive
           </Action>
         )}
-        {(!isOver || task.state === 'dead') && (
-          <Action
-            roles={changers}
-            run={cancel}
-            kind="danger"
-            ask={
-              <p>
-                Cancel this task of <b>{topic}</b>? It does not come back.
-              </p>
-            }
-          >
-            Cancel…
-          </Action>
-        )}
+        {(!isOver || task.state === 'dead') && <Cancel topic={topic} id={id} title="Cancel…" />}
       </div>
       {isWaiting && mayLook && <Why topic={topic} id={id} />}
       <dl>

@@ -250,7 +250,7 @@ const BRIEFLY: Partial<Record<Obstacle['code'], string>> = {
   interval: 'paced',
   cooldown: 'cooldown',
   rate: 'rate limit',
-  'in-order': 'earlier task first',
+  'in-order': 'waits for an earlier task',
 };
 
 /** Why a topic is not served, in a few words. */
