@@ -68,19 +68,13 @@ export class Router implements PeerAnswers {
 
   /** Calls all servers that hold topics. */
   async each<M extends Method>(method: M, args: Parameters<Calls[M]>): Promise<readonly Answer<M>[]> {
-    const shares = await this.untilHeld(method, args, async ({ members }) => {
-      const shares = members.holders.map(
-        (holder) =>
-          (holder.name === members.name ? this.#share(method, args) : this.#at(holder, method, args, true)) as Promise<
-            Share<Answer<M>>
-          >,
-      );
-      const all = await Promise.all(shares);
-      const count = all.reduce((sum, { shards }) => sum + shards, 0);
-      if (count !== this.#self.joined.keyspace.shards) throw new QueueError('not-holder');
-      return all;
+    return this.untilHeld(method, args, async ({ members, keyspace }) => {
+      const ask = (holder: Peer) =>
+        holder.name === members.name ? this.#share(method, args) : this.#at(holder, method, args, true);
+      const all = (await Promise.all(members.holders.map(ask))) as readonly Share<Answer<M>>[];
+      if (all.reduce((sum, { shards }) => sum + shards, 0) !== keyspace.shards) throw new QueueError('not-holder');
+      return all.map(({ answer }) => answer);
     });
-    return shares.map(({ answer }) => answer);
   }
 
   /** Answers for all shards that this server holds. */

@@ -127,7 +127,7 @@ export class Engine {
     let release: (() => void) | null = null;
     try {
       for (;;) {
-        const answer = this.#attempt(decide);
+        const answer = this.state.attempt(decide);
         if (!(answer instanceof Missing)) {
           release?.();
           if (isAnswer(answer) || !this.#isFar) await this.#joinCommit();
@@ -156,19 +156,10 @@ export class Engine {
     });
   }
 
-  #attempt<A>(decide: () => A): A | Missing {
-    try {
-      return this.state.attempt(decide);
-    } catch (error) {
-      if (error instanceof Missing) return error;
-      throw error;
-    }
-  }
-
   /** Lets a lease call that waits decide again, right before a commit. @returns whether its wait is over */
   serve<T>(waiter: Waiter, decide: () => readonly T[], answer: Deferred<readonly T[]>): boolean {
     try {
-      const got = this.#attempt(decide);
+      const got = this.state.attempt(decide);
       if (got instanceof Missing) {
         const release = this.state.keep();
         const again = (): void => {

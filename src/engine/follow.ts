@@ -83,7 +83,7 @@ export class Following implements Follower {
   readonly workers = new Workers();
   /** By topic. */
   readonly runs = new Map<string, DelayedRun>();
-  /** Tasks that were handed out. */
+  /** How often a lease has taken tasks from a log. */
   servedCount = 0;
   readonly #env: Pick<Environment, 'monotonic' | 'now'>;
   readonly #counted: Counted;
@@ -331,11 +331,11 @@ function tally({ counters, measures }: Counted, before: TaskRow | null, after: T
     if (after?.tier === DEAD_TIER) counters.deadLettered += by;
   } else if (before.status === 'ready' && after.status === 'leased') {
     counters.delivered += by;
-    if (by > 0) measures.wait.observe(Math.max(0, after.changedAt - before.changedAt) / 1000);
+    measures.wait.observe(Math.max(0, after.changedAt - before.changedAt) / 1000, by);
     if (after.attempt > 1) counters.redelivered += by;
   } else if (after.status === 'done') {
     counters.succeeded += by;
-    if (by > 0) measures.ageAtSuccess.observe(Math.max(0, after.changedAt - after.enqueuedAt) / 1000);
+    measures.ageAtSuccess.observe(Math.max(0, after.changedAt - after.enqueuedAt) / 1000, by);
   } else if (after.status === 'expired') counters.expired += by;
   else if (before.status === 'leased' && hasFailed(before, after)) counters.failed += by;
 }

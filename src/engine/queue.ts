@@ -88,7 +88,7 @@ export class EngineQueue implements Queue {
           isLost ? 'took back a task, because the lease of its worker ran out' : 'failed attempt, reported by a worker',
         ),
       changed: (topic) => {
-        if (this.#signals.isIdle || !topic.isDrained) return;
+        if (this.#signals.isIdle || topic.unsettled > 0) return;
         this.#signals.happened(`drained/${topic.name}`);
         for (let { folder } = topic; folder.isDrained && folder.around !== null; folder = folder.around) {
           this.#signals.happened(`drained/${folder.key.prefix}`);
@@ -291,7 +291,7 @@ export class EngineQueue implements Queue {
     this.#run(() => {
       const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
       const isDrained = async (): Promise<boolean> => {
-        if (!isPrefix(name)) return this.#engine.execute(() => this.#engine.state.topic(name).isDrained);
+        if (!isPrefix(name)) return this.#engine.execute(() => this.#engine.state.topic(name).unsettled === 0);
         const { ready, delayed, leased } = (await topic(this.#engine, name)).counts;
         return ready + delayed + leased === 0;
       };

@@ -169,7 +169,7 @@ export class State {
   // ── deciding ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** Carries out a decision, or nothing of it. */
-  attempt<A>(decide: () => A): A {
+  attempt<A>(decide: () => A): A | Missing {
     if (this.#steps.length > 0) throw new Error('a decision began inside another one');
     try {
       const answer = decide();
@@ -178,6 +178,7 @@ export class State {
     } catch (error) {
       for (const { held, before } of this.#steps.reverse()) this.#set(held, before, true);
       this.#follower.givenUp();
+      if (error instanceof Missing) return error;
       throw error;
     } finally {
       this.#steps = [];
@@ -363,11 +364,6 @@ export class State {
     this.#resting.delete(topic);
     // Its last change is in the next commit, if not in an earlier one.
     if (topic.isAtRest) this.#resting.set(topic, this.#taken + 1);
-  }
-
-  /** Topics in which there is something to do, or to delete. */
-  *activeTopics(): Generator<Topic> {
-    for (const topic of this.topics.values()) if (this.isActive(topic)) yield topic;
   }
 
   /** Whether there is something to do in a topic, or to delete. */

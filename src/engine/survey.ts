@@ -37,23 +37,18 @@ export class Survey {
   }
 
   /** The settings of a prefix have changed: its topics may have tasks to give now, or none any more. */
-  async offer(prefix: string): Promise<void> {
-    await this.below(prefix, (topic) => {
+  offer(prefix: string): Promise<void> {
+    const look = (topic: Topic): void => {
       this.#following.trimming.arm(topic);
       this.#following.offer(topic);
-    });
+    };
+    return this.each(look, prefix.slice(0, -1));
   }
 
   /** @returns the names of the topics below a prefix such as `crawl/*` */
-  async below(prefix: string, look = (_topic: Topic): void => {}): Promise<readonly string[]> {
+  async below(prefix: string, isWanted = (_topic: Topic) => true): Promise<readonly string[]> {
     const names: string[] = [];
-    await this.each(
-      (topic) => {
-        names.push(topic.name);
-        look(topic);
-      },
-      prefix.slice(0, -1),
-    );
+    await this.each((topic) => isWanted(topic) && names.push(topic.name), prefix.slice(0, -1));
     return names;
   }
 
@@ -93,7 +88,7 @@ export class Survey {
   /** Since when a task has waited, at the most; null: none is ready. Of many topics, as they were at the last look. */
   readySince(): number | null {
     if (this.#state.activeCount > FEW_TOPICS) return this.#readySince;
-    return finite(Math.min(...[...this.#state.activeTopics()].map(readySince)));
+    return finite(Math.min(...this.named('', '', FEW_TOPICS).map(readySince)));
   }
 }
 

@@ -240,9 +240,9 @@ export class Topic {
     return counts;
   }
 
-  get isDrained(): boolean {
+  get unsettled(): number {
     const { ready, delayed, leased } = this.counts();
-    return ready + delayed + leased === 0;
+    return ready + delayed + leased;
   }
 
   /** Bytes of the tasks that are ready or delayed. */

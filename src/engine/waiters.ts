@@ -12,6 +12,7 @@ export interface Waiter {
 }
 
 export class Waiters {
+  isStopped = false;
   readonly #all = new Set<Waiter>();
   readonly #byName = new Map<string, Set<Waiter>>();
   readonly #byPrefix = new Set<Waiter>();
@@ -36,6 +37,7 @@ export class Waiters {
     this.#all.add(waiter);
     for (const name of waiter.request.names ?? []) note(this.#byName, name, waiter);
     if (waiter.request.prefixes.length > 0) this.#byPrefix.add(waiter);
+    if (this.isStopped) this.giveUp(waiter);
   }
 
   /** @returns whether it was still waiting */
@@ -85,8 +87,9 @@ export class Waiters {
     for (const waiter of this.#all) this.wake(waiter);
   }
 
-  /** Ends all waits. */
+  /** Ends all waits, also later ones. */
   stop(): void {
+    this.isStopped = true;
     for (const waiter of [...this.#all]) this.giveUp(waiter);
   }
 

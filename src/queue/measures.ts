@@ -17,12 +17,13 @@ export class Distribution {
     this.counts = new Array<number>(bounds.length + 1).fill(0);
   }
 
-  observe(value: number): void {
+  /** @param by -1 takes a value back */
+  observe(value: number, by: 1 | -1 = 1): void {
     let at = 0;
     while (at < this.bounds.length && value > this.bounds[at]!) at++;
-    this.counts[at]!++;
-    this.sum += value;
-    this.count++;
+    this.counts[at]! += by;
+    this.sum += by * value;
+    this.count += by;
   }
 }
 
@@ -107,10 +108,6 @@ export function measured<T>(
 const callMeasures = (bounds: readonly number[]): CallMeasures => ({ seconds: new Distribution(bounds), failed: 0 });
 
 function ofKey<T>(map: Map<string, T>, key: string, make: () => T): T {
-  let value = map.get(key);
-  if (value === undefined) {
-    value = make();
-    map.set(key, value);
-  }
-  return value;
+  if (!map.has(key)) map.set(key, make());
+  return map.get(key)!;
 }

@@ -238,6 +238,7 @@ test('after a restart, an interval counts from the last lease, also if a decisio
   await queue.taskByMessageId('a', 'm');
   // The second acknowledgement lacks the row of its message id, so the first one is undone once.
   await queue.settle({ ack: [{ leaseId: first!.leaseId }, { leaseId: other!.leaseId }] });
+  expect(queue.measures().ageAtSuccess.count).toBe(2);
   expect(await (await server.start()).lease()).toEqual([]);
 });
 

@@ -1,6 +1,7 @@
 /** After a restart, memory lacks the rows of message ids. Work on many tasks must not load them one after the other. */
 import { afterEach, expect, test, vi } from 'vitest';
 import { State } from '../../src/engine/state.ts';
+import { STEP } from '../../src/engine/tasks.ts';
 import type { TaskInput } from '../../src/queue/api.ts';
 import { Server } from './support/server.ts';
 
@@ -68,4 +69,31 @@ test('a lease beside a purge goes on to another topic, long before the purge is 
   void queue.purge('a');
   expect(await queue.lease()).toMatchObject([{ payload: 'other' }]);
   expect(queue.status().ready).toBeGreaterThan(0);
+});
+
+test('a waiting lease ends purged tasks in steps, and hears of a refused commit', async () => {
+  const server = await filled();
+  const { queue, store } = server;
+  await queue.pause('a');
+  const leased = queue.lease({ waitMs: 1_000 });
+  await server.settle();
+  const commit = vi.spyOn(store, 'commit');
+  store.hasTrouble(1);
+  void Promise.allSettled([queue.purge('a'), queue.resume('a')]);
+  await expect(leased).rejects.toMatchObject({ code: 'store-unavailable' });
+  expect(commit.mock.calls[0]![0].filter(({ table }) => table === 'task')).toHaveLength(STEP);
+});
+
+test('a lease that loads rows does not begin to wait after a stop', async () => {
+  const server = await filled();
+  const queue = await server.start();
+  await queue.topic('a');
+  server.store.holdRanges();
+  const leased = queue.lease({ waitMs: 60_000 });
+  await queue.pause('a');
+  const stopped = queue.stop();
+  await server.settle();
+  server.store.answerRange();
+  await expect(leased).rejects.toMatchObject({ code: 'shutting-down' });
+  await stopped;
 });

@@ -21,7 +21,6 @@ export async function tasksDue(engine: Engine, due: readonly DueTasks[]): Promis
         if (state.topics.get(name) !== log.topic) return;
         const open = ids.slice(from, from + STEP).filter((id) => id >= log.scan || log.open?.has(id));
         const places = open.map((id) => ({ topic: name, tier: log.tier, id }));
-        state.need('task', places);
         forAll(places, (place) => {
           const row = state.get('task', place);
           if (row !== null) taskDue(engine, log, row, env.now());

@@ -158,13 +158,8 @@ function replace(engine: Engine, topic: Topic, owner: MessageRow, task: CheckedT
   const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
   const payload = replaceContent(engine, key, known.payload, task.payload);
   const dueAt = task.dueAt ?? (isDelayed(known) ? known.dueAt : null);
-  move(
-    state,
-    known,
-    dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt },
-    { payload, metadata, priority },
-    now,
-  );
+  const to = dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt };
+  move(state, known, to, { payload, metadata, priority }, now);
   return true;
 }
 

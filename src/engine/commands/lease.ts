@@ -33,6 +33,8 @@ interface Call {
   readonly now: number;
   readonly tasks: LeasedTask[];
   readonly shares: Map<Topic, Share>;
+  /** The logs that gave tasks. */
+  readonly logs: Log[];
   /** The topic of each purged or expired task that the call has ended. */
   readonly ended: Topic[];
   bytes: number;
@@ -46,17 +48,11 @@ export function lease(engine: Engine, request: CheckedLease): readonly LeasedTas
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
-  const call: Call = {
-    request,
-    leaseId: env.token(),
-    now: env.now(),
-    tasks: [],
-    shares: new Map(),
-    ended: [],
-    bytes: 0,
-  };
+  const [leaseId, now] = [env.token(), env.now()];
+  const call: Call = { request, leaseId, now, tasks: [], shares: new Map(), logs: [], ended: [], bytes: 0 };
   if (request.order === 'priority') takeByTier(engine, call);
   else goRound(engine, call);
+  for (const log of call.logs) log.servedNth = ++following.servedCount;
   for (const { topic, count } of call.shares.values()) {
     if (count === 0) continue;
     topic.countLeases(count, env);
@@ -82,18 +78,17 @@ const mayWait = ({ settings }: Topic, { attempt, maxAttempts }: TaskRow): boolea
 
 function takeByTier(engine: Engine, call: Call): void {
   const { request } = call;
-  const served = new Set<Topic>();
   for (let tier = TIERS - 1; tier >= 0 && !isFull(call); tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
     for (const topic of [...engine.following.ring.select({ ...request, tiers: new Set([tier]) })]) {
       const share = shareOf(engine, call, topic);
       const logs = topic.settings.ordered ? share.logs : [topic.log(tier)];
-      if (take(engine, call, share, logs, request.max) > 0) served.add(topic);
+      take(engine, call, share, logs, request.max);
       if (isFull(call)) break;
     }
   }
   // Only now: the ring does not go back if the decision is given up since rows are missing.
-  for (const topic of served) engine.following.ring.served(topic, 1);
+  for (const topic of new Set(call.logs.map((log) => log.topic))) engine.following.ring.served(topic, 1);
 }
 
 /** Round after round, so that a large call does not take all from the first topic. */
@@ -105,11 +100,10 @@ function goRound(engine: Engine, call: Call): void {
   const shares = topics.map((topic) => shareOf(engine, call, topic));
   const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
   const turn = Math.max(1, Math.floor(request.max / TOPICS_PER_CALL), Math.floor(request.max / weight));
-  let taken = 0;
   for (let most = turn; !isFull(call); most = request.max) {
-    for (const share of shares) taken += take(engine, call, share, share.logs, most * share.topic.settings.weight);
-    if (taken === 0) break;
-    taken = 0;
+    const before = call.tasks.length;
+    for (const share of shares) take(engine, call, share, share.logs, most * share.topic.settings.weight);
+    if (call.tasks.length === before) break;
   }
   for (const { topic, count } of shares) if (count > 0) engine.following.ring.served(topic, Math.ceil(count / turn));
 }
@@ -137,28 +131,26 @@ function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
   return share;
 }
 
-/** Leases tasks of one topic. @returns how many */
-function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], most: number): number {
+/** Leases tasks of one topic. */
+function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], most: number): void {
   const { topic } = share;
   let left = Math.min(most, share.allowed);
-  const before = share.count;
   for (const log of logs) {
     while (left > 0 && log.ready > 0 && !isFull(call)) {
       const row = next(engine, log, left);
       if (row === null) break;
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
-        if (isAhead(call) && !mayWait(topic, row)) return share.count - before;
-        if (call.tasks.length > 0 && call.bytes + taskBytes(row) > ANSWER_BYTES) return share.count - before;
+        if (isAhead(call) && !mayWait(topic, row)) return;
+        if (call.tasks.length > 0 && call.bytes + taskBytes(row) > ANSWER_BYTES) return;
         handOut(engine, call, topic, row);
-        log.servedNth = ++engine.following.servedCount;
+        if (call.logs.at(-1) !== log) call.logs.push(log);
         share.count++;
         share.allowed--;
         left--;
       }
     }
   }
-  return share.count - before;
 }
 
 const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>

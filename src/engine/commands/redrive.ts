@@ -27,20 +27,12 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
     return resultOf(await redriveTasks(engine, name, ids.slice(0, limit)));
   }
   const refusals: (Refusal | null)[] = [];
-  for (const topic of isBelow ? await withLetters(engine, name) : [name]) {
+  for (const topic of isBelow ? await engine.survey.below(name, (topic) => topic.counts().dead > 0) : [name]) {
     if (refusals.length >= limit) break;
     // There may be more of them than a call can have arguments.
     for (const one of await redriveTopic(engine, topic, reason, limit - refusals.length)) refusals.push(one);
   }
   return resultOf(refusals);
-}
-
-async function withLetters({ survey }: Engine, prefix: string): Promise<readonly string[]> {
-  const names: string[] = [];
-  await survey.below(prefix, (topic) => {
-    if ((topic.find(DEAD_TIER)?.ready ?? 0) > 0) names.push(topic.name);
-  });
-  return names;
 }
 
 const redriveTasks = (engine: Engine, name: string, ids: readonly string[]): Promise<(Refusal | null)[]> =>

@@ -174,21 +174,16 @@ export function fail(state: State, topic: Topic, row: TaskRow, failure: Failure,
     end(state, row, 'cancelled', { reason: 'purged' }, now);
     return;
   }
+  const byHolder = outcome === 'nack';
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
-    bury(
-      state,
-      row,
-      { ...ended(row, outcome === 'nack' ? 'dead' : outcome, reason, now), reason, ...change },
-      now,
-      outcome === 'nack',
-    );
-    if (topic.settings.ordered && topic.settings.stopAtDead) giveBackLater(state, topic, row, outcome === 'nack', now);
+    bury(state, row, { ...ended(row, byHolder ? 'dead' : outcome, reason, now), reason, ...change }, now, byHolder);
+    if (topic.settings.ordered && topic.settings.stopAtDead) giveBackLater(state, topic, row, byHolder, now);
     return;
   }
   // No later than the task expires, so that it is seen to.
   const dueAt = waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
   // A worker who gave the task back may repeat that; one whose lease ran out has lost it.
-  const leaseId = outcome === 'nack' ? row.leaseId : null;
+  const leaseId = byHolder ? row.leaseId : null;
   giveBack(state, row, { ...ended(row, outcome, reason, now), leaseId, ...change }, dueAt, now);
 }
 

@@ -76,7 +76,7 @@ export const summaryOf = (topic: Topic): TopicSummary => ({
 });
 
 export async function busiest(engine: Engine): Promise<readonly BusyTopic[]> {
-  const found = await engine.survey.first(BUSIEST, tasksIn);
+  const found = await engine.survey.first(BUSIEST, (topic) => topic.unsettled);
   return found.map((topic) => busyOf(engine, topic));
 }
 
@@ -91,11 +91,6 @@ function busyOf({ following, env }: Engine, topic: Topic): BusyTopic {
   ]);
   const subscribers = workers.size + waiting.filter((one) => one === null).length;
   return { ...summaryOf(topic), waitingBytes: topic.waitingBytes, subscribers, idle: waiting.length };
-}
-
-function tasksIn(topic: Topic): number {
-  const { ready, delayed, leased } = topic.counts();
-  return ready + delayed + leased;
 }
 
 export const cursors = (engine: Engine, name: string): Promise<TopicCursors> =>

@@ -9,6 +9,9 @@ import type { Waiter } from '../waiters.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
+/** How long a call that does not wait looks for a task behind purged and expired ones. */
+const LOOK_MS = 500;
+
 /** Leases tasks, and waits for a first one as long as the request says. */
 export async function leaseOrWait(
   engine: Engine,
@@ -27,19 +30,26 @@ export async function leaseOrWait(
     leased = tasks ?? [];
     return leased;
   };
-  const takeLater = (waiter: Waiter): readonly LeasedTask[] => {
+  const serve: Serve<LeasedTask> = (waiter, answer) => {
+    if (!isDecided) return false;
     since = env.monotonic();
-    if (take().length === 0 && !isDecided) env.soon(() => following.waiters.wake(waiter));
-    return leased;
+    const isOver = engine.serve(waiter, take, answer);
+    const again = (): void => {
+      isDecided = true;
+      following.waiters.wake(waiter);
+    };
+    // The call looks again after this commit, so that other calls get their turn.
+    if (!isDecided) engine.execute(() => null).then(again, answer.reject);
+    return isOver;
   };
   const takeNow = (): void => {
     // The call begins to wait in the step that found nothing for it, so that no task can come in between.
-    if (take().length === 0 && isDecided && request.waitMs > 0)
-      wait = beginWait(engine, request, signal, (one, answer) => engine.serve(one, () => takeLater(one), answer));
+    if (take().length === 0 && isDecided && request.waitMs > 0) wait = beginWait(engine, request, signal, serve);
   };
   try {
+    const until = since + Math.max(request.waitMs, LOOK_MS);
     do await engine.execute(takeNow, () => leased.length > 0 || !isDecided);
-    while (!isDecided && wait === null && !signal?.aborted);
+    while (!isDecided && wait === null && env.monotonic() < until && !signal?.aborted && !following.waiters.isStopped);
     const tasks = wait === null ? leased : await wait.answer;
     if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
     return tasks;
@@ -58,12 +68,14 @@ interface Wait<T> {
   end(): void;
 }
 
-/** @param serve is called when there may be tasks, and returns whether the wait is over */
+/** Is called when there may be tasks. @returns whether the wait is over */
+type Serve<T> = (waiter: Waiter, answer: Deferred<readonly T[]>) => boolean;
+
 function beginWait<T>(
   { env, following: { waiters } }: Engine,
   request: CheckedLease,
   signal: AbortSignal | undefined,
-  serve: (waiter: Waiter, answer: Deferred<readonly T[]>) => boolean,
+  serve: Serve<T>,
 ): Wait<T> {
   const answer = deferred<readonly T[]>();
   // The wait may fail before the caller listens.

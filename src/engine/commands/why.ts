@@ -30,13 +30,8 @@ export const why = (engine: Engine, name: string, id: string | undefined): Promi
     const task = find(engine.state, topic, id, now);
     const info = describe(topic, task, now);
     const obstacles = info.state === 'ready' ? [...gate, ...behind(topic, task)] : [ofState(topic, info)];
-    return {
-      topic: name,
-      task: { id: info.id, state: info.state },
-      servable: obstacles.length === 0,
-      obstacles,
-      hasWorkers,
-    };
+    const servable = obstacles.length === 0;
+    return { topic: name, task: { id: info.id, state: info.state }, servable, obstacles, hasWorkers };
   });
 
 /** @param open the tasks that were handed out and are not settled. Without them, the obstacles name none */
@@ -69,10 +64,12 @@ function inOrder(topic: Topic, open: () => Iterable<TaskRow>): readonly Obstacle
     return obstacle('a dead letter stops it', remedy);
   }
   const waiting = [...open()].find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
-  const id = waiting === undefined ? 'ID' : shellWord(taskIdOf(waiting));
-  const remedy = `Wait until then, or: ebbmark reschedule ${name} ${id} --delay 0s`;
+  const remedy = runNow(topic.name, waiting === undefined ? 'ID' : taskIdOf(waiting));
   return obstacle('a task that failed waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
 }
+
+const runNow = (topic: string, id: string): string =>
+  `Wait until then, or: ebbmark reschedule ${shellWord(topic)} ${shellWord(id)} --delay 0s`;
 
 /** Tasks that were handed out and are not settled. */
 function* openTasks({ state }: Engine, { name, logs }: Topic): Generator<TaskRow> {
@@ -180,12 +177,7 @@ function ofState({ name }: Topic, task: TaskInfo): Obstacle {
     return { ...obstacle('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
   }
   if (state === 'delayed') {
-    return obstacle(
-      'not-due',
-      'It is to run later.',
-      `Wait until then, or: ebbmark reschedule ${shellWord(name)} ${shellWord(id)} --delay 0s`,
-      dueAt,
-    );
+    return obstacle('not-due', 'It is to run later.', runNow(name, id), dueAt);
   }
   if (state === 'dead') {
     const detail = `It is a dead letter after ${attempt} of ${maxAttempts} attempts${reason}.`;

@@ -17,9 +17,15 @@ interface Counted {
   readonly topics: Set<string>;
 }
 
+/** Looks at the open tasks of all logs that have leases. */
+const eachOpen = ({ survey }: Engine, look: (place: KeyOf<'task'>) => void): Promise<void> =>
+  survey.each(({ name: topic, logs }) => {
+    for (const { tier, leased, open } of logs) if (leased > 0) for (const id of open ?? []) look({ topic, tier, id });
+  });
+
 export const workers = (engine: Engine): Promise<WorkerSurvey> =>
   engine.looks.share('workers', async () => {
-    const { state, survey, following } = engine;
+    const { state, following } = engine;
     const found = new Map<string | null, Counted>();
     const of = (name: string | null): Counted => {
       const worker = found.get(name) ?? { leases: 0, waiting: 0, topics: new Set() };
@@ -27,22 +33,15 @@ export const workers = (engine: Engine): Promise<WorkerSurvey> =>
       return worker;
     };
     const oldest = new Best<LeaseInfo>(LEASES);
-    await survey.each(({ name: topic, logs }) => {
-      for (const { tier, leased, open } of logs) {
-        if (leased === 0) continue;
-        for (const id of open ?? []) {
-          const row = state.peek('task', { topic, tier, id });
-          // Memory may have forgotten it. The counts of topics are exact, and this is a look.
-          if (row?.status !== 'leased') continue;
-          const worker = of(row.worker);
-          worker.leases++;
-          worker.topics.add(topic);
-          const { attempt, messageId } = row;
-          const [leasedAt, leaseUntil] = [row.leasedAt!, row.leaseUntil!];
-          const lease = { topic, id: taskIdOf(row), messageId, attempt, worker: row.worker, leasedAt, leaseUntil };
-          oldest.add(lease, -leasedAt);
-        }
-      }
+    await eachOpen(engine, (place) => {
+      const row = state.peek('task', place);
+      // Memory may have forgotten the row. Then the list lacks this lease, but the counts of topics stay exact.
+      if (row?.status !== 'leased') return;
+      const { topic, worker, attempt, messageId } = row;
+      of(worker).leases++;
+      of(worker).topics.add(topic);
+      const [leasedAt, leaseUntil] = [row.leasedAt!, row.leaseUntil!];
+      oldest.add({ topic, id: taskIdOf(row), messageId, attempt, worker, leasedAt, leaseUntil }, -leasedAt);
     });
     for (const { request } of following.waiters) of(request.worker).waiting++;
     return {
@@ -56,17 +55,12 @@ export const workers = (engine: Engine): Promise<WorkerSurvey> =>
 
 /** Lets the leases of a worker run out now. Then the same happens as if it were their time. */
 export async function endLeases(engine: Engine, worker: string, only: readonly string[] | null): Promise<void> {
-  const { state, survey, env } = engine;
+  const { state, env } = engine;
   const leased: KeyOf<'task'>[] = [];
-  await survey.each(({ name: topic, logs }) => {
-    if (only !== null && !mayUse(only, topic)) return;
-    for (const { tier, leased: count, open } of logs) {
-      if (count === 0) continue;
-      for (const id of open ?? []) {
-        const row = state.peek('task', { topic, tier, id });
-        if (row === undefined || row?.worker === worker) leased.push({ topic, tier, id });
-      }
-    }
+  await eachOpen(engine, (place) => {
+    const row = state.peek('task', place);
+    const mayBeTheirs = row === undefined || row?.worker === worker;
+    if (mayBeTheirs && (only === null || mayUse(only, place.topic))) leased.push(place);
   });
   for (let from = 0; from < leased.length; from += STEP) {
     await engine.execute(() => {
