@@ -66,12 +66,15 @@ try {
   const times = await Promise.all(probes);
   const [enqueues, leases] = [times.map(([enqueue]) => enqueue), times.map(([, lease]) => lease)];
   note('all probes are through');
+  // Counts of a prefix wait until each server has loaded its topics.
+  const loaded = await until(async () => (await others[0]!.queue.topic('tenant/*')).counts.ready >= topics - PROBES);
   console.log(`${topics} topics, one of three servers killed; since the kill:`);
   console.log(`  the death is detected:  ${share([await detected], 1)}; calls that had to be repeated: ${failedCalls}`);
   console.log(`  an enqueue is accepted: median ${share(enqueues, 0.5)}, p99 ${share(enqueues, 0.99)}`);
   console.log(
     `  a topic is leased:      median ${share(leases, 0.5)}, p99 ${share(leases, 0.99)}, all ${share(leases, 1)}`,
   );
+  console.log(`  all topics are loaded:  ${share([loaded], 1)}`);
 } finally {
   await Promise.all(servers.map(kill));
   await database.drop(store);

@@ -97,18 +97,18 @@ export interface Store {
   readonly writeAhead?: ((call: object, changes: readonly Change[]) => Promise<void> | null) | undefined;
 }
 
-const PAGE_ROWS = 1_000;
-
 /** All pages of `readPage`. */
 export async function* pagesOf<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
   store: Store,
   table: T,
   shard = 0,
 ): AsyncGenerator<readonly Rows[T][]> {
+  // A shared store reads each row of a page by itself. During a take-over, calls wait behind those reads.
+  const limit = store.shards > 1 ? 100 : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
-    const page: readonly Rows[T][] = await store.readPage(table, shard, after, PAGE_ROWS);
+    const page: readonly Rows[T][] = await store.readPage(table, shard, after, limit);
     yield page;
-    if (page.length < PAGE_ROWS) return;
+    if (page.length < limit) return;
     after = page.at(-1) as KeyOf<T>;
   }
 }
