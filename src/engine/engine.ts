@@ -281,6 +281,7 @@ export class Engine {
     if (this.#next !== null) refused.push(this.#next);
     this.#next = null;
     for (const { durable } of refused) durable.reject(error);
+    if (this.following.waiters.hasWoken) void this.#joinCommit();
   }
 
   /** The store answers again: no lease was given meanwhile, and none has ended. */

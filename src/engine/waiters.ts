@@ -29,6 +29,11 @@ export class Waiters {
     return this.#all.size;
   }
 
+  /** Whether calls wait for the next commit to serve them. */
+  get hasWoken(): boolean {
+    return this.#woken.size > 0 || this.#isTaskLeft;
+  }
+
   [Symbol.iterator](): IterableIterator<Waiter> {
     return this.#all.values();
   }

@@ -1,6 +1,8 @@
 /** What the simulator has found once: a store that refuses commits, answers late, or has other rows than expected. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
+import { deferred } from '../../src/engine/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { auditStore } from './support/audit.ts';
 import { Server } from './support/server.ts';
 
@@ -281,4 +283,21 @@ test('peers hear of a task that was redriven in an ordered topic', async () => {
   await queue.settle({ nack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, dead: true })) });
   await queue.redrive('a');
   expect(await queue.ready({})).toContain(1);
+});
+
+test('a waiting worker gets its task when the store refuses a pause', async () => {
+  const server = await started();
+  const { queue, store } = server;
+  await queue.enqueue('a', { payload: 1 });
+  await queue.configure('a', { blockedUntil: START + 100 });
+  void queue.lease({ waitMs: 60_000 });
+  await server.settle();
+  const commit = deferred<void>();
+  vi.spyOn(store, 'commit').mockReturnValueOnce(commit.promise);
+  const paused = queue.pause('a');
+  await server.pass(200);
+  commit.reject(new StoreUnavailableError('the disk is full'));
+  await expect(paused).rejects.toEqual(unavailable);
+  await server.settle();
+  expect(queue.status()).toMatchObject({ leased: 1, waiting: 0 });
 });

@@ -448,6 +448,14 @@ export const MUTANTS: readonly Mutant[] = [
     { test: 'test/storage/unwritten.test.ts' },
   ),
   one(
+    'woken-and-forgotten',
+    'a refused commit leaves a woken worker without a commit',
+    ENGINE,
+    'if (this.following.waiters.hasWoken) void this.#joinCommit();',
+    '',
+    { test: 'test/engine/faults.test.ts' },
+  ),
+  one(
     'limits-set-back',
     'a change that is taken back makes the last lease look older',
     FOLLOW,
