@@ -30,8 +30,8 @@ const WRITE_ROWS = 100;
 const WRITE_BYTES = 512 * 1024;
 /** The most partitions that are written at the same time. */
 export const AT_ONCE = 32;
-/** Large content is cut into pieces of this length. */
-const PIECE_CHARACTERS = 512 * 1024;
+/** Large content is cut into pieces of this length. With 512 KiB, a page had 50 MB, and a small node failed to read it. */
+const PIECE_CHARACTERS = 64 * 1024;
 /** Rows in one page of an answer. Each row has at most one piece. */
 const PAGE_ROWS = 100;
 /** Rows in one page when a whole table is read. */
@@ -211,13 +211,15 @@ export class Tables {
     const { order } = LAYOUT[table];
     const place = [...placeOf(table, key), ...order.map((column) => key[column]!)].map(parameter);
     const query = this.#partStatement(table);
+    const pieces: Statement[] = [];
     for (let [nth, from, to] = [0, 0, 0]; from < content.length; from = to, nth++) {
       to = from + PIECE_CHARACTERS;
       // A surrogate pair must stay together.
       if (isSecondUnit(content.charCodeAt(to))) to--;
       const part = `${name}/${String(nth).padStart(4, '0')}`;
-      await this.#cluster.write([{ query, params: [...place, part, content.slice(from, to), bigint(time)] }]);
+      pieces.push({ query, params: [...place, part, content.slice(from, to), bigint(time)] });
     }
+    while (pieces.length > 0) await this.#cluster.write(pieces.splice(0, WRITE_BYTES / PIECE_CHARACTERS));
   }
 
   #partStatement(table: Table): string {
