@@ -22,7 +22,7 @@ describe.skipIf(database === null)('the index of active logs', () => {
     onTestFinished(() => database!.drop(address));
     const topics: string[] = [];
     for (let nth = 0; topics.length < TOPICS; nth++) if (shardOf(`t/${nth}`, 32) === 3) topics.push(`t/${nth}`);
-    const store = await openCassandraStore({ address });
+    let store = await openCassandraStore({ address });
     const change = (some: readonly string[], version: number, trimmed: number) =>
       store.commit(
         some.map((topic) => ({
@@ -33,6 +33,9 @@ describe.skipIf(database === null)('the index of active logs', () => {
         [],
       );
     for (let at = 0; at < TOPICS; at += 500) await change(topics.slice(at, at + 500), 1, 0);
+    // A write that is still under way would keep its log in the index. That is harmless, but this test counts exactly.
+    await store.close();
+    store = await openCassandraStore({ address });
     // Reads what is there, and counts it.
     expect(await store.readPage('log', 3, null, PAGE)).toHaveLength(TOPICS);
     for (let at = ACTIVE; at < TOPICS; at += 500) await change(topics.slice(at, at + 500), 2, 1);

@@ -52,7 +52,7 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     await expectAccessible(page);
     await page.getByRole('searchbox').fill('mail/');
     // The overview links to some topics three times, so it has to be gone first.
-    await page.getByText('12 active topics: ').waitFor();
+    await page.getByRole('heading', { name: '1 server is missing.' }).waitFor({ state: 'detached' });
     for (const name of names) await page.getByRole('link', { name, exact: true }).waitFor();
     // While shards have no server, the API may answer 503. The browser logs that.
     expect(faults.filter((fault) => !fault.includes('status of 503'))).toEqual([]);

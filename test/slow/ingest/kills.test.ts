@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { HttpQueue } from '../../../src/client/http-queue.ts';
 import { Client } from '../../../src/client/index.ts';
 import { SeededRandom } from '../../../src/testing/seeded-random.ts';
 import { servers } from '../../cli/support/servers.ts';
@@ -45,6 +46,7 @@ describe.skipIf(noPostgres !== null)(
         stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
       });
       children.add(child);
+      running.set(child, once(child, 'message'));
       child.once('exit', () => children.delete(child));
       return child;
     };
@@ -64,6 +66,8 @@ describe.skipIf(noPostgres !== null)(
       await reset();
       const { url } = await serve(['--store', newStore()]);
       const client = new Client(url);
+      // Each kill costs its messages an attempt. After five, they would wait among the dead letters.
+      await new HttpQueue(url).configure('numbers/*', { maxAttempts: KILLS + 1 });
       const publisher = client.publisher();
       const options = { commitTimeoutMs: 2_000, pauseMs: 0 };
       const pipelines = Array.from({ length: PIPELINES }, () => start(url, options));
