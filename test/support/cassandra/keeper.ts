@@ -25,7 +25,8 @@ const isRunning = (pid: number): boolean => {
 
 async function start(): Promise<{ readonly hosts: string; stop(): Promise<void> }> {
   if ((await dockerFault()) === null) return startContainer();
-  const { nodes, options } = await startCluster(directory, 1);
+  // All test files share this node, and some write hundreds of megabytes.
+  const { nodes, options } = await startCluster(directory, 1, { heapMb: 1_024 });
   return { hosts: `${options[0]!.address}:${options[0]!.cqlPort}`, stop: () => nodes[0]!.stop() };
 }
 
