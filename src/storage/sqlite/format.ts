@@ -23,11 +23,23 @@ export interface FileFormat {
 /** "Ebbm", for files of the earlier format. */
 export const EARLIER_APPLICATION_ID = 0x4562626d;
 
+const PORT_TABLES = Object.keys(TABLES) as Table[];
+/** See `journal.ts`. */
+const JOURNAL = 'CREATE TABLE journal (nth INTEGER PRIMARY KEY, record TEXT NOT NULL) STRICT';
+
+/**
+ * A new task reserves room for its lease, and the first update frees it. Otherwise each lease would split a full page, which
+ * took a tenth of a task's processor time.
+ */
+const SPARE = `spare BLOB DEFAULT x'${'00'.repeat(56)}'`;
+/** With 4 KiB, a task took a tenth more processor time. With 16 KiB, a small commit takes longer. */
+export const PAGE_BYTES = 8_192;
+
 export const FORMAT: FileFormat = {
   /** "Ebbn" */
   applicationId: 0x4562626e,
-  schema: 5,
-  tables: Object.keys(TABLES),
+  schema: 6,
+  tables: [...PORT_TABLES, 'journal'],
   refuse: (applicationId, path) => {
     if (applicationId !== EARLIER_APPLICATION_ID) return null;
     const command = `ebbmark migrate --store ${shellWord(`sqlite:${path}`)}`;
@@ -39,8 +51,8 @@ export const FORMAT: FileFormat = {
   upgrade: (db, from) => {
     if (from > 0) return addMissing(db);
     const create = db.transaction(() => {
-      // This must come before any other write, and cannot change later. Only `ebbmark compact` can change it, since it
-      // writes a new file.
+      // These must come before any other write, and cannot change later.
+      db.pragma(`page_size = ${PAGE_BYTES}`);
       db.pragma('auto_vacuum = INCREMENTAL');
       for (const statement of definitions()) db.exec(statement);
       db.pragma(`application_id = ${FORMAT.applicationId}`);
@@ -58,9 +70,11 @@ function addMissing(db: Database): readonly string[] {
     db.exec(sql);
     added.push(name);
   };
+  const columnsOf = db.prepare<[string], string>('SELECT name FROM pragma_table_info(?)').pluck();
   db.transaction(() => {
-    for (const table of FORMAT.tables as readonly Table[]) {
-      const found = new Set(db.prepare<[], string>(`SELECT name FROM pragma_table_info('${table}')`).pluck().all());
+    if (columnsOf.all('journal').length === 0) add('journal', JOURNAL);
+    for (const table of PORT_TABLES) {
+      const found = new Set(columnsOf.all(table));
       if (found.size === 0) add(table, definitionOf(table));
       else {
         for (const column of Object.keys(TABLES[table].columns)) {
@@ -69,6 +83,7 @@ function addMissing(db: Database): readonly string[] {
           if (!found.delete(name.slice(1, -1)))
             add(`${table}.${column}`, `ALTER TABLE "${table}" ADD COLUMN ${name} INTEGER NOT NULL DEFAULT 0`);
         }
+        if (table === 'task' && !found.delete('spare')) add('task.spare', `ALTER TABLE task ADD COLUMN ${SPARE}`);
         for (const name of found) db.exec(`ALTER TABLE "${table}" DROP COLUMN "${name}"`);
       }
     }
@@ -79,7 +94,8 @@ function addMissing(db: Database): readonly string[] {
 
 /** Statements that create the tables. */
 export const definitions = (): readonly string[] => [
-  ...(FORMAT.tables as readonly Table[]).map(definitionOf),
+  ...PORT_TABLES.map(definitionOf),
+  JOURNAL,
   'CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL',
   'CREATE INDEX log_active ON log (topic, tier) WHERE trimmed < next_id OR delayed > 0',
 ];
@@ -95,6 +111,7 @@ function definitionOf(table: Table): string {
     const isOptional = type.endsWith('?');
     return `${sqlName(name)} ${TYPES[type.replace('?', '') as keyof typeof TYPES]}${isOptional ? '' : ' NOT NULL'}`;
   });
+  if (table === 'task') columns.push(SPARE);
   const key = TABLES[table].key.map(sqlName).join(', ');
   const isSmall = !('uid' in TABLES[table].columns);
   const layout = isSmall ? 'STRICT, WITHOUT ROWID' : 'STRICT';

@@ -20,7 +20,7 @@ import { logFault } from './wal.ts';
 export const BUSY_MS = 200;
 
 /** When the log (`-wal`) has this many pages, a commit copies them into the file. */
-export const CHECKPOINT_PAGES = 4_000;
+export const CHECKPOINT_PAGES = 2_000;
 
 /** How a file may be changed when it is opened. */
 export interface Upgrade {

@@ -34,6 +34,21 @@ interface Several extends Write {
   readonly sharedOf: Write['valuesOf'];
 }
 
+interface UpdateOfColumns extends Write {
+  readonly shape: string;
+}
+
+/** One statement that changes one row, or several tasks. */
+export interface Update {
+  /** The table and the columns that change, with commas between them. */
+  readonly shape: string;
+  /** The new values, the key, and the version that the rows have now. */
+  readonly values: readonly Value[];
+  /** How many rows it changes. */
+  readonly count: number;
+  readonly statement: Statement;
+}
+
 const ROWS_AT_ONCE = 20;
 
 export class TableRows<T extends Table> {
@@ -50,7 +65,7 @@ export class TableRows<T extends Table> {
   #all: Pages | null = null;
   /** By the set of their columns, as bits. Passing a value to SQLite costs more than storing it, so they leave out all others. */
   readonly #inserts = new Map<number, Write>();
-  readonly #updates = new Map<number, Write>();
+  readonly #updates = new Map<number, UpdateOfColumns>();
   readonly #severals = new LRUCache<string, Several>({ max: 256 });
 
   constructor(db: Database, table: T) {
@@ -185,26 +200,43 @@ export class TableRows<T extends Table> {
 
   /** @returns how many rows should change, and how many did */
   #update(changes: readonly RowChange[], at: number): readonly [number, number] {
+    const { statement, values, count } = this.updateAt(changes, at);
+    return [count, statement.run(...values).changes];
+  }
+
+  /** The update for this change, and for the equal changes that follow it. */
+  updateAt(changes: readonly RowChange[], at: number): Update {
     const { before, after } = changes[at]! as { readonly before: Row; readonly after: Row };
     const changed = this.#columns.differences(before as never, after as never);
     let count = 1;
     if (this.#table === 'task') while (this.#isAlike(changes[at]!, changes[at + count], count, changed)) count++;
-    const { statement, valuesOf } = this.#updates.get(changed) ?? this.#prepareUpdate(changed);
+    const { statement, valuesOf, shape } = this.#updates.get(changed) ?? this.#prepareUpdate(changed);
     const values = valuesOf(after as never);
     if (this.#table === 'task') values.push((before.id as number) + count);
     values.push(before.version);
-    return [count, statement.run(...values).changes];
+    return { shape, values, count, statement };
   }
 
-  #prepareUpdate(changed: number): Write {
+  /** @returns a function that carries out updates of these columns. Rows with another version stay as they are */
+  updater(columns: readonly string[]): (values: readonly Value[]) => void {
+    const statement = this.#updateOf(columns);
+    return (values) => statement.run(...values);
+  }
+
+  #prepareUpdate(changed: number): UpdateOfColumns {
     const names = this.#namesOf(changed);
-    const set = names.map((column) => `${sqlName(column)} = ?`);
+    const valuesOf = this.#columns.reader([...names, ...this.#key]);
+    const update = { statement: this.#updateOf(names), valuesOf, shape: [this.#table, ...names].join() };
+    this.#updates.set(changed, update);
+    return update;
+  }
+
+  #updateOf(columns: readonly string[]): Statement {
+    const set = columns.map((column) => `${sqlName(column)} = ?`);
+    if (this.#table === 'task') set.push('spare = NULL');
     const isOne = this.#table === 'task' ? 'topic = ? AND tier = ? AND id >= ? AND id < ?' : this.#isKey();
     // Any error undoes the whole transaction. Without OR FAIL, SQLite copies each page, to undo this statement alone.
-    const sql = `UPDATE OR FAIL "${this.#table}" SET ${set.join(', ')} WHERE ${isOne} AND version = ?`;
-    const write = { statement: this.#db.prepare(sql), valuesOf: this.#columns.reader([...names, ...this.#key]) };
-    this.#updates.set(changed, write);
-    return write;
+    return this.#db.prepare(`UPDATE OR FAIL "${this.#table}" SET ${set.join(', ')} WHERE ${isOne} AND version = ?`);
   }
 
   /** Whether `other` is the same change, for the task whose id is `distance` higher. */

@@ -3,7 +3,7 @@
  * `auto_vacuum = INCREMENTAL`, it can move pages from the end of the file to free places, and cut off the end. This does not slow
  * down writes noticeably: 200,000 rows took 1.7 s with it, and 1.9 s without.
  *
- * No call has to wait for this. A step moves 128 pages in about 2 ms, and runs when there is nothing else to write (`whenIdle`).
+ * No call has to wait for this. A step moves 64 pages in about 2 ms, and runs when there is nothing else to write (`whenIdle`).
  * Free space up to a quarter of the used space stays in the file. So the file does not shrink and grow with each wave of tasks.
  */
 import type { Database } from 'better-sqlite3';
@@ -11,11 +11,11 @@ import type { StoreSpace } from '../store.ts';
 import { logBytes } from './open.ts';
 import type { Snapshots } from './snapshot.ts';
 
-const STEP_PAGES = 128;
+const STEP_PAGES = 64;
 /** The file is cut after this many pages. A single cut of 280 MB took 100 ms. */
-const CUT_PAGES = 2_048;
+const CUT_PAGES = 1_024;
 /** The least number of pages that stay free: 1 MiB. */
-const KEPT_PAGES = 256;
+const KEPT_PAGES = 128;
 const KEPT_SHARE = 1 / 4;
 /** With fewer commits than this between two calls of `reclaim`, the store counts as quiet. */
 const QUIET_COMMITS = 100;

@@ -11,6 +11,7 @@ import { type Change, OutcomeUnknownError, StoreUnavailableError, type TrimmedRa
 import { type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { isDamage, isUnconfirmed, storeError } from './errors.ts';
 import { FORMAT } from './format.ts';
+import { Journal } from './journal.ts';
 import { type OpenFile, openFile } from './open.ts';
 import { LIMIT, type RowChange, TableRows } from './rows.ts';
 import { Snapshots } from './snapshot.ts';
@@ -59,6 +60,7 @@ export class SqliteStore implements ScannedStore, Writes {
   readonly #snapshots: Snapshots | null;
   readonly #watch: NodeJS.Timeout;
   readonly #tables: AllRows;
+  readonly #journal: Journal;
   readonly #begin: Statement;
   readonly #end: Statement;
   readonly #trim: Statement;
@@ -85,6 +87,12 @@ export class SqliteStore implements ScannedStore, Writes {
     this.#log = log;
     const tables = Object.keys(TABLES).map((table) => [table, new TableRows(db, table as Table)]);
     this.#tables = Object.fromEntries(tables) as AllRows;
+    try {
+      this.#journal = new Journal(db, (table) => this.#tables[table] as TableRows<Table>);
+    } catch (error) {
+      file.close();
+      throw storeError(error, path);
+    }
     this.#begin = db.prepare('BEGIN IMMEDIATE');
     this.#end = db.prepare('COMMIT');
     this.#trim = db.prepare('DELETE FROM task WHERE topic = ? AND tier = ? AND id >= ? AND id < ?');
@@ -122,13 +130,15 @@ export class SqliteStore implements ScannedStore, Writes {
   async close(): Promise<void> {
     if (!this.#db.open) return;
     clearInterval(this.#watch);
+    // If this fails, the next start writes the rows.
+    if (this.#journal.finish()) this.#do(() => this.#write([], [])).catch(() => {});
     const closeSnapshots = this.#snapshots?.close();
     this.#open.close();
     closeSnapshots?.();
   }
 
   read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
-    return this.#do(() => keys.map((key) => (this.#tables[table] as TableRows<T>).find(key)));
+    return this.#read(table, (rows) => keys.map((key) => rows.find(key)));
   }
 
   readRange<T extends 'task' | 'delayed' | 'log'>(
@@ -136,7 +146,7 @@ export class SqliteStore implements ScannedStore, Writes {
     from: KeyOf<T>,
     limit: number,
   ): Promise<readonly Rows[T][]> {
-    return this.#do(() => (this.#tables[table] as unknown as TableRows<T>).from(from, limit));
+    return this.#read(table, (rows) => rows.from(from, limit));
   }
 
   readPage<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
@@ -145,11 +155,15 @@ export class SqliteStore implements ScannedStore, Writes {
     after: KeyOf<T> | null,
     limit: number,
   ): Promise<readonly Rows[T][]> {
-    return this.#do(() => (this.#tables[table] as unknown as TableRows<T>).page(after, limit));
+    return this.#read(table, (rows) => rows.page(after, limit));
   }
 
   scan<T extends Table>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    return this.#do(() => (this.#tables[table] as unknown as TableRows<T>).scan(after, limit));
+    return this.#read(table, (rows) => rows.scan(after, limit));
+  }
+
+  #read<T extends Table, R>(table: T, read: (rows: TableRows<T>) => readonly R[]): Promise<readonly R[]> {
+    return this.#do(() => read(this.#tables[table] as TableRows<T>).map((row) => this.#journal.latest(table, row)));
   }
 
   logsOfTasks(): AsyncIterable<KeyOf<'log'>> {
@@ -158,24 +172,34 @@ export class SqliteStore implements ScannedStore, Writes {
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     return this.#do(() => {
-      if (changes.length === 0 && trimmed.length === 0) return;
-      this.#mustBeInPlace();
-      const now = this.now();
-      const messages = changes.filter(({ table }) => table === 'message');
-      this.#begin.run();
-      // Tasks and their messages alternate. Apart from each other, several rows can share a statement.
-      const rows = [...changes.filter(({ table }) => table !== 'message'), ...messages] as unknown as RowChange[];
-      for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, now);
-      this.#hasLarge ||= changes.some(({ table }) => table === 'content');
-      for (const { topic, tier, from, to } of trimmed) {
-        if (this.#hasLarge) this.#trimLarge.run(topic, tier, from, to);
-        this.#trim.run(topic, tier, from, to);
-      }
-      if (messages.length > 0) this.#sweep.run(now, messages.length + SWEPT);
-      this.#finish();
-      this.commits++;
-      this.#snapshots?.committed();
+      if (changes.length > 0 || trimmed.length > 0) this.#write(changes as unknown as readonly RowChange[], trimmed);
     });
+  }
+
+  #write(all: readonly RowChange[], trimmed: readonly TrimmedRange[]): void {
+    this.#mustBeInPlace();
+    const now = this.now();
+    this.#begin.run();
+    const { changes, committed } = this.#journal.write(all, trimmed);
+    const messages: RowChange[] = [];
+    // Tasks and their messages alternate. Apart from each other, several rows can share a statement.
+    const others: RowChange[] = [];
+    for (const change of changes) {
+      (change.table === 'message' ? messages : others).push(change);
+      this.#hasLarge ||= change.table === 'content';
+    }
+    for (const rows of [others, messages]) {
+      for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, now);
+    }
+    for (const { topic, tier, from, to } of trimmed) {
+      if (this.#hasLarge) this.#trimLarge.run(topic, tier, from, to);
+      this.#trim.run(topic, tier, from, to);
+    }
+    if (messages.length > 0) this.#sweep.run(now, messages.length + SWEPT);
+    this.#finish();
+    committed();
+    this.commits++;
+    this.#snapshots?.committed();
   }
 
   async whenIdle(work: () => void): Promise<void> {

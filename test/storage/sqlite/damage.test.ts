@@ -2,13 +2,13 @@ import { copyFileSync, readFileSync, statSync, truncateSync, writeFileSync } fro
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it } from 'vitest';
-import { FORMAT } from '../../../src/storage/sqlite/format.ts';
+import { FORMAT, PAGE_BYTES } from '../../../src/storage/sqlite/format.ts';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
 import { makeEarlierStore } from '../../upgrade/earlier.ts';
 import { fill, idsOf, range } from './fill.ts';
 import { contents, opened, scratch } from './support.ts';
 
-const PAGE = 4096;
+const PAGE = PAGE_BYTES;
 
 /** A directory with a store of some hundred tasks that was closed. */
 async function closedStore(): Promise<{ directory: string; path: string }> {
@@ -170,8 +170,8 @@ describe('after a crash', () => {
     ['the file', '', PAGE * 12, /damaged/],
     ['the header of the log', '-wal', 8, 'the header of its log (-wal) is wrong'],
     ['the first frame of the log', '-wal', 32 + 24 + 100, 'frame 0 of its log (-wal) is wrong'],
-    ['the head of a frame', '-wal', 32 + 4120 * 5, 'frame 5 of its log (-wal) is wrong'],
-    ['a frame in the middle', '-wal', 32 + 4120 * 6 + 500, 'frame 6 of its log (-wal) is wrong'],
+    ['the head of a frame', '-wal', 32 + (24 + PAGE) * 5, 'frame 5 of its log (-wal) is wrong'],
+    ['a frame in the middle', '-wal', 32 + (24 + PAGE) * 6 + 500, 'frame 6 of its log (-wal) is wrong'],
   ])('other bytes in %s are found, and both are left as they are', async (_, end, offset, text) => {
     const { directory, path } = await killedStore();
     spoil(`${path}${end}`, offset, 8);

@@ -1,0 +1,125 @@
+/** Updates of many logs wait in the journal. Reads, crashes and refused commits must not show the difference. */
+import { copyFileSync } from 'node:fs';
+import { join } from 'node:path';
+import Database from 'better-sqlite3';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
+import type { Change, Store, TrimmedRange } from '../../../src/storage/store.ts';
+import type { TaskRow } from '../../../src/storage/tables.ts';
+import { log, put, task } from '../rows.ts';
+import { range } from './fill.ts';
+import { opened, scratch } from './support.ts';
+
+const TOPICS = range(0, 10).map((nth) => `t${nth}`);
+const TASKS = 70;
+const ALL = 1_000_000;
+
+const tasksOf = (store: Store, topic: string) => store.readRange('task', { topic, tier: 5, id: 0 }, ALL);
+const logsOf = (store: Store) =>
+  store.read(
+    'log',
+    TOPICS.map((topic) => ({ topic, tier: 5 })),
+  );
+const contentOf = async (store: Store) => ({
+  tasks: await Promise.all(TOPICS.map((topic) => tasksOf(store, topic))),
+  logs: await logsOf(store),
+  active: await store.readPage('log', 0, null, ALL),
+});
+
+const firstRows = (tasks = TASKS): Change[] =>
+  TOPICS.flatMap((topic) => [
+    put('log', null, log(topic, 5)),
+    ...range(0, tasks).map((id) => put('task', null, task(topic, id))),
+  ]);
+
+const next = <R extends { readonly version: number }>(table: 'task' | 'log', row: R, patch: Partial<R>): Change =>
+  put(table, row, { ...row, ...patch, version: row.version + 1 });
+
+const touchLogs = async (store: Store): Promise<Change[]> =>
+  (await logsOf(store)).map((row) => next('log', row!, { scan: row!.scan + 1 }));
+
+/** The file as a crash would leave it now. */
+function afterCrash(path: string): string {
+  const copy = join(scratch(), 'copy.db');
+  for (const end of ['', '-wal']) copyFileSync(path + end, copy + end);
+  return copy;
+}
+
+function recordsIn(path: string): number {
+  const db = new Database(path);
+  const count = db.prepare<[], number>('SELECT count(*) FROM journal').pluck().get()!;
+  db.close();
+  return count;
+}
+
+const step = fc.record({
+  topics: fc.oneof(fc.constant(TOPICS), fc.subarray(TOPICS, { minLength: 1 })),
+  ids: fc.subarray([0, 1, 2, 3, 63, 64, 65]),
+  patch: fc.constantFrom<Partial<TaskRow>>(
+    { status: 'leased', worker: 'a "worker"', leaseUntil: 1_800_000_000_000 },
+    { status: 'ready', worker: null, leaseUntil: null },
+    { status: 'done', result: '"\\ud800 🜁"' },
+    { progress: new Uint8Array([4]) },
+  ),
+  also: fc.constantFrom('nothing', 'nothing', 'trim', 'rest', 'refused'),
+});
+
+test('the store agrees with the one in memory: at once, after a crash, and after a stop', async () => {
+  let crashesWithRecords = 0;
+  const property = fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), async (steps) => {
+    const path = join(scratch(), 'store.db');
+    const [store, model] = [opened(path), new MemoryStore(new MemoryTables(), Date.now)];
+    for (const one of [store, model]) await one.commit(firstRows(), []);
+    for (const { topics, ids, patch, also } of steps) {
+      const [changes, trimmed]: [Change[], TrimmedRange[]] = [[], []];
+      for (const topic of topics) {
+        const row = (await model.read('log', [{ topic, tier: 5 }]))[0]!;
+        const rests = also === 'rest' && topic === topics[0];
+        changes.push(next('log', row, { scan: row.scan + 1, delayed: 0, trimmed: rests ? row.nextId : 0 }));
+        for (const one of await tasksOf(model, topic)) if (ids.includes(one.id)) changes.push(next('task', one, patch));
+      }
+      if (also === 'trim') trimmed.push({ topic: topics[0]!, tier: 5, from: 1, to: 65 });
+      if (also === 'refused') await expect(store.commit([...changes, firstRows()[0]!], [])).rejects.toThrow('UNIQUE');
+      else for (const one of [store, model]) await one.commit(changes, trimmed);
+    }
+    const expected = await contentOf(model);
+    expect(await contentOf(store)).toEqual(expected);
+    crashesWithRecords += Math.min(1, recordsIn(afterCrash(path)));
+    expect(await contentOf(opened(afterCrash(path)))).toEqual(expected);
+    await store.close();
+    expect(recordsIn(path)).toBe(0);
+    expect(await contentOf(opened(path))).toEqual(expected);
+  });
+  await fc.assert(property, { numRuns: 25 });
+  expect(crashesWithRecords).toBeGreaterThan(0);
+});
+
+test.each([
+  { bound: 'commits', commits: 1_200, tasks: 1, most: 1_064 },
+  { bound: 'rows', commits: 200, tasks: 20, most: 150 },
+])('the journal is bounded by $bound, and keeps each record that is needed', async ({ commits, tasks, most }) => {
+  const path = join(scratch(), 'store.db');
+  const store = opened(path);
+  await store.commit(firstRows(commits * tasks), []);
+  for (const nth of range(0, commits)) {
+    const rows = TOPICS.flatMap((topic) => range(nth * tasks, (nth + 1) * tasks).map((id) => task(topic, id)));
+    await store.commit([...(await touchLogs(store)), ...rows.map((row) => next('task', row, { status: 'done' }))], []);
+  }
+  expect(recordsIn(afterCrash(path))).toBeLessThanOrEqual(most);
+  const again = opened(afterCrash(path));
+  for (const topic of TOPICS) expect((await tasksOf(again, topic)).filter((row) => row.status !== 'done')).toEqual([]);
+  expect(await logsOf(again)).toEqual(await logsOf(store));
+});
+
+test('a file from before the journal gets one, and keeps its tasks', async () => {
+  const path = join(scratch(), 'store.db');
+  const before = opened(path);
+  await before.commit(firstRows(), []);
+  await before.close();
+  new Database(path).exec('DROP TABLE journal; ALTER TABLE task DROP COLUMN spare; PRAGMA user_version = 5').close();
+  const store = opened(path);
+  await store.commit([...(await touchLogs(store)), next('task', task('t0', 0), { status: 'done' })], []);
+  const tasks = await tasksOf(opened(afterCrash(path)), 't0');
+  expect(tasks.slice(0, 2)).toEqual([task('t0', 0, { status: 'done', version: 2 }), task('t0', 1)]);
+});
