@@ -49,3 +49,42 @@ test('rows that cannot be written move on to the record that takes the place of 
   expect(unwritten.isEmpty).toBe(true);
   expect(unwritten.find('topic', row('stuck', 0))).toBeUndefined();
 });
+
+/** Makes a change durable. */
+function change(unwritten: Unwritten, before: TopicRow | null, after: TopicRow): void {
+  const sent = unwritten.send([{ table: 'topic', before, after }], []);
+  unwritten.confirm(unwritten.draft([sent], after.version, -1), after.version, after.version);
+}
+
+const writeAll = (unwritten: Unwritten, meanwhile = (): void => {}) =>
+  Promise.all(
+    [...unwritten.due(Number.POSITIVE_INFINITY, 0)].map((one) => unwritten.write(one, async () => meanwhile())),
+  );
+
+test('a row stays for a read that began before its last write, also when an earlier read ends', async () => {
+  const unwritten = new Unwritten(() => 0);
+  const ends: (() => void)[] = [];
+  const read = () => unwritten.during(() => new Promise<void>((resolve) => ends.push(resolve)));
+  change(unwritten, null, row('t', 1));
+  const early = read();
+  await writeAll(unwritten);
+  change(unwritten, row('t', 1), row('t', 2));
+  const late = read();
+  await writeAll(unwritten);
+  ends[0]!();
+  await early;
+  expect(unwritten.find('topic', row('t', 0))).toEqual(row('t', 2));
+  ends[1]!();
+  await late;
+  expect([unwritten.find('topic', row('t', 0)), unwritten.bytes]).toEqual([undefined, 0]);
+});
+
+test('a partition that changes during each of its writes does not fill the store', async () => {
+  const unwritten = new Unwritten(() => 0);
+  change(unwritten, null, row('t', 1));
+  const { bytes } = unwritten;
+  for (let version = 1; version < 10; version++) {
+    await writeAll(unwritten, () => change(unwritten, row('t', version), row('t', version + 1)));
+  }
+  expect(unwritten.bytes).toBe(bytes);
+});

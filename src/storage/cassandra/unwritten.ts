@@ -27,6 +27,10 @@ export interface Entry {
   time: number;
   /** The number of the last commit that changes the row. */
   sentNth: number;
+  /** The last read that began before the tables had the written state. */
+  missedBy: number;
+  /** About how much memory the unwritten changes take. */
+  bytes: number;
   /** Large content with its own rows, by column. `name` is the name of these rows. Null: there is none. */
   parts: Map<string, { readonly content: unknown; readonly name: string }> | null;
 }
@@ -35,7 +39,8 @@ interface Trim {
   readonly range: TrimmedRange;
   /** Null: the journal does not have the deletion yet. */
   time: number | null;
-  isWritten: boolean;
+  /** As in `Entry`. Null: the tables do not have the deletion yet. */
+  missedBy: number | null;
 }
 
 /** Unwritten rows with the same partition key. They may belong to different tables. */
@@ -47,7 +52,6 @@ export interface Partition {
   writes: number;
   /** When the oldest unwritten change became durable, by the monotonic clock. */
   dirtyAt: number;
-  bytes: number;
 }
 
 /** A commit that the journal does not have yet. */
@@ -126,20 +130,18 @@ export class Unwritten {
     let bytes = 0;
     const steps = changes.map(({ table, before, after }) => {
       const entry = this.#entry(table, (after ?? before)!, before);
-      const size = bytesOf(entry.latest, after);
+      bytes += bytesOf(entry.latest, after);
       entry.latest = after;
       entry.sentNth = nth;
-      entry.partition.bytes += size;
-      bytes += size;
+      this.#weigh(entry, bytesOf(entry.written, after));
       return [entry, after] as const;
     });
     const trims = ranges.flatMap(bySegment).map((range) => {
       const partition = this.#partitionOf('task', { ...range, id: range.from });
-      const trim: Trim = { range, time: null, isWritten: false };
+      const trim: Trim = { range, time: null, missedBy: null };
       partition.trims.push(trim);
       return [partition, trim] as const;
     });
-    this.bytes += bytes;
     return { nth, changes: steps, trims, bytes };
   }
 
@@ -180,6 +182,8 @@ export class Unwritten {
     }
     for (const [entry, after] of states) {
       entry.durable = after;
+      // The pieces are deleted with their row.
+      if (after === null) entry.parts = null;
       entry.time = after === null ? time - 1 : time;
       this.#touch(entry.partition, record);
     }
@@ -259,8 +263,8 @@ export class Unwritten {
     this.#dirty.delete(partition);
     const { writes, states, trims } = unwrittenOf(partition);
     await write(writes, states);
-    for (const [entry, row] of states) entry.written = row;
-    for (const trim of trims) trim.isWritten = true;
+    for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#readNth];
+    for (const trim of trims) trim.missedBy = this.#readNth;
     partition.writes++;
     this.#writing.delete(partition);
     this.#lingering.push({ since: this.#readNth, partition });
@@ -272,22 +276,31 @@ export class Unwritten {
     const [oldest = Number.POSITIVE_INFINITY] = this.#reads;
     while (this.#lingering.length > 0 && this.#lingering[0]!.since < oldest) {
       const { partition } = this.#lingering.shift()!;
-      if (this.#dirty.has(partition) || this.#writing.has(partition)) continue;
-      this.bytes -= partition.bytes;
-      partition.bytes = 0;
-      for (const [name, entry] of partition.entries) {
-        if (entry.durable === entry.written && entry.sentNth <= this.#durableNth) partition.entries.delete(name);
+      // It comes here again after that write.
+      if (this.#writing.has(partition)) continue;
+      const { entries, trims } = partition;
+      for (const [name, entry] of entries) {
+        if (entry.durable !== entry.written || entry.sentNth > this.#durableNth || entry.missedBy >= oldest) continue;
+        entries.delete(name);
+        this.#weigh(entry, 0);
       }
-      partition.trims.splice(0, partition.trims.length, ...partition.trims.filter(({ isWritten }) => !isWritten));
-      if (partition.entries.size + partition.trims.length === 0) this.#partitions.delete(partition.name);
+      trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
+      const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition);
+      // The partition may have left memory before, and another object may have its name by now.
+      if (isDone && this.#partitions.get(partition.name) === partition) this.#partitions.delete(partition.name);
     }
+  }
+
+  #weigh(entry: Entry, bytes: number): void {
+    this.bytes += bytes - entry.bytes;
+    entry.bytes = bytes;
   }
 
   #partitionOf(table: Table, key: object): Partition {
     const name = partitionName(table, key);
     const known = this.#partitions.get(name);
     if (known !== undefined) return known;
-    const partition: Partition = { name, entries: new Map(), trims: [], writes: 0, dirtyAt: 0, bytes: 0 };
+    const partition: Partition = { name, entries: new Map(), trims: [], writes: 0, dirtyAt: 0 };
     this.#partitions.set(name, partition);
     return partition;
   }
@@ -306,6 +319,8 @@ export class Unwritten {
       written: before,
       time: 0,
       sentNth: 0,
+      missedBy: 0,
+      bytes: 0,
       parts: null,
     };
     partition.entries.set(name, entry);
@@ -339,7 +354,7 @@ function bytesOf(before: Row | null, after: Row | null): number {
 function unwrittenOf({ entries, trims }: Partition) {
   const writes: Write[] = [];
   const states: (readonly [Entry, Row | null])[] = [];
-  const late = trims.filter(({ time, isWritten }) => time !== null && !isWritten);
+  const late = trims.filter(({ time, missedBy }) => time !== null && missedBy === null);
   for (const { range, time } of late) writes.push({ kind: 'trimmed', range, time: time! });
   for (const entry of entries.values()) {
     const { table, key, durable, written, time } = entry;
