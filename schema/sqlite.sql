@@ -166,6 +166,21 @@ CREATE TABLE journal (
   record TEXT NOT NULL
 ) STRICT;
 
+CREATE TABLE loose (
+  name TEXT PRIMARY KEY
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE piece (
+  name TEXT NOT NULL,
+  nth INTEGER NOT NULL,
+  value ANY NOT NULL,
+  PRIMARY KEY (name, nth)
+) STRICT;
+
+CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM piece WHERE name = old.value; END;
+
+CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM piece WHERE name = old.value; END;
+
 CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL;
 
 CREATE INDEX log_active ON log (topic, tier) WHERE trimmed < next_id OR delayed > 0;

@@ -29,6 +29,7 @@ import { Missing, State, type Want } from './state.ts';
 import { Survey } from './survey.ts';
 import { type Log, Topic } from './topics.ts';
 import type { Waiter } from './waiters.ts';
+import { WriteAhead } from './write-ahead.ts';
 
 /** Tasks that are read ahead of those that a lease asks for. */
 const READ_AHEAD = 200;
@@ -76,6 +77,7 @@ export class Engine {
   readonly following: Following;
   readonly survey: Survey;
   readonly looks: Looks;
+  readonly writeAhead: WriteAhead;
   readonly counters = new Counters();
   readonly measures = new Measures();
   readonly maxPayloadBytes: number;
@@ -114,6 +116,7 @@ export class Engine {
     );
     this.survey = new Survey(this.state, this.following, env);
     this.looks = new Looks(env.monotonic);
+    this.writeAhead = new WriteAhead(store);
   }
 
   /**
@@ -127,7 +130,7 @@ export class Engine {
     let release: (() => void) | null = null;
     try {
       for (;;) {
-        const answer = this.state.attempt(decide);
+        const answer = this.state.attempt(() => this.#decide(decide));
         if (!(answer instanceof Missing)) {
           release?.();
           if (isAnswer(answer) || !this.#isFar) await this.#joinCommit();
@@ -146,14 +149,12 @@ export class Engine {
     }
   }
 
-  /** Like `execute`, but the store may write large content first. Settlements cannot wait for that: their leases would end. */
-  executeWithContent<A>(decide: () => A): Promise<A> {
-    return this.execute(() => {
-      const answer = decide();
-      const written = this.store.writeAhead?.(decide, this.state.decided);
-      if (written) throw new Missing([{ written }]);
-      return answer;
-    });
+  /** @throws Missing if the store has to write large content first */
+  #decide<A>(decide: () => A): A {
+    const answer = decide();
+    const written = this.writeAhead.check(decide, this.state.decided);
+    if (written !== null) throw new Missing([{ written }]);
+    return answer;
   }
 
   /** Lets a lease call that waits decide again, right before a commit. @returns whether its wait is over */

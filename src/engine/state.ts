@@ -37,12 +37,12 @@ export class Missing {
 }
 
 /** Like `map`, but it goes on behind an item that lacks rows. So the engine loads the rows of all items together. */
-export function forAll<I, R>(items: readonly I[], decide: (item: I) => R): R[] {
+export function forAll<I, R>(items: readonly I[], decide: (item: I, nth: number) => R): R[] {
   const wants: Want[] = [];
   const results: R[] = [];
-  for (const item of items) {
+  for (let nth = 0; nth < items.length; nth++) {
     try {
-      results.push(decide(item));
+      results.push(decide(items[nth]!, nth));
     } catch (error) {
       if (error instanceof Missing) wants.push(...error.wants);
       // Behind a half-done item, an error means nothing: the decision will be made again.
@@ -55,7 +55,9 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I) => R): R[] {
 
 interface Step {
   readonly held: Held;
+  readonly table: HeldTable;
   readonly before: Rows[HeldTable] | null;
+  readonly after: Rows[HeldTable] | null;
 }
 
 /** Hears of every change of a row, and of every change that is undone. */
@@ -91,7 +93,7 @@ export class State {
   readonly #mostBytes: number;
   readonly #mostResting: number;
   /** All rows but those of tasks, which are held with their log. */
-  readonly #held = new Map<string, Held>();
+  readonly #held = new Map<Held['name'], Held>();
   /** Goes through all that is held, again and again. */
   #next: Iterator<Held> = [].values();
   #changed: Held[] = [];
@@ -198,13 +200,13 @@ export class State {
     if (held === null || held.row !== before)
       throw new Error(`${table}: a decision rests on a row that has changed since`);
     if (after !== null && after.version !== (before?.version ?? 0) + 1) throw new Error(`${table}: wrong version`);
-    this.#steps.push({ held, before });
+    this.#steps.push({ held, table, before, after });
     this.#set(held, after);
   }
 
   /** The changes of the present decision so far. */
   get decided(): readonly Change[] {
-    return this.#steps.map(({ held, before }) => ({ table: held.table, before, after: held.row }) as Change);
+    return this.#steps as readonly unknown[] as readonly Change[];
   }
 
   /** The counts or cursors of a log or a folder are about to change. Its row is stored with the next commit. */
@@ -256,10 +258,10 @@ export class State {
   }
 
   /** A long queue does not fit into memory. Then the tasks at its end are read again when their turn comes. */
-  #isFarBehind({ table, row }: Held): boolean {
-    if (this.#bytes < this.#mostBytes / 2 || table !== 'task') return false;
+  #isFarBehind({ log, row }: Held): boolean {
+    if (this.#bytes < this.#mostBytes / 2 || log === null) return false;
     const task = row as TaskRow;
-    return isUntouched(task) && task.id > (this.topics.get(task.topic)?.find(task.tier)?.scan ?? 0) + FRONT_TASKS;
+    return isUntouched(task) && task.id > log.scan + FRONT_TASKS;
   }
 
   /**
@@ -330,25 +332,26 @@ export class State {
 
   /** Null: the topic of a task is not in memory any more, so its tasks cannot be. */
   #hold<T extends HeldTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): Held | null {
-    const home = table === 'task' ? this.#tasksOf(key as KeyOf<'task'>) : this.#held;
-    if (home === null) return null;
-    const name = table === 'task' ? (key as KeyOf<'task'>).id : nameOf(table, key);
-    const held: Held = { table, home, name, row, stored: row, isChanged: false, changedNth: this.#changes, bytes: 0 };
-    held.home.set(name, held);
+    const log = table === 'task' ? this.#logOf(key as KeyOf<'task'>) : null;
+    if (log === undefined) return null;
+    const name = log === null ? nameOf(table, key) : (key as KeyOf<'task'>).id;
+    const held: Held = { table, log, name, row, stored: row, isChanged: false, changedNth: this.#changes, bytes: 0 };
+    if (log !== null) log.held ??= new Map();
+    (log?.held ?? this.#held).set(name, held);
     this.#weigh(held);
     return held;
   }
 
-  #tasksOf({ topic, tier }: KeyOf<'task'>): Held['home'] | null {
-    const log = this.topics.get(topic)?.log(tier);
-    if (log === undefined) return null;
-    log.held ??= new Map();
-    return log.held;
+  #logOf({ topic, tier }: KeyOf<'task'>): Log | undefined {
+    return this.topics.get(topic)?.log(tier);
   }
 
-  #drop(held: Held): void {
-    held.home.delete(held.name);
-    this.#bytes -= held.bytes;
+  #drop({ log, name, bytes }: Held): void {
+    const home = log === null ? this.#held : log.held;
+    if (!home?.delete(name)) return;
+    this.#bytes -= bytes;
+    // An empty Map takes 200 bytes, and there may be a million logs.
+    if (log !== null && home.size === 0) log.held = null;
   }
 
   #weigh(held: Held): void {

@@ -223,7 +223,7 @@ export class Topic {
     if (known !== undefined) return known;
     const log = new Log(this, tier, null);
     // A list that has grown by one keeps room for sixteen, and there may be a million topics.
-    this.logs = [...this.logs, log].sort((a, b) => a.tier - b.tier);
+    this.logs = this.logs.concat(log).sort((a, b) => a.tier - b.tier);
     return log;
   }
 

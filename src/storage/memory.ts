@@ -1,7 +1,15 @@
 /** A store in memory, for tests, the simulator, and `ebbmark/testing`. Its content ends with the process. */
 import { SEGMENT_SIZE } from '../core/bounds.ts';
 import { logsInOrder, type ScannedStore } from './scan.ts';
-import { type Change, DeposedError, StoreDamagedError, StoreUnavailableError, type TrimmedRange } from './store.ts';
+import {
+  type Change,
+  DeposedError,
+  type Listed,
+  type Paged,
+  StoreDamagedError,
+  StoreUnavailableError,
+  type TrimmedRange,
+} from './store.ts';
 import { isActive, isApart, type KeyOf, type LogRow, type Rows, TABLES, type Table, type TaskRow } from './tables.ts';
 
 /** The same value as on SQLite. */
@@ -150,12 +158,12 @@ export class MemoryStore implements ScannedStore {
     return this.#tables.from(table, from, limit) as readonly Rows[T][];
   }
 
-  async readPage<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+  async readPage<T extends Paged>(
     table: T,
     _shard: number,
     after: KeyOf<T> | null,
     limit: number,
-  ): Promise<readonly Rows[T][]> {
+  ): Promise<readonly Listed[T][]> {
     this.#checkOpen();
     return this.#tables.page(table, after, limit) as readonly Rows[T][];
   }

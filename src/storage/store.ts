@@ -38,6 +38,12 @@ export interface TrimmedRange {
   readonly to: number;
 }
 
+/** The rows of `readPage`. Of logs it has the keys: of all active ones (`isActive`), and perhaps of some that were active earlier. */
+export interface Listed extends Pick<Rows, 'prefix' | 'schedule' | 'apiKey'> {
+  readonly log: KeyOf<'log'>;
+}
+export type Paged = keyof Listed;
+
 export interface Store {
   /** The name of the store in messages and on the status page. It has no secrets. */
   readonly description: string;
@@ -72,16 +78,16 @@ export interface Store {
   readRange<T extends 'task' | 'delayed' | 'log'>(table: T, from: KeyOf<T>, limit: number): Promise<readonly Rows[T][]>;
 
   /**
-   * Reads one page of the rows of a shard, in the order of the store. Of the logs, it has only active ones (`isActive`).
-   * Prefixes, schedules and API keys are in shard 0. Fewer than `limit` rows mean the end.
+   * Reads one page of the rows of a shard, in the order of the store. Prefixes, schedules and API keys are in shard 0. Fewer
+   * than `limit` rows mean the end.
    * @param after the last row of the page before. Null: the first page
    */
-  readPage<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+  readPage<T extends Paged>(
     table: T,
     shard: number,
     after: KeyOf<T> | null,
     limit: number,
-  ): Promise<readonly Rows[T][]>;
+  ): Promise<readonly Listed[T][]>;
 
   /**
    * Stores all changes or none. Each row may occur only once, with its final state. A commit without changes also waits
@@ -91,22 +97,21 @@ export interface Store {
 
   /**
    * Lets a driver write the large content of a decision before its commit, so that other commits need not wait for it.
-   * @param call the same object for each decision of one call
-   * @returns null if the decision can stand. Otherwise the engine undoes it, waits, and decides again
+   * @returns null if there is none. Otherwise the engine undoes the decision, waits for the promise, and decides again
    */
-  readonly writeAhead?: ((call: object, changes: readonly Change[]) => Promise<void> | null) | undefined;
+  readonly writeAhead?: ((changes: readonly Change[]) => Promise<unknown> | null) | undefined;
 }
 
 /** All pages of `readPage`. */
-export async function* pagesOf<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+export async function* pagesOf<T extends Paged>(
   store: Store,
   table: T,
   shard = 0,
-): AsyncGenerator<readonly Rows[T][]> {
-  // A shared store reads each row of a page by itself. During a take-over, calls wait behind those reads.
+): AsyncGenerator<readonly Listed[T][]> {
+  // The engine loads the topics of a page together. On a shared store, calls wait behind those reads during a take-over.
   const limit = store.shards > 1 ? 100 : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
-    const page: readonly Rows[T][] = await store.readPage(table, shard, after, limit);
+    const page: readonly Listed[T][] = await store.readPage(table, shard, after, limit);
     yield page;
     if (page.length < limit) return;
     after = page.at(-1) as KeyOf<T>;

@@ -3,9 +3,14 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { Client } from '../../src/client/index.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { silentLogger } from '../../src/queue/logger.ts';
+import { MemoryStore } from '../../src/storage/memory.ts';
+import type { Change } from '../../src/storage/store.ts';
 import { startServer } from '../http/support/server.ts';
 import { opened, scratch } from '../storage/sqlite/support.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { Server } from './support/server.ts';
 
 const MIB = 1024 * 1024;
 const bytes = (length: number, value: number) => new Uint8Array(length).fill(value);
@@ -115,4 +120,23 @@ test('bytes travel over HTTP as they are', async () => {
   expect((await server.get(`/v1/topics/t/tasks/${put!.id}`)).json).toMatchObject({ progressBase64: 'AQEB' });
   const neither = await server.settle({ progress: [lease] });
   expect(neither).toMatchObject({ status: 400, json: { code: 'invalid-input' } });
+});
+
+test('a lease does not run out while its large result is being written, but others do', async () => {
+  let finish = (): void => {};
+  class SlowStore extends MemoryStore {
+    readonly writeAhead = (changes: readonly Change[]) =>
+      changes.some(({ table }) => table === 'content') ? new Promise<void>((resolve) => (finish = resolve)) : null;
+  }
+  const server = new Server();
+  const { environment } = server.clock;
+  const store = new SlowStore(server.tables, environment.now);
+  const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask }, silentLogger);
+  await queue.enqueue('t', [{ payload: 'reported' }, { payload: 'silent' }]);
+  const [task] = await queue.lease({ max: 2, leaseMs: 1_000 });
+  const settled = queue.settle({ ack: [{ leaseId: task!.leaseId, result: bytes(MIB, 1) }] });
+  await server.pass(5_000);
+  expect(queue.status()).toMatchObject({ leased: 1, ready: 1 });
+  finish();
+  expect((await settled).ack).toMatchObject([{ ok: true }]);
 });

@@ -9,6 +9,8 @@ import { MemoryTables } from '../../src/storage/memory.ts';
 import {
   type Change,
   DeposedError,
+  type Listed,
+  type Paged,
   type Store,
   StoreUnavailableError,
   type TrimmedRange,
@@ -23,6 +25,9 @@ import type { ServerProcess } from './server-process.ts';
 const TROUBLE = 4;
 /** Between two times at which the database drops rows whose time is over, in commits. */
 const SWEEP_EVERY = 20;
+
+/** One in so many decisions with new tasks writes ahead. */
+const AHEAD_EVERY = 20;
 
 interface Commit {
   readonly changes: readonly Change[];
@@ -132,12 +137,12 @@ export class SimulatedStore implements Store {
     return this.#read(`readRange ${table}`, () => tables.from(table, from, limit) as readonly Rows[T][]);
   }
 
-  readPage<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+  readPage<T extends Paged>(
     table: T,
     _shard: number,
     after: KeyOf<T> | null,
     limit: number,
-  ): Promise<readonly Rows[T][]> {
+  ): Promise<readonly Listed[T][]> {
     const { tables } = this.#database;
     return this.#read(`readPage ${table}`, () => tables.page(table, after, limit) as readonly Rows[T][]);
   }
@@ -178,6 +183,14 @@ export class SimulatedStore implements Store {
       });
     });
   }
+
+  /** Now and then, a new row counts as large. Its decision is undone, and made again after a call of the store. */
+  readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null => {
+    const isNew = ({ table, before }: Change): boolean =>
+      before === null && ['task', 'delayed', 'content'].includes(table);
+    const isLarge = !this.isInstant && changes.some(isNew) && this.#faults.random.chance(1 / AHEAD_EVERY);
+    return isLarge ? this.#read('writeAhead', () => null) : null;
+  };
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     return new Promise((resolve, reject) => {

@@ -5,7 +5,7 @@ import { type Change, DeposedError, type Store, StoreUnavailableError } from '..
 import {
   type ApiKeyRow,
   type DelayedRow,
-  type LogRow,
+  type KeyOf,
   type Rows,
   TABLES,
   type Table,
@@ -118,16 +118,18 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       const changed = { ...logs[0]!, version: 4, delayed: 0, trimmed: logs[0]!.nextId };
       await write(put('log', logs.shift()!, changed));
       expect(await store.readRange('log', { topic: changed.topic, tier: 0 }, 12)).toEqual([changed]);
-      const found: LogRow[] = [];
+      const found: KeyOf<'log'>[] = [];
       for (let shard = 0; shard < store.shards; shard++) {
-        let page: readonly LogRow[] = [];
+        let page: readonly KeyOf<'log'>[] = [];
         do {
           page = await store.readPage('log', shard, page.at(-1) ?? null, 10);
           found.push(...page);
         } while (page.length === 10);
       }
-      const byName = (a: LogRow, b: LogRow) => (a.topic < b.topic ? -1 : 1);
-      expect(found.filter(({ topic }) => topic.startsWith('page')).sort(byName)).toEqual(logs.sort(byName));
+      // A log that has come to rest may still be listed.
+      const listed = found.filter(({ topic }) => topic.startsWith('page') && topic !== changed.topic);
+      const namesOf = (keys: readonly KeyOf<'log'>[]) => keys.map(({ topic, tier }) => `${topic} ${tier}`).sort();
+      expect(namesOf(listed)).toEqual(namesOf(logs));
     });
 
     it('takes commits that nobody waits for, and carries them out in turn', async () => {

@@ -10,6 +10,9 @@ import { end, expire, move, STEP, tierIn } from '../tasks.ts';
 import { isUntouched, type Log } from '../topics.ts';
 import { fail } from './settle.ts';
 
+/** The delay before the engine looks again at a lease whose report waits for large content. */
+const REPORTED_MS = 500;
+
 /** @param due tasks whose time has come, if nothing has changed since it was noted */
 export async function tasksDue(engine: Engine, due: readonly DueTasks[]): Promise<void> {
   const { state, env } = engine;
@@ -35,6 +38,7 @@ function taskDue(engine: Engine, log: Log, row: TaskRow, now: number): void {
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased') at = Math.max(at, engine.leasesLastUntil);
+  if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);
   if (at > now) {
     following.arm(log, row, at);
     return;

@@ -34,13 +34,14 @@ export async function enqueue(
   // All of these stay the same if rows have to be loaded first, also if the caller changes its bytes.
   const now = env.now();
   const own = inputs.map(withOwnBytes);
+  const uids: string[] = [];
   let tasks: readonly Checked[] | null = null;
-  const results = await engine.executeWithContent(() => {
+  const results = await engine.execute(() => {
     const topic = state.topic(name);
     tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
     needMessages(engine, name, tasks);
     const isStoreFull = engine.store.isFull();
-    return forAll(tasks, (task): EnqueueResult => {
+    return forAll(tasks, (task, nth): EnqueueResult => {
       if (task instanceof QueueError) return refusal(task);
       const owner =
         task.messageId === null ? null : state.get('message', { topic: name, key: messageIdKey(task.messageId) });
@@ -52,7 +53,9 @@ export async function enqueue(
           : known;
       }
       const full = isStoreFull ? new QueueError('store-full') : fullness(topic, task);
-      return full === null ? { id: put(engine, topic, task, owner, now), deduplicated: false } : refusal(full);
+      if (full !== null) return refusal(full);
+      uids[nth] ??= env.ulid(now);
+      return { id: put(engine, topic, task, uids[nth], owner, now), deduplicated: false };
     });
   });
   count(engine.counters, results);
@@ -98,10 +101,16 @@ function check(
 }
 
 /** @returns the id of the new task */
-function put(engine: Engine, topic: Topic, task: CheckedTask, owner: MessageRow | null, now: number): string {
-  const { state, env } = engine;
+function put(
+  engine: Engine,
+  topic: Topic,
+  task: CheckedTask,
+  uid: string,
+  owner: MessageRow | null,
+  now: number,
+): string {
+  const { state } = engine;
   const { payload, metadata, priority, messageId, expiresAt, maxAttempts, dueAt } = task;
-  const uid = env.ulid(now);
   const placed = place(
     state,
     topic,

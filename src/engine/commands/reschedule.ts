@@ -20,12 +20,14 @@ export function reschedule(
     throw invalid('', change, 'a change: priority, delayMs or runAt', '{"priority": 9}');
   }
   const { state, env } = engine;
+  // The due time is part of the task's key. It stays the same if large content has to be written first.
+  const askedAt = env.now();
   return engine.execute(() => {
     const topic = state.topic(checkTopic(name));
     const fault = priority === undefined ? null : priorityFault(priority, topic.settings);
     if (fault !== null) throw invalid('/priority', priority, fault, '9');
     const now = env.now();
-    const due = checkDue(change, now, '');
+    const due = checkDue(change, askedAt, '');
     const task = find(state, topic, id, now);
     const shown = stateOf(topic, task, now);
     if (shown === 'leased') throw new QueueError('task-leased');

@@ -33,6 +33,7 @@ type Act<K extends Kind> = (
   row: TaskRow,
   input: Input<K>,
   now: number,
+  item: Item,
 ) => number | undefined;
 
 const ACTS: { readonly [K in Kind]: Act<K> } = { extend, progress, ack, nack, release };
@@ -44,6 +45,8 @@ interface Item {
   readonly nth: number;
   readonly input: Input<Kind>;
   readonly token: LeaseToken;
+  /** The time of the next attempt. It stays the same if large content has to be written first, under a key with this time. */
+  retryAt?: number;
 }
 
 export function settle(engine: Engine, request: SettleRequest): Promise<SettleResult> {
@@ -77,8 +80,10 @@ function inOrderOfTopics(state: State, items: readonly Item[]): readonly Item[] 
   return [...items.filter((item) => !isOrdered(item)), ...ordered];
 }
 
-function settleOne(engine: Engine, { kind, input, token: { leaseId, place } }: Item, now: number): SettleItem {
+function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   const { state, env } = engine;
+  const { kind, input } = item;
+  const { leaseId, place } = item.token;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');
   // A call that is repeated gets the same answer.
@@ -89,7 +94,7 @@ function settleOne(engine: Engine, { kind, input, token: { leaseId, place } }: I
   }
   try {
     const topic = state.topic(row.topic);
-    const leaseUntil = (ACTS[kind] as Act<Kind>)(engine, topic, row, input, now);
+    const leaseUntil = (ACTS[kind] as Act<Kind>)(engine, topic, row, input, now, item);
     if (leaseUntil !== undefined) return { leaseId: input.leaseId, ok: true, leaseUntil };
     topic.countSettlement(env);
     return { leaseId: input.leaseId, ok: true };
@@ -125,14 +130,15 @@ function ack(engine: Engine, _topic: Topic, row: TaskRow, { result }: Input<'ack
   }
 }
 
-function nack(engine: Engine, topic: Topic, row: TaskRow, input: Input<'nack'>, now: number): undefined {
+function nack(engine: Engine, topic: Topic, row: TaskRow, input: Input<'nack'>, now: number, item: Item): undefined {
   const { state, env } = engine;
   const reason = checkReason(input.reason, '/reason');
   const delayMs = optionalInteger(input.delayMs, '/delayMs', 0, DELAY_MS.max);
   if (input.dead !== undefined && typeof input.dead !== 'boolean') {
     throw invalid('/dead', input.dead, 'true or false', 'true');
   }
-  const waitMs = delayMs ?? backoffMs(row.attempt, topic.settings, env.random());
+  item.retryAt ??= now + (delayMs ?? backoffMs(row.attempt, topic.settings, env.random()));
+  const waitMs = item.retryAt - now;
   const change = changeOf(engine, topic, row, input);
   fail(state, topic, row, { outcome: 'nack', reason, waitMs, isDead: input.dead ?? false, change }, now);
 }

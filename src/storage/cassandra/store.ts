@@ -8,7 +8,14 @@
 import { setImmediate, setTimeout as wait } from 'node:timers/promises';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Scanned, ScannedStore } from '../scan.ts';
-import { type Change, DeposedError, StoreUnavailableError, type TrimmedRange } from '../store.ts';
+import {
+  type Change,
+  DeposedError,
+  type Listed,
+  type Paged,
+  StoreUnavailableError,
+  type TrimmedRange,
+} from '../store.ts';
 import { isActive, type KeyOf, type LogRow, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { atMost } from './at-most.ts';
 import { type Journal, RECORDS } from './journal.ts';
@@ -140,35 +147,30 @@ export class CassandraStore implements ScannedStore {
 
   readonly #segmentBehind = (id: number): number => (Math.floor(id / SEGMENT_SIZE) + 1) * SEGMENT_SIZE;
 
-  async readPage<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+  async readPage<T extends Paged>(
     table: T,
     shard: number,
     after: KeyOf<T> | null,
     limit: number,
-  ): Promise<readonly Rows[T][]> {
+  ): Promise<readonly Listed[T][]> {
     if (table === 'log') return (await this.#activeLogs(shard, after as KeyOf<'log'> | null, limit)) as never;
     if (shard !== 0) return [];
-    return (await this.#range(table, '>', after, limit)) as unknown as readonly Rows[T][];
+    return (await this.#range(table, '>', after, limit)) as unknown as readonly Listed[T][];
   }
 
-  async #activeLogs(shard: number, after: KeyOf<'log'> | null, limit: number): Promise<readonly LogRow[]> {
-    const logs: LogRow[] = [];
-    for (let last = after; ; ) {
-      // The index may still lack some logs. All of these are in memory.
-      const unwritten = [...this.#unwritten.of('log')].map(({ key }) => key as KeyOf<'log'>);
-      const keys = await this.#keyspace.active.page(shard, last, limit);
-      const isEnd = keys.length < limit;
-      const isInside = (key: KeyOf<'log'>): boolean =>
-        shardOfRow('log', key, this.shards) === shard &&
-        (last === null || this.#keyspace.active.compare(key, last) > 0) &&
-        (isEnd || this.#keyspace.active.compare(key, keys.at(-1)!) <= 0);
-      const all = new Map([...keys, ...unwritten.filter(isInside)].map((key) => [`${key.tier}/${key.topic}`, key]));
-      const inOrder = [...all.values()].sort(this.#keyspace.active.compare);
-      for (const row of await this.read('log', inOrder)) if (row !== null && isActive(row)) logs.push(row);
-      if (logs.length >= limit) return logs.slice(0, limit);
-      if (isEnd) return logs;
-      last = inOrder.at(-1)!;
-    }
+  async #activeLogs(shard: number, after: KeyOf<'log'> | null, limit: number): Promise<readonly KeyOf<'log'>[]> {
+    const { active } = this.#keyspace;
+    // The index may still lack some logs. All of these are in memory.
+    const unwritten = [...this.#unwritten.of('log')]
+      .filter(({ latest }) => latest !== null && isActive(latest as LogRow))
+      .map(({ key }) => key as KeyOf<'log'>)
+      .filter(
+        (key) => shardOfRow('log', key, this.shards) === shard && (after === null || active.compare(key, after) > 0),
+      );
+    const keys = [...(await active.page(shard, after, limit)), ...unwritten];
+    return [...new Map(keys.map((key) => [`${key.tier}/${key.topic}`, key])).values()]
+      .sort(active.compare)
+      .slice(0, limit);
   }
 
   /** Rows of one partition, including changes that the tables lack. */
@@ -245,19 +247,20 @@ export class CassandraStore implements ScannedStore {
       }
       this.#unwritten.confirm(draft, time, journal.count - 1);
       for (const { resolve } of commits) resolve();
+      // A few large tasks must not fill the store for a second.
+      if (this.#unwritten.bytes > MAX_UNWRITTEN_BYTES / 4) void this.#writeBehind(Number.POSITIVE_INFINITY);
       // A worker that got its answer just now asks again within these turns. Otherwise it would miss the next record.
       for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await setImmediate();
     }
     this.#committing = null;
   }
 
-  readonly writeAhead = (call: object, changes: readonly Change[]): Promise<void> | null =>
-    this.#large.writeAhead(call, changes, this.#journal.lastTime);
+  readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>
+    this.#large.writeAhead(changes, this.#journal.lastTime);
 
-  async #writeLarge(commits: readonly Sent[], time: number): Promise<void> {
+  #writeLarge(commits: readonly Sent[], time: number): Promise<unknown> {
     const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
-    const large = bytes > RECORD_BYTES ? LARGE_BYTES.inLargeRecord : LARGE_BYTES.else;
-    if (bytes >= large) await this.#large.writeOf(commits, large, time);
+    return this.#large.writeOf(commits, bytes > RECORD_BYTES ? LARGE_BYTES.inLargeRecord : LARGE_BYTES.else, time);
   }
 
   /** Removes the next commits from the queue: as many as fit into one record. */

@@ -1,5 +1,6 @@
 /** The tables of a keyspace. Creates them, reads rows, and writes rows without conditions, at a quorum. */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { piecesOf } from '../pieces.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
 import { DELAYED_TIER, type KeyOf, type LogRow, TABLES, type Table } from '../tables.ts';
 import { atMost } from './at-most.ts';
@@ -211,14 +212,9 @@ export class Tables {
     const { order } = LAYOUT[table];
     const place = [...placeOf(table, key), ...order.map((column) => key[column]!)].map(parameter);
     const query = this.#partStatement(table);
-    const pieces: Statement[] = [];
-    for (let [nth, from, to] = [0, 0, 0]; from < content.length; from = to, nth++) {
-      to = from + PIECE_CHARACTERS;
-      // A surrogate pair must stay together.
-      if (isSecondUnit(content.charCodeAt(to))) to--;
-      const part = `${name}/${String(nth).padStart(4, '0')}`;
-      pieces.push({ query, params: [...place, part, content.slice(from, to), bigint(time)] });
-    }
+    const pieces = [...piecesOf(content, PIECE_CHARACTERS)].map((piece, nth): Statement => {
+      return { query, params: [...place, `${name}/${String(nth).padStart(4, '0')}`, piece, bigint(time)] };
+    });
     while (pieces.length > 0) await this.#cluster.write(pieces.splice(0, WRITE_BYTES / PIECE_CHARACTERS));
   }
 
@@ -273,8 +269,6 @@ export class Tables {
 
 /** The partition of a topic in these tables has at most a dozen rows, so one read returns all. */
 const isOfTopic = (table: Table): boolean => table === 'log' || table === 'topic';
-
-const isSecondUnit = (code: number): boolean => code >= 0xdc00 && code < 0xe000;
 
 const idOf = ({ topic, tier, from }: TrimmedRange): Cells => ({ topic, tier, id: from });
 

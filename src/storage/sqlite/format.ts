@@ -24,8 +24,16 @@ export interface FileFormat {
 export const EARLIER_APPLICATION_ID = 0x4562626d;
 
 const PORT_TABLES = Object.keys(TABLES) as Table[];
-/** See `journal.ts`. */
-const JOURNAL = 'CREATE TABLE journal (nth INTEGER PRIMARY KEY, record TEXT NOT NULL) STRICT';
+/** The driver's own tables, with the statements that create each. See `journal.ts` and `large.ts`. */
+const OWN_TABLES = {
+  journal: ['CREATE TABLE journal (nth INTEGER PRIMARY KEY, record TEXT NOT NULL) STRICT'],
+  loose: ['CREATE TABLE loose (name TEXT PRIMARY KEY) STRICT, WITHOUT ROWID'],
+  piece: [
+    'CREATE TABLE piece (name TEXT NOT NULL, nth INTEGER NOT NULL, value ANY NOT NULL, PRIMARY KEY (name, nth)) STRICT',
+    'CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM piece WHERE name = old.value; END',
+    'CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM piece WHERE name = old.value; END',
+  ],
+};
 
 /**
  * A new task reserves room for its lease, and the first update frees it. Otherwise each lease would split a full page, which
@@ -39,7 +47,7 @@ export const FORMAT: FileFormat = {
   /** "Ebbn" */
   applicationId: 0x4562626e,
   schema: 6,
-  tables: [...PORT_TABLES, 'journal'],
+  tables: [...PORT_TABLES, ...Object.keys(OWN_TABLES)],
   refuse: (applicationId, path) => {
     if (applicationId !== EARLIER_APPLICATION_ID) return null;
     const command = `ebbmark migrate --store ${shellWord(`sqlite:${path}`)}`;
@@ -72,7 +80,6 @@ function addMissing(db: Database): readonly string[] {
   };
   const columnsOf = db.prepare<[string], string>('SELECT name FROM pragma_table_info(?)').pluck();
   db.transaction(() => {
-    if (columnsOf.all('journal').length === 0) add('journal', JOURNAL);
     for (const table of PORT_TABLES) {
       const found = new Set(columnsOf.all(table));
       if (found.size === 0) add(table, definitionOf(table));
@@ -87,6 +94,9 @@ function addMissing(db: Database): readonly string[] {
         for (const name of found) db.exec(`ALTER TABLE "${table}" DROP COLUMN "${name}"`);
       }
     }
+    for (const [table, statements] of Object.entries(OWN_TABLES)) {
+      if (columnsOf.all(table).length === 0) add(table, statements.join(';'));
+    }
     db.pragma(`user_version = ${FORMAT.schema}`);
   }).exclusive();
   return added;
@@ -95,7 +105,7 @@ function addMissing(db: Database): readonly string[] {
 /** Statements that create the tables. */
 export const definitions = (): readonly string[] => [
   ...PORT_TABLES.map(definitionOf),
-  JOURNAL,
+  ...Object.values(OWN_TABLES).flat(),
   'CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL',
   'CREATE INDEX log_active ON log (topic, tier) WHERE trimmed < next_id OR delayed > 0',
 ];

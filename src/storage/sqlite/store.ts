@@ -7,11 +7,19 @@ import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { logsInOrder, type ScannedStore } from '../scan.ts';
 import type { StoreFile } from '../store.ts';
-import { type Change, OutcomeUnknownError, StoreUnavailableError, type TrimmedRange } from '../store.ts';
-import { type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
+import {
+  type Change,
+  type Listed,
+  OutcomeUnknownError,
+  type Paged,
+  StoreUnavailableError,
+  type TrimmedRange,
+} from '../store.ts';
+import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { isDamage, isUnconfirmed, storeError } from './errors.ts';
 import { FORMAT } from './format.ts';
 import { Journal } from './journal.ts';
+import { LargeContent } from './large.ts';
 import { type OpenFile, openFile } from './open.ts';
 import { LIMIT, type RowChange, TableRows } from './rows.ts';
 import { Snapshots } from './snapshot.ts';
@@ -61,6 +69,7 @@ export class SqliteStore implements ScannedStore, Writes {
   readonly #watch: NodeJS.Timeout;
   readonly #tables: AllRows;
   readonly #journal: Journal;
+  readonly #large: LargeContent;
   readonly #begin: Statement;
   readonly #end: Statement;
   readonly #trim: Statement;
@@ -93,6 +102,7 @@ export class SqliteStore implements ScannedStore, Writes {
       file.close();
       throw storeError(error, path);
     }
+    this.#large = new LargeContent(db, this);
     this.#begin = db.prepare('BEGIN IMMEDIATE');
     this.#end = db.prepare('COMMIT');
     this.#trim = db.prepare('DELETE FROM task WHERE topic = ? AND tier = ? AND id >= ? AND id < ?');
@@ -138,7 +148,10 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
-    return this.#read(table, (rows) => keys.map((key) => rows.find(key)));
+    return this.#read(table, (rows) => {
+      const found = keys.map((key) => rows.find(key));
+      return table === 'content' ? found.map((row) => row && (this.#large.whole(row as ContentRow) as Rows[T])) : found;
+    });
   }
 
   readRange<T extends 'task' | 'delayed' | 'log'>(
@@ -149,12 +162,12 @@ export class SqliteStore implements ScannedStore, Writes {
     return this.#read(table, (rows) => rows.from(from, limit));
   }
 
-  readPage<T extends 'log' | 'prefix' | 'schedule' | 'apiKey'>(
+  readPage<T extends Paged>(
     table: T,
     _shard: number,
     after: KeyOf<T> | null,
     limit: number,
-  ): Promise<readonly Rows[T][]> {
+  ): Promise<readonly Listed[T][]> {
     return this.#read(table, (rows) => rows.page(after, limit));
   }
 
@@ -169,6 +182,8 @@ export class SqliteStore implements ScannedStore, Writes {
   logsOfTasks(): AsyncIterable<KeyOf<'log'>> {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);
   }
+
+  readonly writeAhead = (changes: readonly Change[]): Promise<void> | null => this.#large.writeAhead(changes);
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     return this.#do(() => {
@@ -185,8 +200,8 @@ export class SqliteStore implements ScannedStore, Writes {
     // Tasks and their messages alternate. Apart from each other, several rows can share a statement.
     const others: RowChange[] = [];
     for (const change of changes) {
-      (change.table === 'message' ? messages : others).push(change);
-      this.#hasLarge ||= change.table === 'content';
+      if (change.table === 'message') messages.push(change);
+      else others.push(change.table === 'content' ? this.#ofContent(change) : change);
     }
     for (const rows of [others, messages]) {
       for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, now);
@@ -200,6 +215,11 @@ export class SqliteStore implements ScannedStore, Writes {
     committed();
     this.commits++;
     this.#snapshots?.committed();
+  }
+
+  #ofContent(change: RowChange): RowChange {
+    this.#hasLarge = true;
+    return { ...change, after: change.after && (this.#large.named(change.after as never) as never) };
   }
 
   async whenIdle(work: () => void): Promise<void> {
@@ -250,6 +270,7 @@ export class SqliteStore implements ScannedStore, Writes {
       space: () => space.now(),
       reclaim: async () => {
         await this.#sweepAll();
+        await this.#large.sweep();
         await space.reclaim();
       },
       snapshot: () => {

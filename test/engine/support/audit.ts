@@ -3,14 +3,14 @@ import { TIERS } from '../../../src/core/bounds.ts';
 import type { MemoryStore } from '../../../src/storage/memory.ts';
 import type { Store } from '../../../src/storage/store.ts';
 import type { DelayedRow, LogRow, MessageRow, TaskRow } from '../../../src/storage/tables.ts';
-import { DELAYED_TIER } from '../../../src/storage/tables.ts';
+import { DELAYED_TIER, isActive } from '../../../src/storage/tables.ts';
 
 const MANY = 1_000_000;
 
 /** @returns what is wrong, in words; empty: nothing */
 export async function auditStore(store: MemoryStore): Promise<readonly string[]> {
   const faults: string[] = [];
-  const logs = await store.readPage('log', 0, null, MANY);
+  const logs = (await store.scan('log', null, MANY)).filter(isActive);
   for (const log of logs) {
     const tell = (fault: string): void => void faults.push(`${log.topic}/${log.tier}: ${fault}`);
     if (log.tier === DELAYED_TIER) await auditDelayed(store, log, tell);

@@ -112,12 +112,16 @@ test.each([
   expect(await logsOf(again)).toEqual(await logsOf(store));
 });
 
+const BACK_TO_5 = `
+  DROP TRIGGER content_deleted; DROP TRIGGER content_replaced; DROP TABLE piece; DROP TABLE loose; DROP TABLE journal;
+  ALTER TABLE task DROP COLUMN spare; PRAGMA user_version = 5`;
+
 test('a file from before the journal gets one, and keeps its tasks', async () => {
   const path = join(scratch(), 'store.db');
   const before = opened(path);
   await before.commit(firstRows(), []);
   await before.close();
-  new Database(path).exec('DROP TABLE journal; ALTER TABLE task DROP COLUMN spare; PRAGMA user_version = 5').close();
+  new Database(path).exec(BACK_TO_5).close();
   const store = opened(path);
   await store.commit([...(await touchLogs(store)), next('task', task('t0', 0), { status: 'done' })], []);
   const tasks = await tasksOf(opened(afterCrash(path)), 't0');

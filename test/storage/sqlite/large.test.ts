@@ -1,0 +1,67 @@
+/** Very large content goes into the file in pieces, ahead of its commit. */
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import Database from 'better-sqlite3';
+import { expect, test } from 'vitest';
+import { ackAll, testQueue } from '../../support/queue.ts';
+import { common, put } from '../rows.ts';
+import { opened, scratch } from './support.ts';
+
+const MIB = 1024 * 1024;
+
+function piecesIn(path: string): number {
+  const db = new Database(path);
+  const count = db.prepare<[], number>('SELECT count(*) FROM piece').pluck().get()!;
+  db.close();
+  return count;
+}
+
+test('a small task overtakes a large one of another topic, but not of its own', async () => {
+  const { queue } = await testQueue();
+  for (const topic of ['large', 'small']) await queue.resume(topic);
+  const stored: string[] = [];
+  await Promise.all([
+    queue.enqueue('large', { payload: randomBytes(MIB) }).then(() => stored.push('large')),
+    queue.enqueue('large', { payload: 'behind' }).then(() => stored.push('behind')),
+    queue.enqueue('small', { payload: 1 }).then(() => stored.push('small')),
+  ]);
+  expect(stored).toEqual(['small', 'large', 'behind']);
+  expect((await queue.lease({ topics: ['large'], max: 2 }))[1]!.payload).toBe('behind');
+});
+
+test('pieces keep every character, and are deleted when their content is replaced or trimmed', async () => {
+  const path = join(scratch(), 'store.db');
+  const it = await testQueue({ path });
+  await it.queue.configure('t', { retentionMs: 300_000 });
+  // The first cut would fall into a surrogate pair.
+  const text = '🜁'.repeat(200_000);
+  await it.queue.enqueue('t', { payload: randomBytes(MIB), messageId: 'm' });
+  await it.queue.enqueue('t', { payload: text, messageId: 'm', onDuplicate: 'replace' });
+  await it.queue.stop();
+  expect(piecesIn(path)).toBe(2);
+  const queue = await it.restart();
+  const tasks = await queue.lease();
+  expect(tasks[0]!.payload === text).toBe(true);
+  await ackAll(queue, tasks);
+  await it.env.advance(700_000);
+  await queue.stop();
+  expect(piecesIn(path)).toBe(0);
+});
+
+test('pieces that no commit names are deleted after a restart, and all others stay', async () => {
+  const path = join(scratch(), 'store.db');
+  const rowOf = (topic: string) =>
+    ({ topic, uid: common.uid, name: 'payload', version: 1, value: `"${topic.repeat(300_000)}"` }) as const;
+  const [kept, lost] = [put('content', null, rowOf('a')), put('content', null, rowOf('b'))];
+  const store = opened(path);
+  await store.writeAhead([kept, lost]);
+  await store.file!.reclaim();
+  await store.commit([kept], []);
+  await store.close();
+  expect(piecesIn(path)).toBe(4);
+  const again = opened(path);
+  await again.file!.reclaim();
+  expect((await again.read('content', [rowOf('a')]))[0]!.value === rowOf('a').value).toBe(true);
+  await again.close();
+  expect(piecesIn(path)).toBe(2);
+});
