@@ -145,6 +145,20 @@ def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, 
     eventually(feed.take)
 
 
+def test_a_crawl_ends_without_a_pause(
+    client: Client, server: Server, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ebbmark._frontier._PAUSE_SECONDS", 2 * PATIENCE)
+    frontier = Frontier(client, topic)
+    server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}]})
+    feed = Feed(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None, frontier.core.engine.submit)
+    feed.watch()
+    held = eventually(feed.take)
+    assert not feed.is_over
+    feed.done(held)
+    eventually(lambda: feed.is_over)
+
+
 class Shop(Spider):
     name = "shop"
 

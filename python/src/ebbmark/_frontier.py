@@ -293,9 +293,12 @@ class Feed:
             while True:
                 # What is on its way now may reach the server after the question.
                 changes, is_quiet = self._changes, not self._adding
-                if await self._frontier.is_drained(_WAIT_SECONDS) and is_quiet and changes == self._changes:
+                is_drained = await self._frontier.is_drained(_WAIT_SECONDS)
+                if is_drained and is_quiet and changes == self._changes:
                     break
-                await asyncio.sleep(_PAUSE_SECONDS)
+                # Most crawls end with an answer to an old question. The feed then asks again at once.
+                if not is_drained or self._adding:
+                    await asyncio.sleep(_PAUSE_SECONDS)
             self.is_drained = True
         except EbbmarkError as error:
             if not isinstance(error, ClientClosedError):
