@@ -75,6 +75,10 @@ class Scheduler(BaseScheduler):
             raise RuntimeError("ebbmark.scrapy.Scheduler does not know this release of Scrapy; use 2.14 to 2.19")
         self._soon = _caller()
         self._form = Form(spider)
+        # Each link needs these two, and Scrapy is slow to look them up.
+        assert self.crawler.stats is not None
+        self._count = self.crawler.stats.inc_value
+        self._has_plain_fingerprints = type(self.crawler.request_fingerprinter) is RequestFingerprinter
         self._client = Client(settings.get("EBBMARK_URL"), retry_for=PATIENCE)
         self._name: str = settings.get("EBBMARK_CRAWL") or spider.name
         self._frontier = Frontier(self._client, self._name)
@@ -210,7 +214,7 @@ class Scheduler(BaseScheduler):
         is_link = request.method == "GET" and not (
             request.body or request.dont_filter or "verbatim_url" in request.meta
         )
-        if is_link and type(self.crawler.request_fingerprinter) is RequestFingerprinter:
+        if is_link and self._has_plain_fingerprints:
             return request.url.partition("#")[0]
         return self._id_of(request)
 
@@ -230,11 +234,6 @@ class Scheduler(BaseScheduler):
             self._has_warned = True
             log.warning("%s stays in memory, where it is lost with the process: %s", request, error)
         heapq.heappush(self._in_memory, (-request.priority, next(self._numbers), request))
-
-    def _count(self, name: str) -> None:
-        stats = self.crawler.stats
-        assert stats is not None
-        stats.inc_value(name)
 
     # ── on the client's thread ──────────────────────────────────────────────────────────────────────────────────────
 
