@@ -1,9 +1,12 @@
 """Measures Scrapy and Crawlee on Ebbmark, beside their own queues: rounds in turns, on one server.
 
-    npm run build && python python/bench/crawls.py [--rounds 5] [--pages 3000]
+    npm run build && python python/bench/crawls.py [--rounds 5] [--pages 3000] [--no-duplicates]
 
 Scrapy crawls a local site of so many pages. Its own scheduler keeps requests in memory. Crawlee adds as many requests
 to a queue, then 50 tasks fetch and handle them. Its own queue is a SQLite file, by `SqlStorageClient`.
+
+Of the site's links, 19 in 20 are duplicates, which Ebbmark's scheduler drops faster than Scrapy's own.
+`--no-duplicates` leaves them out, and is the harder case.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ import argparse
 import asyncio
 import gc
 import json
+import math
 import os
 import statistics
 import subprocess
@@ -29,7 +33,7 @@ WORDS = "<p>" + "Some text, as pages have it. " * 300
 WORKERS = 50
 
 
-async def serve(pages: int) -> None:
+async def serve(pages: int, has_duplicates: bool) -> None:
     """A site whose server takes next to no time."""
 
     class Site(asyncio.Protocol):
@@ -40,7 +44,8 @@ async def serve(pages: int) -> None:
         def data_received(self, data: bytes) -> None:
             number = int(data.split(b" ", 2)[1][1:] or b"0")
             first = number * LINKS + 1
-            links = "".join(f'<a href="/{link % pages}">{link}</a>' for link in range(first, first + LINKS))
+            end = first + LINKS if has_duplicates else min(first + LINKS, pages)
+            links = "".join(f'<a href="/{link % pages}">{link}</a>' for link in range(first, end))
             body = f"<html><title>{number}</title>{links}{WORDS}</html>".encode()
             head = f"HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: {len(body)}\r\n\r\n"
             self.transport.write(head.encode() + body)
@@ -48,6 +53,12 @@ async def serve(pages: int) -> None:
     server = await asyncio.get_running_loop().create_server(Site, "127.0.0.1", 0)
     print(server.sockets[0].getsockname()[1], flush=True)
     await server.serve_forever()
+
+
+def seconds_without_core() -> float:
+    """How long this thread was ready to run while other threads had the cores. Only Linux tells."""
+    path = Path("/proc/thread-self/schedstat")
+    return int(path.read_text().split()[1]) / 1e9 if path.exists() else math.nan
 
 
 def scrapy(url: str, scheduler: str | None) -> dict[str, float]:
@@ -95,7 +106,7 @@ def scrapy(url: str, scheduler: str | None) -> dict[str, float]:
     process = CrawlerProcess(settings)
     crawler = process.create_crawler(Pages)
     process.crawl(crawler)
-    used = time.process_time()
+    used, waited = time.process_time(), seconds_without_core()
     process.start()
     cost = time.process_time() - used
     assert crawler.stats is not None
@@ -103,6 +114,7 @@ def scrapy(url: str, scheduler: str | None) -> dict[str, float]:
     return {
         "rate": pages / seconds,
         "cost": cost * 1000 / pages,
+        "waited": (seconds_without_core() - waited) / seconds,
         "longest": max(calls) * 1000,
         "late": sum(seconds > 0.005 for seconds in calls),
     }
@@ -146,6 +158,17 @@ def run(*arguments: str) -> dict[str, float]:
         return answer
 
 
+def crawl_twice(url: str, server: str, number: int) -> tuple[dict[str, float], dict[str, float]]:
+    """One round. The schedulers take turns to go first, because the machine's speed drifts."""
+    results = {one: run("scrapy", url, one) for one in (("", server) if number % 2 else (server, ""))}
+    for name, one in (("its own", results[""]), ("Ebbmark's", results[server])):
+        print(
+            f"round {number}, {name} scheduler: {one['rate']:.1f} pages a second, longest call {one['longest']:.1f} ms,"
+            f" {one['waited']:.0%} of the time without a core"
+        )
+    return results[""], results[server]
+
+
 def show(title: str, rounds: list[tuple[dict[str, float], dict[str, float]]], name: str) -> None:
     own, ours = ([one[side][name] for one in rounds] for side in (0, 1))
     shares = [mine / theirs for theirs, mine in zip(own, ours, strict=True)]
@@ -158,25 +181,26 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--pages", type=int, default=3000)
     parser.add_argument("--only", choices=["scrapy", "crawlee"])
+    parser.add_argument("--no-duplicates", action="store_true")
     parser.add_argument("--one", nargs="+")
     options = parser.parse_args()
     if options.one is not None:
         what, where, server = options.one
         if what == "site":
-            asyncio.run(serve(int(where)))
+            asyncio.run(serve(int(where), not options.no_duplicates))
         elif what == "scrapy":
             print(json.dumps(scrapy(where, server or None)))
         else:
             print(json.dumps(asyncio.run(crawlee(int(where), server or None))))
         return
     pages = str(options.pages)
-    command = [sys.executable, __file__, "--one", "site", pages, ""]
+    command = [sys.executable, __file__, *sys.argv[1:], "--one", "site", pages, ""]
     with server_of_its_own() as server, subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as site:
         try:
             assert site.stdout is not None
             url = f"http://127.0.0.1:{site.stdout.readline().strip()}/"
             if options.only != "crawlee":
-                crawls = [(run("scrapy", url, ""), run("scrapy", url, server.url)) for _ in range(options.rounds)]
+                crawls = [crawl_twice(url, server.url, number + 1) for number in range(options.rounds)]
                 show("Scrapy, pages a second", crawls, "rate")
                 show("Scrapy, processor milliseconds a page", crawls, "cost")
                 for side, name in enumerate(("its own", "Ebbmark's")):
