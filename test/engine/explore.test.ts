@@ -1,10 +1,12 @@
 /** A small part of the exploration. `explore.ts` goes further. */
 import { expect, test } from 'vitest';
 import { SeededRandom } from '../../src/testing/seeded-random.ts';
-import { COMMANDS, drain, explore, faultsOf, nameOf, type Step, take, World } from './support/explorer.ts';
+import { commandsIn, nameOf, type Step, take } from './support/commands.ts';
+import { Explorer } from './support/explorer.ts';
+import { drain, faultsOf, standingsOf, World } from './support/world.ts';
 
 test('keeps its promises in all sequences of three commands', { timeout: 120_000 }, async () => {
-  expect((await explore(2_500, 3)).depth).toBeGreaterThanOrEqual(3);
+  expect((await new Explorer(3).explore(3)).depth).toBe(3);
 });
 
 const SEEDS = Number(process.env.EBBMARK_SEEDS ?? 10);
@@ -13,15 +15,15 @@ test(`keeps them in ${SEEDS} long sequences, with trouble at one step in ten`, {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const random = new SeededRandom(seed);
     const pick = <T>(all: readonly T[]): T => all[Math.floor(random.next() * all.length)]!;
-    const world = await new World(1_000).begin();
+    const world = await World.begin();
     const done: Step[] = [];
     try {
       for (let nth = 0; nth < 60; nth++) {
-        const command = pick(Object.keys(COMMANDS).filter((name) => COMMANDS[name]!.isPossible(world)));
+        const command = pick(commandsIn(world, Number.POSITIVE_INFINITY));
         const kind = pick(['refused', 'died before', 'died after'] as const);
         const trouble = random.next() < 0.1 ? { nth: pick([1, 2]), kind } : null;
         done.push({ command, trouble });
-        const before = world.tasks();
+        const before = standingsOf(world);
         await take(world, done.at(-1)!);
         expect(await faultsOf(world, before, null)).toEqual([]);
       }

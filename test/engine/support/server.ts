@@ -93,9 +93,9 @@ export class Server {
   store!: UnsteadyStore;
   queue!: EngineQueue;
 
-  constructor(startsAt = 1_700_000_000_000, tables = new MemoryTables()) {
+  constructor(startsAt = 1_700_000_000_000, tables = new MemoryTables(), seed = 1) {
     this.tables = tables;
-    this.clock = new VirtualClock(startsAt, 1);
+    this.clock = new VirtualClock(startsAt, seed);
   }
 
   /** Starts the server, also after a crash: the one before is simply forgotten. */

@@ -1,0 +1,117 @@
+/** The sixteen commands of the exploration, and the steps that carry them out. */
+import { messageIdKey } from '../../../src/core/message.ts';
+import type { TaskInfo } from '../../../src/queue/api.ts';
+import type { Trouble } from './server.ts';
+import { LATER_MS, LEASE_MS, RETRY_MS, standingsOf, TOPICS, uidsOf, validLeases, type World } from './world.ts';
+
+interface Command {
+  isPossible(world: World, mostTasks: number): boolean;
+  run(world: World): Promise<unknown>;
+}
+
+const count = (world: World, ...where: readonly string[]): number => uidsOf(standingsOf(world), where).length;
+
+const LEASED = ['leased', 'lapsing', 'leased, and purged'];
+
+const enqueue = (topic: string, task: object): Command => ({
+  isPossible: (world, mostTasks) => count(world, 'ready', 'dead', ...LEASED) < mostTasks,
+  run: (world) => world.queue.enqueue(topic, { payload: world.now, ...task }),
+});
+
+/** A settlement for each of the first three leased tasks: `ack 1`, `ack 2`, `ack 3`. */
+function settle(name: string, kind: 'ack' | 'nack' | 'release', more: object = {}): Record<string, Command> {
+  const forLease = (nth: number): Command => ({
+    isPossible: (world) => validLeases(world).length >= nth,
+    run: (world) => world.queue.settle({ [kind]: [{ leaseId: validLeases(world)[nth - 1]!, ...more }] }),
+  });
+  return Object.fromEntries([1, 2, 3].map((nth) => [`${name} ${nth}`, forLease(nth)]));
+}
+
+/** A known gap: the engine lists a task whose message id has gone to another task, but does not find it by its id. */
+const hasLostId = ({ rows }: World, { id, messageId }: TaskInfo): boolean =>
+  messageId !== null && rows.message.some(({ key, uid }) => key === messageIdKey(messageId) && !id.startsWith(uid));
+
+/** For the first task that is not settled. */
+const meddle = (
+  states: readonly string[],
+  run: (world: World, topic: string, id: string) => Promise<unknown>,
+): Command => ({
+  isPossible: (world) => count(world, ...states) > 0,
+  async run(world) {
+    for (const topic of TOPICS) {
+      const { tasks } = await world.queue.tasks(topic);
+      const task = tasks.find(
+        (task) => states.includes(task.state === 'delayed' ? 'ready' : task.state) && !hasLostId(world, task),
+      );
+      if (task !== undefined) return run(world, topic, task.id);
+    }
+  },
+});
+
+const COMMANDS: Readonly<Record<string, Command>> = {
+  enqueue: enqueue('a', {}),
+  named: enqueue('a', { messageId: 'm', priority: 9 }),
+  replace: enqueue('a', { messageId: 'm', onDuplicate: 'replace' }),
+  delayed: enqueue('b', { delayMs: LATER_MS }),
+  lease: {
+    isPossible: (world) => count(world, 'ready') > 0,
+    async run(world) {
+      const tasks = await world.queue.lease({ leaseMs: LEASE_MS });
+      world.leases = [...world.leases, ...tasks.map(({ leaseId }) => leaseId)];
+    },
+  },
+  ...settle('ack', 'ack'),
+  ...settle('nack', 'nack', { delayMs: 0 }),
+  ...settle('release', 'release'),
+  ...settle('promote', 'release', { priority: 9, payload: 'new' }),
+  ...settle('bury', 'nack', { dead: true }),
+  cancel: meddle(['ready', 'leased', 'dead'], (world, topic, id) => world.queue.cancel(topic, id)),
+  postpone: meddle(['ready'], (world, topic, id) => world.queue.reschedule(topic, id, { delayMs: LATER_MS })),
+  purge: {
+    isPossible: (world) => count(world, 'ready', 'leased', 'dead') > 0,
+    run: (world) => world.queue.purge('a'),
+  },
+  forget: {
+    isPossible: (world) => count(world, 'ready', 'leased', 'dead') > 0,
+    run: (world) => world.queue.purge('a', { forget: true }),
+  },
+  redrive: {
+    isPossible: (world) => count(world, 'dead') > 0,
+    run: (world) => world.queue.redrive('a'),
+  },
+  lapse: {
+    isPossible: (world) => count(world, ...LEASED) > 0,
+    run: (world) => world.pass(LEASE_MS + 200),
+  },
+};
+
+export const commandsIn = (world: World, mostTasks: number): readonly string[] =>
+  Object.keys(COMMANDS).filter((name) => COMMANDS[name]!.isPossible(world, mostTasks));
+
+export interface Step {
+  readonly command: string;
+  readonly trouble: { readonly nth: number; readonly kind: Trouble } | null;
+}
+
+export const nameOf = ({ command, trouble }: Step): string =>
+  trouble === null ? command : `${command} (commit ${trouble.nth}: ${trouble.kind})`;
+
+/** Carries a step out, and starts the server again if it has died. */
+export async function take(world: World, { command, trouble }: Step): Promise<void> {
+  const { store } = world;
+  if (trouble !== null) store.hasTrouble(trouble.nth, trouble.kind);
+  const done = COMMANDS[command]!.run(world).then(
+    () => 'answered',
+    (error: { readonly code?: string }) => {
+      if (trouble?.kind !== 'refused' || error.code !== 'store-unavailable') throw error;
+      return 'failed';
+    },
+  );
+  const outcome = await Promise.race([done, store.died.then(() => 'died')]);
+  store.hasTrouble(0);
+  // Time passes without the server too. It must not run on into the next step.
+  if (command === 'lapse') await done;
+  if (outcome === 'died') await world.start();
+  // If no caller has heard of a refusal, the server repeats the work by itself.
+  await world.pass(trouble?.kind === 'refused' && outcome === 'answered' ? RETRY_MS : 1);
+}

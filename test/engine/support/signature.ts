@@ -1,0 +1,50 @@
+/**
+ * Says which states of the exploration count as the same. The signature leaves out these things, because no decision of the
+ * sixteen commands depends on them:
+ *
+ * - Uids, lease ids, versions, eras and generations: the engine only compares them, and the signature has the results.
+ * - Payloads, attempts and histories: the topics have no quota, and no sequence reaches their limit of 1,000 attempts.
+ * - Settled tasks, their rows in `message`, and logs with nothing else: no command names a settled task.
+ * - Ids and cursors: the engine hands out tasks in the order of their ids, however many settled rows lie between them.
+ * - Leases that are over: they never become valid again, and `drain` checks that they change nothing.
+ *
+ * It also leaves out two things that can matter: the memory of the server, and the time that is left until an event.
+ * docs/reliability.md says what the exploration misses for that reason.
+ */
+
+import type { AnyTask } from '../../../src/engine/task-id.ts';
+import { isSettled, isUntouched } from '../../../src/engine/topics.ts';
+import type { LogRow, TaskRow } from '../../../src/storage/tables.ts';
+import { isPurged, type Snapshot } from './world.ts';
+
+export function signatureOf(snapshot: Snapshot): string {
+  const { rows, now } = snapshot;
+  const live = rows.task.filter((row) => !isSettled(row));
+  // Only the first topic gets purges and a message id.
+  const { purging, generation } = rows.topic[0]!;
+  const named = rows.message.find(({ key }) => key.startsWith('m'));
+  const describe = (task: AnyTask) => [
+    ...[task.topic, task.status, task.priority, task.leasedAt !== null, isPurged(snapshot, task)],
+    ...[task.messageId, task.uid === named?.uid, task.taskId !== null],
+    (task.leaseUntil ?? task.dueAt ?? now) < now,
+  ];
+  return JSON.stringify([
+    live.map((task) => [describe(task), task.tier, turnOf(task, live), isBehindGap(task, live, rows.log)]),
+    rows.delayed.map(describe),
+    named?.generation === generation,
+    purging,
+  ]);
+}
+
+const isSameLog = (a: TaskRow | LogRow, b: TaskRow): boolean => a.topic === b.topic && a.tier === b.tier;
+
+/** Within a log, the time of the last change orders the tasks that wait, and the leases that run out. */
+const turnOf = (task: TaskRow, live: readonly TaskRow[]): number =>
+  live.filter((other) => isSameLog(other, task) && other.status === task.status && other.changedAt < task.changedAt)
+    .length;
+
+/** Whether the scan cursor has to pass settled rows right before this task. That takes other code, and other reads. */
+const isBehindGap = (task: TaskRow, live: readonly TaskRow[], logs: readonly LogRow[]): boolean =>
+  isUntouched(task) &&
+  task.id > logs.find((log) => isSameLog(log, task))!.scan &&
+  !live.some((other) => isSameLog(other, task) && other.id === task.id - 1);
