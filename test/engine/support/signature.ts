@@ -5,11 +5,11 @@
  * - Uids, lease ids, versions, eras and generations: the engine only compares them, and the signature has the results.
  * - Payloads, attempts and histories: the topics have no quota, and no sequence reaches their limit of 1,000 attempts.
  * - Settled tasks, their rows in `message`, and logs with nothing else: no command names a settled task.
- * - Ids and cursors: the engine hands out tasks in the order of their ids, however many settled rows lie between them.
+ * - Ids and cursors: only the order of the tasks counts, however many settled rows lie between them.
  * - Leases that are over: they never become valid again, and `drain` checks that they change nothing.
  *
- * It also leaves out two things that can matter: the memory of the server, and the time that is left until an event.
- * docs/reliability.md says what the exploration misses for that reason.
+ * It also leaves out two things that can matter: the memory of the server, and the order of future events in different
+ * logs. docs/reliability.md says what the exploration misses for that reason.
  */
 
 import type { AnyTask } from '../../../src/engine/task-id.ts';
