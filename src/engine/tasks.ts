@@ -167,18 +167,18 @@ export const tierIn = (topic: Topic, priority: number): number =>
     topic.settings.buckets === null ? 0 : topic.logs.reduce((sum, { nextId }) => sum + nextId, 0),
   );
 
-/** The row by which a task is found; null: it has none, or another task owns its message id by now. */
+/** The row by which a task is found. Null: it has none, or it was settled before another task took its message id. */
 export function pointerOf(state: State, { topic, uid, messageId, taskId }: AnyTask): MessageRow | null {
   if (messageId === null && taskId === null) return null;
-  const row = state.get('message', { topic, key: messageId === null ? uidKey(uid) : messageIdKey(messageId) });
-  return row?.uid === uid ? row : null;
+  const row = messageId === null ? null : state.get('message', { topic, key: messageIdKey(messageId) });
+  return row?.uid === uid ? row : state.get('message', { topic, key: uidKey(uid) });
 }
 
 function settlePointer(state: State, task: AnyTask, now: number): void {
   const pointer = pointerOf(state, task);
   if (pointer === null) return;
   const { settings } = state.topic(task.topic);
-  const windowMs = task.messageId === null ? 0 : dedupWindowOf(task.messageId, settings);
+  const windowMs = pointer.key === uidKey(task.uid) ? 0 : dedupWindowOf(task.messageId!, settings);
   const keepUntil =
     windowMs === null ? null : Math.max(now + Math.max(windowMs, settings.retentionMs), task.keepUntil ?? 0);
   state.put('message', pointer, changed(pointer, { settledAt: now, keepUntil }));
@@ -188,11 +188,10 @@ function settlePointer(state: State, task: AnyTask, now: number): void {
 export function find(state: State, topic: Topic, id: unknown, now: number): AnyTask {
   const parsed = typeof id === 'string' ? parseTaskId(id) : null;
   if (parsed === null) throw new QueueError('task-not-found');
-  let task: AnyTask | null = null;
-  if ('place' in parsed) {
-    task = at(state, topic, parsed.place, parsed.uid);
-    if (task === null || task.status === 'moved') task = follow(state, topic, uidKey(parsed.uid), parsed.uid);
-  } else task = follow(state, topic, messageIdKey(parsed.messageId), parsed.uid);
+  const { uid } = parsed;
+  let task =
+    'place' in parsed ? at(state, topic, parsed.place, uid) : follow(state, topic, messageIdKey(parsed.messageId), uid);
+  if (task === null || task.status === 'moved') task = follow(state, topic, uidKey(uid), uid);
   if (task === null || isForgotten(task, now)) throw new QueueError('task-not-found');
   return task;
 }

@@ -57,6 +57,17 @@ test('a purge that forgets also forgets the id of a task that arrives meanwhile'
   expect(await queue.enqueue('crawl/a', late)).toMatchObject({ deduplicated: false });
 });
 
+test('a task is still found when a purge has freed its message id, and another task has taken it', async () => {
+  const queue = await new Server().start();
+  const { id } = await queue.enqueue('a', { payload: 'old', messageId: 'm' });
+  await queue.lease();
+  await queue.purge('a', { forget: true });
+  await queue.enqueue('a', { payload: 'new', messageId: 'm' });
+  expect(await queue.task('a', id!)).toMatchObject({ payload: 'old', state: 'leased' });
+  expect(await queue.cancel('a', id!)).toMatchObject({ payload: 'old', state: 'cancelled' });
+  expect(await queue.taskByMessageId('a', 'm')).toMatchObject({ payload: 'new', state: 'ready' });
+});
+
 test('a purge that forgets resets the count of a prefix whose topics have left memory', async () => {
   const server = new Server();
   await (await server.start()).enqueue('crawl/a', { payload: 1 });

@@ -1,7 +1,7 @@
 /** Puts tasks into a topic. */
 import { ENQUEUE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message.ts';
+import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey, uidKey } from '../../core/message.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
@@ -135,6 +135,8 @@ function put(
     },
     dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt },
   );
+  // A purge has freed the id of a task that is not settled yet. From now on, that task is found by its uid.
+  if (owner?.settledAt === null) state.put('message', null, { ...owner, key: uidKey(owner.uid), version: 1 });
   if (messageId !== null) {
     const row = { topic: topic.name, key: messageIdKey(messageId), uid: placed.uid, place: placeOf(placed) };
     const version = (owner?.version ?? 0) + 1;

@@ -1,6 +1,4 @@
 /** The sixteen commands of the exploration, and the steps that carry them out. */
-import { messageIdKey } from '../../../src/core/message.ts';
-import type { TaskInfo } from '../../../src/queue/api.ts';
 import type { Trouble } from './server.ts';
 import { LATER_MS, LEASE_MS, RETRY_MS, standingsOf, TOPICS, uidsOf, validLeases, type World } from './world.ts';
 
@@ -27,10 +25,6 @@ function settle(name: string, kind: 'ack' | 'nack' | 'release', more: object = {
   return Object.fromEntries([1, 2, 3].map((nth) => [`${name} ${nth}`, forLease(nth)]));
 }
 
-/** A known gap: the engine lists a task whose message id has gone to another task, but does not find it by its id. */
-const hasLostId = ({ rows }: World, { id, messageId }: TaskInfo): boolean =>
-  messageId !== null && rows.message.some(({ key, uid }) => key === messageIdKey(messageId) && !id.startsWith(uid));
-
 /** For the first task that is not settled. */
 const meddle = (
   states: readonly string[],
@@ -40,9 +34,7 @@ const meddle = (
   async run(world) {
     for (const topic of TOPICS) {
       const { tasks } = await world.queue.tasks(topic);
-      const task = tasks.find(
-        (task) => states.includes(task.state === 'delayed' ? 'ready' : task.state) && !hasLostId(world, task),
-      );
+      const task = tasks.find((task) => states.includes(task.state === 'delayed' ? 'ready' : task.state));
       if (task !== undefined) return run(world, topic, task.id);
     }
   },
