@@ -3,6 +3,7 @@
 /** Fields that may be a JSON value or bytes. */
 const FIELDS = ['payload', 'progress', 'result', 'position'] as const;
 type Field = (typeof FIELDS)[number];
+const NAMES = FIELDS.map((field) => [field, `${field}Base64`] as const);
 
 /** An object in its JSON form. */
 export type OnWire<T> = Omit<T, Field> & {
@@ -23,10 +24,10 @@ export function toWire<T extends object>(item: T): OnWire<T> {
 
 export function fromWire<T extends object>(wire: object): T {
   let item = wire as Record<string, unknown>;
-  for (const field of FIELDS) {
-    const text = item[`${field}Base64`];
+  for (const [field, name] of NAMES) {
+    const text = item[name];
     if (typeof text !== 'string') continue;
-    const { [`${field}Base64`]: _, ...rest } = item;
+    const { [name]: _, ...rest } = item;
     item = { ...rest, [field]: new Uint8Array(Buffer.from(text, 'base64')) };
   }
   return item as T;

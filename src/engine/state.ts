@@ -444,17 +444,20 @@ const isBack = (stored: Held['row'], row: Held['row']): boolean =>
   Object.keys(row!).every((name) => stored![name as keyof typeof stored] === row![name as keyof typeof row]);
 
 /** The next version of a row. */
-export const changed = <R extends { readonly version: number }>(row: R, patch: Partial<R>): R => ({
-  ...row,
-  ...patch,
-  version: row.version + 1,
-});
+export function changed<R extends { readonly version: number }>(row: R, patch: Partial<R>): R {
+  // A second spread in one literal takes twice as long.
+  const next: R & { version: number } = Object.assign({ ...row }, patch);
+  next.version = row.version + 1;
+  return next;
+}
 
 /** The next version of a task, for the caller to fill in. It is faster than `changed`, whose copies differ in shape for V8. */
 export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;
 
 /** A row's name in memory. It is unique, because only the last part of a key can hold a line break. */
 function nameOf<T extends HeldTable>(table: T, key: KeyOf<T>): string {
+  // Each task of the client has such a row, and the loop takes twice as long.
+  if (table === 'message') return `\n${(key as KeyOf<'message'>).topic}\n${(key as KeyOf<'message'>).key}`;
   let name: string = table;
   for (const column of TABLES[table as Table].key) name += `\n${key[column as keyof KeyOf<T>]}`;
   return name;

@@ -138,9 +138,16 @@ function put(
   // A purge has freed the id of a task that is not settled yet. From now on, that task is found by its uid.
   if (owner?.settledAt === null) state.put('message', null, { ...owner, key: uidKey(owner.uid), version: 1 });
   if (messageId !== null) {
-    const row = { topic: topic.name, key: messageIdKey(messageId), uid: placed.uid, place: placeOf(placed) };
-    const version = (owner?.version ?? 0) + 1;
-    state.put('message', owner, { ...row, version, settledAt: null, keepUntil: null, generation: topic.generation });
+    state.put('message', owner, {
+      topic: topic.name,
+      key: messageIdKey(messageId),
+      version: (owner?.version ?? 0) + 1,
+      uid,
+      place: placeOf(placed),
+      settledAt: null,
+      keepUntil: null,
+      generation: topic.generation,
+    });
   }
   return taskIdOf(placed);
 }
