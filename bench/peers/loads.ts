@@ -28,7 +28,8 @@ const BATCH_CALLERS = 4;
 const ENQUEUE_MS = 1_000;
 const BACKLOG = 20_000;
 const PACE_MS = 10;
-const PACED_TASKS = 200;
+/** The run that warms up has as many. After 200, V8 has not optimized the code of any queue yet. */
+const PACED_TASKS = 1_000;
 
 const payloadsOf = (count: number): Payload[] => Array.from({ length: count }, () => ({ text: PAYLOAD }));
 

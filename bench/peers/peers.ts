@@ -18,7 +18,7 @@ const QUEUES = ['bullmq', 'pg-boss', 'graphile-worker', 'ebbmark', 'ebbmark-http
 const { queues, rounds } = new Command('npm run bench:peers --')
   .description('Measures other queues beside Ebbmark, and prints the medians. It starts its own Redis and PostgreSQL.')
   .addOption(new Option('--queues <names...>', 'only these').choices(QUEUES).default(QUEUES, 'all'))
-  .addOption(new Option('--rounds <n>', 'each takes three minutes').choices(['1', '3', '5', '7', '9']).default('3'))
+  .addOption(new Option('--rounds <n>', 'each takes four minutes').choices(['1', '3', '5', '7', '9']).default('3'))
   .parse()
   .opts<{ queues: string[]; rounds: string }>();
 
