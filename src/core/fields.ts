@@ -32,3 +32,9 @@ export function checkFields(
     throw invalid(`${path}/${field}`, field, `a field of ${what} (${[...known].join(', ')})`, example);
   }
 }
+
+/** Whether an object has only known fields. A loop over many objects asks this first, and so builds no texts for errors. */
+export function hasOnly(value: object, known: ReadonlySet<string>): boolean {
+  for (const field in value) if (!known.has(field)) return false;
+  return true;
+}

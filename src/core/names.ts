@@ -39,17 +39,20 @@ export function topicNameFault(name: unknown): string | null {
 
 const checked = new Set<string>();
 
-/** Returns a valid topic name unchanged. @throws QueueError `topic-invalid` */
-export function checkTopic(name: unknown, path = '/topic'): string {
-  if (checked.has(name as string)) return name as string;
-  const fault = topicNameFault(name);
-  if (fault) {
-    const message = `${show(name)} is not ${fault}; for example: "mail/example.org"`;
-    throw new QueueError('topic-invalid', `${path}: ${message}`, [{ path, message }]);
-  }
+/** Whether a value is a valid topic name. */
+export function isTopic(name: unknown): name is string {
+  if (checked.has(name as string)) return true;
+  if (topicNameFault(name) !== null) return false;
   if (checked.size >= 10_000) checked.clear();
   checked.add(name as string);
-  return name as string;
+  return true;
+}
+
+/** Returns a valid topic name unchanged. @throws QueueError `topic-invalid` */
+export function checkTopic(name: unknown, path = '/topic'): string {
+  if (isTopic(name)) return name;
+  const message = `${show(name)} is not ${topicNameFault(name)}; for example: "mail/example.org"`;
+  throw new QueueError('topic-invalid', `${path}: ${message}`, [{ path, message }]);
 }
 
 /**

@@ -182,7 +182,7 @@ export class Following implements Follower {
     const { allowed, nextAt } = topic.gate(this.#env);
     if (allowed >= 1) {
       this.ring.add(topic);
-      this.waiters.offer(topic, Math.min(allowed, topic.counts().ready));
+      if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.counts().ready));
       return;
     }
     this.ring.delete(topic);

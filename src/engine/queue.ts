@@ -193,11 +193,9 @@ export class EngineQueue implements Queue {
     options: EnqueueOptions = {},
   ): Promise<EnqueueResult | readonly EnqueueResult[]> {
     return traceEnqueue(topic, input, (input) =>
-      this.#run(async () => {
+      this.#run<EnqueueResult | readonly EnqueueResult[]>(() => {
         if (Array.isArray(input)) return enqueue(this.#engine, topic, input as readonly TaskInput[], options);
-        const [result] = await enqueue(this.#engine, topic, [input as TaskInput], options);
-        if (result!.id === null) throw new QueueError(result!.code as ErrorCode, result!.detail);
-        return result!;
+        return enqueue(this.#engine, topic, [input as TaskInput], options).then(accepted);
       }, this.#engine.measures.enqueue),
     );
   }
@@ -424,4 +422,10 @@ export class EngineQueue implements Queue {
       this.#engine.env.timer(AGAIN_MS, () => this.#background(what, work));
     });
   }
+}
+
+/** The result of a single task. @throws QueueError if the task was refused */
+function accepted([result]: readonly EnqueueResult[]): EnqueueResult {
+  if (result!.id === null) throw new QueueError(result!.code as ErrorCode, result!.detail);
+  return result!;
 }

@@ -252,8 +252,11 @@ export class Topic {
 
   /** Whether one of these tiers has a task that can be handed out; null: any tier. */
   hasReady(tiers: ReadonlySet<number> | null): boolean {
-    const isAsked = (tier: number): boolean => tiers === null || tiers.has(this.settings.ordered ? ORDERED_TIER : tier);
-    return this.logs.some((log) => log.tier < TIERS && log.ready > 0 && isAsked(log.tier));
+    for (const { tier, ready } of this.logs) {
+      if (tier >= TIERS || ready === 0) continue;
+      if (tiers === null || tiers.has(this.settings.ordered ? ORDERED_TIER : tier)) return true;
+    }
+    return false;
   }
 
   gate(clock: Clock): Gate {

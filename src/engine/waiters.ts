@@ -71,7 +71,6 @@ export class Waiters {
 
   /** A topic has so many tasks to give: wakes as many calls as those are enough for. */
   offer(topic: Topic, ready: number): void {
-    if (this.#all.size === 0) return;
     let left = ready;
     for (const waiter of this.of(topic.name)) {
       if (left <= 0) break;

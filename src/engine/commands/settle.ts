@@ -2,10 +2,10 @@
 import { backoffMs } from '../../core/backoff.ts';
 import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS, TIERS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
-import { checkFields } from '../../core/fields.ts';
+import { checkFields, hasOnly } from '../../core/fields.ts';
 import { type AttemptOutcome, withAttempt } from '../../core/history.ts';
 import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
-import { topicNameFault } from '../../core/names.ts';
+import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
 import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../queue/api.ts';
@@ -57,7 +57,7 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
   for (const kind of KINDS) {
     request[kind]?.forEach((input, nth) => {
       const token = typeof input.leaseId === 'string' ? parseLeaseToken(input.leaseId) : null;
-      const isValid = token !== null && topicNameFault(token.place.topic) === null;
+      const isValid = token !== null && isTopic(token.place.topic);
       if (isValid) items.push({ kind, nth, input: withOwnBytes(input), token });
       else results[kind][nth] = refused(String(input.leaseId), 'lease-invalid');
     });
@@ -264,10 +264,12 @@ function checkShape(request: SettleRequest): void {
     const list = request[kind];
     if (list === undefined) continue;
     checkCount(list, `/${kind}`, SETTLE_ITEMS, `[${ITEM}]`);
-    for (const [nth, item] of list.entries()) {
-      const path = `/${kind}/${nth}`;
-      if (typeof item !== 'object' || item === null) throw invalid(path, item, 'an object with a lease id', ITEM);
-      checkFields(item, path, `what settles (${kind})`, FIELDS[kind], ITEM);
+    for (let nth = 0; nth < list.length; nth++) {
+      const item = list[nth];
+      if (typeof item !== 'object' || item === null)
+        throw invalid(`/${kind}/${nth}`, item, 'an object with a lease id', ITEM);
+      if (!hasOnly(item, FIELDS[kind]))
+        checkFields(item, `/${kind}/${nth}`, `what settles (${kind})`, FIELDS[kind], ITEM);
     }
     items += list.length;
   }

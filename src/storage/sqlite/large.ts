@@ -22,6 +22,8 @@ interface Ahead {
   isWritten: boolean;
 }
 
+const isLarge = ({ table, after }: Change): boolean => table === 'content' && (after?.value.length ?? 0) > PIECE_LENGTH;
+
 /** JSON text never begins with `@`. */
 const isName = (value: Content): value is string => typeof value === 'string' && value.startsWith('@');
 
@@ -55,10 +57,8 @@ export class LargeContent {
 
   /** See `Store.writeAhead`. */
   writeAhead(changes: readonly Change[]): Promise<void> | null {
-    const large = changes.filter(
-      ({ table, after }) => table === 'content' && (after?.value.length ?? 0) > PIECE_LENGTH,
-    );
-    return large.length === 0 ? null : this.#write(large.map(({ after }) => (after as ContentRow).value));
+    if (!changes.some(isLarge)) return null;
+    return this.#write(changes.filter(isLarge).map(({ after }) => (after as ContentRow).value));
   }
 
   async #write(contents: readonly Content[]): Promise<void> {
