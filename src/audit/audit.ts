@@ -213,6 +213,7 @@ class StoreAudit {
       const isDead = !isDelayed(task) && task.tier === DEAD_TIER;
       // Another task may have taken over the id of a dead letter, or an id that was forgotten.
       if (row?.uid !== task.uid && (isDead || (row?.generation ?? 0) > 0)) continue;
+      if (row === null && task.messageId !== null && (await this.#isFoundByUid(task))) continue;
       const place = placeOf(task);
       if (row?.uid === task.uid && row.place === place && (row.settledAt !== null) === isDead) continue;
       const detail = row === null ? 'it has no row' : `its row names task ${row.uid} at ${row.place}`;
@@ -231,6 +232,12 @@ class StoreAudit {
       this.#tell('unfound-task', at, detail, null);
       await this.#mend({ table: 'message', before: row, after });
     }
+  }
+
+  /** A task has this row if another one took its message id. The row of that id may have expired since. */
+  async #isFoundByUid(task: AnyTask): Promise<boolean> {
+    const [row] = await this.#store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);
+    return row?.place === placeOf(task);
   }
 
   async #lookAtContent({ topic, uid, payload, result }: AnyTask): Promise<void> {

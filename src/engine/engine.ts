@@ -121,12 +121,12 @@ export class Engine {
 
   /**
    * Decides, and answers when all that the answer rests on is durable.
-   * @param decide may be called several times, until all the rows that it needs are in memory
+   * @param decide may be called several times: until memory has its rows, and the store its large content. Only its changes of
+   * rows are undone in between
    * @param isAnswer false: the caller is told nothing yet, so there is nothing to wait for
    * @throws what `decide` throws; StoreUnavailableError where nothing was stored
    */
   async execute<A>(decide: () => A, isAnswer: (decided: A) => boolean = () => true): Promise<A> {
-    // Memory keeps the rows that are loaded for this decision until the decision is made.
     let release: (() => void) | null = null;
     try {
       for (;;) {
@@ -137,7 +137,7 @@ export class Engine {
           else if (this.state.hasChanged) void this.#joinCommit();
           return answer;
         }
-        release ??= this.state.keep();
+        release ??= this.#whileWaiting(decide);
         await this.load(answer.wants);
       }
     } catch (error) {
@@ -147,6 +147,15 @@ export class Engine {
     } finally {
       release?.();
     }
+  }
+
+  /** A call keeps the rows that are loaded for it, and its place in line. @returns ends both */
+  #whileWaiting(call: object): () => void {
+    const release = this.state.keep();
+    return () => {
+      release();
+      this.writeAhead.end(call);
+    };
   }
 
   /** @throws Missing if the store has to write large content first */
@@ -297,7 +306,7 @@ export class Engine {
     await Promise.all(merged(wants).map((want) => this.#load(want)));
   }
 
-  async #load(want: Want): Promise<void> {
+  async #load(want: Want): Promise<unknown> {
     if ('written' in want) return want.written;
     if ('topic' in want) return this.#once(want.topic, () => this.#loadTopics([want.topic]));
     if ('log' in want) return this.#once(want.log, () => this.#loadTasks(want));

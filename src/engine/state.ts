@@ -23,7 +23,7 @@ import { isSettled, isUntouched, Log, type Topic } from './topics.ts';
 export type Want =
   | { readonly [T in HeldTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] } }[HeldTable]
   | { readonly topic: string }
-  | { readonly written: Promise<void> }
+  | { readonly written: Promise<unknown> }
   /** A range of the tasks of a log. */
   | { readonly log: Log; readonly from: number; readonly limit: number };
 

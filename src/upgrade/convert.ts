@@ -145,7 +145,12 @@ class Converter {
       const some = rows.map((row) => inCamelCase(row) as R);
       // Loads all rows that the conversion needs. A command that lacks a row would start again.
       await this.#engine.load(this.#wantsOf(some));
-      await this.#engine.execute(() => some.forEach(carry));
+      const counted = this.#tasks;
+      await this.#engine.execute(() => {
+        // Large content makes the engine decide again.
+        this.#tasks = counted;
+        some.forEach(carry);
+      });
     }
   }
 

@@ -67,3 +67,15 @@ test.each([
   expect(await found(path, true)).toEqual(faults);
   expect(await found(path, true)).toEqual(left);
 });
+
+test('a task whose message id went to another task is not reported when that id has expired', async () => {
+  const path = join(scratch(), 'store.db');
+  const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+  await queue.enqueue('t', { payload: 'old', messageId: 'm' });
+  await queue.lease({ leaseMs: 600_000 });
+  await queue.purge('t', { forget: true });
+  await queue.cancel('t', (await queue.enqueue('t', { payload: 'new', messageId: 'm' })).id!);
+  await queue.stop();
+  new Database(path).exec("DELETE FROM message WHERE key = 'mm'").close();
+  expect(await found(path)).toEqual({});
+});

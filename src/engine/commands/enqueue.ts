@@ -35,12 +35,14 @@ export async function enqueue(
   const now = env.now();
   const own = inputs.map(withOwnBytes);
   const uids: string[] = [];
+  let isStoreFull: boolean | undefined;
   let tasks: readonly Checked[] | null = null;
   const results = await engine.execute(() => {
     const topic = state.topic(name);
     tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
     needMessages(engine, name, tasks);
-    const isStoreFull = engine.store.isFull();
+    // Large content that is written ahead must not fill the store for its own task.
+    isStoreFull ??= engine.store.isFull();
     return forAll(tasks, (task, nth): EnqueueResult => {
       if (task instanceof QueueError) return refusal(task);
       const owner =

@@ -8,6 +8,7 @@
  *     update ──commit──▶ record, and row in memory ──a later commit──▶ row in its table ──▶ record deleted
  *
  * Only updates of tasks and logs wait. So the tables know which rows exist, and a read only replaces the rows that it has found.
+ * Statements that search a table see older rows. `canWait` lists the changes that they must not miss.
  * A store that opens carries out the records that it finds. Each update names the version that it replaces, so an update that
  * the table already has changes nothing.
  */
@@ -203,9 +204,9 @@ function canWait({ table, before, after }: RowChange): boolean {
   );
 }
 
-/** A record is JSON, so it has no bytes. And a trim looks for references to large content in the table. */
+/** A record is JSON, so it has no bytes. And a trim deletes the large content that the rows in the table refer to. */
 const fits = (before: unknown, after: unknown): boolean =>
-  after === before || !(after instanceof Uint8Array || isApart(after as string | null));
+  after === before || !(after instanceof Uint8Array || isApart(before as string) || isApart(after as string));
 
 /** The row of a log has no id. */
 const idOf = (row: { readonly tier: number; readonly id?: number }): number => row.id ?? -1;

@@ -65,11 +65,18 @@ export class LargeContent {
     for (const content of contents) {
       const [name, ahead] = [`@${randomUUID()}`, { content, isWritten: false }];
       this.#ahead.set(name, ahead);
-      let nth = 0;
-      for (const piece of piecesOf(content, PIECE_LENGTH)) {
-        await this.#writes.whenIdle(() => this.#addPiece(name, nth++, piece));
+      try {
+        let nth = 0;
+        for (const piece of piecesOf(content, PIECE_LENGTH)) {
+          await this.#writes.whenIdle(() => this.#addPiece(name, nth++, piece));
+        }
+        ahead.isWritten = true;
+      } catch (error) {
+        // On a full disk, small tasks need this space.
+        this.#ahead.delete(name);
+        await this.sweep();
+        throw error;
       }
-      ahead.isWritten = true;
     }
   }
 

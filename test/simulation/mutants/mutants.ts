@@ -37,6 +37,7 @@ const QUEUE = 'src/engine/queue.ts';
 const LEASE = 'src/engine/commands/lease.ts';
 const SETTLE = 'src/engine/commands/settle.ts';
 const DUE = 'src/engine/commands/due.ts';
+const JOURNAL = 'src/storage/sqlite/journal.ts';
 const ENQUEUE = 'src/engine/commands/enqueue.ts';
 const SCHEDULES = 'src/engine/commands/schedules.ts';
 
@@ -462,5 +463,45 @@ export const MUTANTS: readonly Mutant[] = [
     '!isTakenBack && before?.status !== after?.status',
     'before?.status !== after?.status',
     { test: 'test/engine/faults.test.ts' },
+  ),
+  one(
+    'reported-lease-runs-out',
+    'a lease runs out while its large result is being written',
+    DUE,
+    "if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);",
+    '',
+    { test: 'test/engine/large.test.ts' },
+  ),
+  one(
+    'small-overtakes-in-log',
+    'a small task overtakes a large one of the same log',
+    'src/engine/write-ahead.ts',
+    'if (before.length > 0) {',
+    'if (before.length < 0) {',
+    { test: 'test/storage/sqlite/large.test.ts' },
+  ),
+  one(
+    'record-deleted-early',
+    'SQLite deletes a record of the journal before the tables have its rows',
+    JOURNAL,
+    'this.#deleteBefore.run(needed ?? this.#nth);',
+    'this.#deleteBefore.run(this.#nth);',
+    { test: 'test/storage/sqlite/journal.test.ts' },
+  ),
+  one(
+    'trim-sees-old-reference',
+    'a trim deletes the large payload of a task whose move waits in the journal',
+    JOURNAL,
+    '|| isApart(before as string) ',
+    '',
+    { test: 'test/storage/sqlite/journal.test.ts' },
+  ),
+  one(
+    'written-row-forgotten',
+    'memory forgets a written row that a running read may have missed',
+    'src/storage/cassandra/unwritten.ts',
+    ' || entry.missedBy >= oldest',
+    '',
+    { test: 'test/storage/unwritten.test.ts' },
   ),
 ];

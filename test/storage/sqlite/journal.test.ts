@@ -7,6 +7,7 @@ import { expect, test } from 'vitest';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, Store, TrimmedRange } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
+import { testQueue } from '../../support/queue.ts';
 import { log, put, task } from '../rows.ts';
 import { range } from './fill.ts';
 import { opened, scratch } from './support.ts';
@@ -126,4 +127,14 @@ test('a file from before the journal gets one, and keeps its tasks', async () =>
   await store.commit([...(await touchLogs(store)), next('task', task('t0', 0), { status: 'done' })], []);
   const tasks = await tasksOf(opened(afterCrash(path)), 't0');
   expect(tasks.slice(0, 2)).toEqual([task('t0', 0, { status: 'done', version: 2 }), task('t0', 1)]);
+});
+
+test('tasks of many topics that move together keep their large payloads when their old rows are trimmed', async () => {
+  const { queue, env } = await testQueue();
+  const payload = 'x'.repeat(5_000);
+  for (const topic of TOPICS) await queue.enqueue(topic, { payload });
+  const tasks = await queue.lease({ max: TOPICS.length });
+  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  await env.advance(2 * 3_600_000);
+  for (const { topic, id } of tasks) expect(await queue.task(topic, id)).toMatchObject({ state: 'dead', payload });
 });

@@ -29,6 +29,28 @@ test('a small task overtakes a large one of another topic, but not of its own', 
   expect((await queue.lease({ topics: ['large'], max: 2 }))[1]!.payload).toBe('behind');
 });
 
+test('a call for two priorities keeps its place, although large tasks keep coming for each', async () => {
+  const { queue } = await testQueue();
+  await queue.resume('t');
+  const stored: string[] = [];
+  const produce = async (priority: number, bytes: number): Promise<void> => {
+    for (let nth = 0; nth < 3; nth++) {
+      await queue.enqueue('t', { priority, payload: randomBytes(bytes) });
+      stored.push('large');
+    }
+  };
+  const producers = [produce(1, MIB), produce(1, MIB), produce(9, 700_000), produce(9, 700_000)];
+  const both = [1, 9].map((priority) => ({ priority, payload: 1 }));
+  await Promise.all([...producers, queue.enqueue('t', both).then(() => stored.push('both'))]);
+  expect(stored.indexOf('both')).toBe(producers.length);
+});
+
+test('a large task that fills the store is accepted', async () => {
+  const { queue } = await testQueue({ maxBytes: MIB });
+  await queue.enqueue('t', { payload: randomBytes(MIB) });
+  await expect(queue.enqueue('t', { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
+});
+
 test('pieces keep every character, and are deleted when their content is replaced or trimmed', async () => {
   const path = join(scratch(), 'store.db');
   const it = await testQueue({ path });
