@@ -336,7 +336,7 @@ export const MUTANTS: readonly Mutant[] = [
     QUEUE,
     "catch(() => this.#each('a purge', [name], finishPurge));",
     'catch(() => {});',
-    { profile: 'unavailable', seeds: 600 },
+    { test: 'test/engine/faults.test.ts' },
   ),
   // ── cursors and trimming ──────────────────────────────────────────────────────────────────────────────────────
   one(
