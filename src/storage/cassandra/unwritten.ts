@@ -213,12 +213,6 @@ export class Unwritten {
     partition.dirtyAt = this.#monotonic();
   }
 
-  /** The oldest record with rows that the tables lack. Infinity: there is none. */
-  get firstRecord(): number {
-    const [dirty = Number.POSITIVE_INFINITY] = this.#dirty.values();
-    return Math.min(dirty, ...this.#writing.values());
-  }
-
   /** Whether any row here meets a condition. */
   has(matches: (table: Table, key: object) => boolean): boolean {
     for (const { entries, trims } of this.#partitions.values()) {
