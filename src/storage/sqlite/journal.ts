@@ -23,8 +23,9 @@ const RECORD_LOGS = 8;
 const NEIGHBOURS = 64;
 /** At most so many rows wait. They take about 10 MB, with payloads of 200 bytes. */
 const MOST_ROWS = 16_000;
-/** A row waits for at most so many commits. */
+/** A row waits for at most so many commits, and records of this length. That bounds the work of the next start. */
 const MOST_COMMITS = 1_000;
+const MOST_LENGTH = 8 * 1024 * 1024;
 /** Records are deleted in bulk, because each deletion writes several pages. */
 const DELETED_TOGETHER = 64;
 
@@ -36,6 +37,8 @@ interface Group {
   readonly name: string;
   /** The number of the first record that changes one of them. */
   readonly since: number;
+  /** The length of all records before that one. */
+  readonly lengthBefore: number;
   /** By id. `before` is the row in the table. */
   readonly rows: Map<number, Waiting>;
 }
@@ -52,13 +55,14 @@ export interface Rest {
 }
 
 export class Journal {
+  /** The length of all records so far. */
+  length = 0;
   readonly #tableOf: (table: Table) => TableRows<Table>;
   readonly #append: Statement;
   readonly #deleteBefore: Statement;
   /** The oldest first. */
   readonly #groups = new Map<string, Group>();
   #rows = 0;
-  #mostRows = MOST_ROWS;
   /** The number of the next commit, and of its record. */
   #nth = 0;
   /** The table has no record before this number. Null: it has none at all. */
@@ -77,10 +81,8 @@ export class Journal {
     })();
   }
 
-  /** The next commit writes all rows that wait. @returns whether the journal has any record */
-  finish(): boolean {
-    this.#mostRows = -1;
-    return this.#first !== null;
+  get isEmpty(): boolean {
+    return this.#first === null;
   }
 
   /** The last state of a row that was read from its table. */
@@ -89,12 +91,16 @@ export class Journal {
     return (this.#groups.get(groupOf(row as Row))?.rows.get(idOf(row as Row))?.after as R) ?? row;
   }
 
-  /** Writes the record of a commit, if it needs one. Call it inside the commit's transaction. */
+  /**
+   * Writes the record of a commit, if it needs one. Call it inside the commit's transaction.
+   * A commit without any change gets all rows that wait.
+   */
   write(changes: readonly RowChange[], trimmed: readonly TrimmedRange[]): Rest {
     const kept = isScattered(changes) ? changes.filter(canWait) : [];
     const others = kept.length === 0 ? changes : changes.filter((change) => !canWait(change));
-    const due = new Set(this.#due(others));
-    if (kept.length > 0) this.#append.run(this.#nth, this.#recordOf(kept));
+    const due = new Set(changes.length + trimmed.length === 0 ? this.#groups.values() : this.#due(others));
+    const record = kept.length === 0 ? '' : this.#recordOf(kept);
+    if (record !== '') this.#append.run(this.#nth, record);
     const first = this.#deleteRecords(due, kept.length > 0);
     const late: unknown[] = [];
     for (const { rows } of due) for (const row of rows.values()) late.push(row);
@@ -107,6 +113,7 @@ export class Journal {
         for (const range of trimmed) this.#forget(range);
         this.#first = first;
         this.#nth++;
+        this.length += record.length;
       },
     };
   }
@@ -116,7 +123,7 @@ export class Journal {
     if (this.#groups.size === 0) return;
     let rows = this.#rows;
     for (const group of this.#groups.values()) {
-      if (rows <= this.#mostRows && group.since > this.#nth - MOST_COMMITS) break;
+      if (rows <= MOST_ROWS && this.#isRecent(group)) break;
       rows -= group.rows.size;
       yield group;
     }
@@ -124,6 +131,10 @@ export class Journal {
       const group = before !== null && mayWait(table) && this.#groups.get(groupOf(before as unknown as Row));
       if (group) yield group;
     }
+  }
+
+  #isRecent({ since, lengthBefore }: Group): boolean {
+    return this.#nth - since < MOST_COMMITS && this.length - lengthBefore < MOST_LENGTH;
   }
 
   /** Deletes records whose rows are all in the tables after this commit. @returns the first record that may be left */
@@ -144,7 +155,7 @@ export class Journal {
     const name = groupOf(after);
     let group = this.#groups.get(name);
     if (group === undefined) {
-      group = { name, since: this.#nth, rows: new Map() };
+      group = { name, since: this.#nth, lengthBefore: this.length, rows: new Map() };
       this.#groups.set(name, group);
     }
     const known = group.rows.get(idOf(after));

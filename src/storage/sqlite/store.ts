@@ -78,6 +78,8 @@ export class SqliteStore implements ScannedStore, Writes {
   readonly #pages: Statement<[], readonly [number, number, number]>;
   /** Whether any payload or result has its own row. */
   #hasLarge: boolean;
+  /** The length of the journal at the last `reclaim`. */
+  #journalSeen = 0;
   #wasInPlace = true;
   #damage: unknown = null;
 
@@ -141,7 +143,7 @@ export class SqliteStore implements ScannedStore, Writes {
     if (!this.#db.open) return;
     clearInterval(this.#watch);
     // If this fails, the next start writes the rows.
-    if (this.#journal.finish()) this.#do(() => this.#write([], [])).catch(() => {});
+    if (!this.#journal.isEmpty) this.#do(() => this.#write([], [])).catch(() => {});
     const closeSnapshots = this.#snapshots?.close();
     this.#open.close();
     closeSnapshots?.();
@@ -269,6 +271,7 @@ export class SqliteStore implements ScannedStore, Writes {
     return {
       space: () => space.now(),
       reclaim: async () => {
+        await this.#emptyQuietJournal();
         await this.#sweepAll();
         await this.#large.sweep();
         await space.reclaim();
@@ -278,6 +281,13 @@ export class SqliteStore implements ScannedStore, Writes {
         return snapshots.begin();
       },
     };
+  }
+
+  /** Commits empty the journal, but a quiet store has too few. Its records could keep the store full. */
+  async #emptyQuietJournal(): Promise<void> {
+    const { isEmpty, length } = this.#journal;
+    if (!isEmpty && length === this.#journalSeen) await this.whenIdle(() => this.#write([], []));
+    this.#journalSeen = length;
   }
 
   /** Deletes expired messages. Commits do this too, but an idle store has none. */

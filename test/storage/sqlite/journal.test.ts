@@ -113,6 +113,21 @@ test.each([
   expect(await logsOf(again)).toEqual(await logsOf(store));
 });
 
+test('the journal is bounded by its length, and a quiet store empties it', async () => {
+  const path = join(scratch(), 'store.db');
+  const store = opened(path);
+  await store.commit(firstRows(10), []);
+  for (const nth of range(0, 150)) {
+    const rows = (await Promise.all(TOPICS.map((topic) => tasksOf(store, topic)))).flat();
+    const withProgress = (row: TaskRow) => next('task', row, { progress: `"${nth} ${row.id} ${'x'.repeat(2_000)}"` });
+    await store.commit([...(await touchLogs(store)), ...rows.map(withProgress)], []);
+  }
+  expect(recordsIn(afterCrash(path))).toBeLessThan(110);
+  for (const _ of range(0, 2)) await store.file!.reclaim();
+  expect(recordsIn(afterCrash(path))).toBe(0);
+  expect(await contentOf(opened(afterCrash(path)))).toEqual(await contentOf(store));
+});
+
 const BACK_TO_5 = `
   DROP TRIGGER content_deleted; DROP TRIGGER content_replaced; DROP TABLE piece; DROP TABLE loose; DROP TABLE journal;
   ALTER TABLE task DROP COLUMN spare; PRAGMA user_version = 5`;
