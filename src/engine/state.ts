@@ -212,7 +212,10 @@ export class State {
   /** The counts or cursors of a log or a folder are about to change. Its row is stored with the next commit. */
   touch(counts: Log | Folder): void {
     counts.remember();
+    if (this.#changedCounts.has(counts)) return;
     this.#changedCounts.add(counts);
+    // Memory must keep the topic until this row is stored, also if the decision is undone.
+    if (counts instanceof Log && !this.isActive(counts.topic)) this.weighTopic(counts.topic);
   }
 
   #set(held: Held, after: Rows[HeldTable] | null, isTakenBack = false): void {
