@@ -1,7 +1,7 @@
 /** Q9: the limits of a topic hold over all servers, also across a failover. */
 import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall } from '../history.ts';
-import { type Facts, type Grant, name, surelyHeldUntil } from './facts.ts';
+import { type Facts, type Grant, mayComeBack, name, surelyHeldUntil } from './facts.ts';
 
 /** The values that a setting may have had at some time in a stretch of the simulation's time. */
 function valuesOf<K extends keyof TopicSettings>(
@@ -94,7 +94,7 @@ function inFlight(facts: Facts, topic: string, grants: readonly Grant[]): readon
 
 function surelyHeldAt(facts: Facts, held: Grant, at: Grant): boolean {
   if (held.call.ended!.at >= at.call.began.at || surelyHeldUntil(held) <= at.claimedAt) return false;
-  if (!comparable(facts, held.call.server, at.call.server)) return false;
+  if (!comparable(facts, held.call.server, at.call.server) || mayComeBack(facts, held)) return false;
   const task = facts.task(held.topic, held.task.id);
   const ended = held.settlements.some(
     ({ ending, ok, call }) => ending && ok !== false && call.began.at < at.call.ended!.at,
