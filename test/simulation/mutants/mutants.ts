@@ -504,4 +504,12 @@ export const MUTANTS: readonly Mutant[] = [
     '',
     { test: 'test/storage/unwritten.test.ts' },
   ),
+  one(
+    'undone-topic-forgotten',
+    'memory forgets a topic at rest while an undone decision has left its logs to write',
+    STATE,
+    'if (counts instanceof Log && !this.isActive(counts.topic)) this.weighTopic(counts.topic);',
+    '',
+    { seeds: 600 },
+  ),
 ];
