@@ -1,6 +1,5 @@
 /** A row that is in memory. */
 import type { Rows, Table } from '../storage/tables.ts';
-import type { Log } from './topics.ts';
 
 /** Tables whose rows are held one by one. The counts of logs and folders are held with their topics. */
 export type HeldTable = Exclude<Table, 'log' | 'folder'>;
@@ -8,7 +7,7 @@ export type HeldTable = Exclude<Table, 'log' | 'folder'>;
 export interface Held {
   readonly table: HeldTable;
   /** A task is held with its log, under its id. Null: the row is no task. */
-  readonly log: Log | null;
+  readonly log: { held: Map<string | number, Held> | null; readonly scan: number } | null;
   readonly name: string | number;
   row: Rows[HeldTable] | null;
   /** The row as the store has it, or will have it by the commits that were sent. */

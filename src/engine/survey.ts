@@ -6,19 +6,25 @@ import type { Following } from './follow.ts';
 import type { State } from './state.ts';
 import type { Topic } from './topics.ts';
 
-/** Some two milliseconds. */
-const TOPICS_PER_SLICE = 5_000;
+/** The topics of one slice: from 0.02 to 2 ms of work. A call may have to wait for a few slices. */
+const SLICE = { min: 50, max: 5_000 };
+/** A busy server has long turns. So each slice takes about a tenth of the time that other work took before it. */
+const TOPICS_PER_BUSY_MS = 250;
 /** Up to this many topics, each call of `readySince` looks at all. */
 const FEW_TOPICS = 1_000;
+
+interface Turns extends Pick<Environment, 'monotonic'> {
+  soon(call: () => void): void;
+}
 
 export class Survey {
   readonly #state: State;
   readonly #following: Following;
-  readonly #env: Pick<Environment, 'timer'>;
+  readonly #env: Turns;
   /** Since when the ready task has waited that waits longest, as of the last look; null: none is ready. */
   #readySince: number | null = null;
 
-  constructor(state: State, following: Following, env: Pick<Environment, 'timer'>) {
+  constructor(state: State, following: Following, env: Turns) {
     this.#state = state;
     this.#following = following;
     this.#env = env;
@@ -54,19 +60,21 @@ export class Survey {
 
   /** Looks at the topics whose names begin with a text, in the order of their names. */
   async each(look: (topic: Topic) => void, begin = ''): Promise<void> {
-    let from = begin;
-    for (;;) {
+    const { soon, monotonic } = this.#env;
+    for (let [from, slice] = [begin, SLICE.min]; ; ) {
       let looked = 0;
       for (const topic of this.#state.topics.from(from)) {
         if (!topic.name.startsWith(begin)) return;
-        if (looked++ === TOPICS_PER_SLICE) {
+        if (looked++ === slice) {
           from = topic.name;
           break;
         }
         if (this.#state.isActive(topic)) look(topic);
       }
-      if (looked <= TOPICS_PER_SLICE) return;
-      await new Promise<void>((goOn) => this.#env.timer(0, goOn));
+      if (looked <= slice) return;
+      const pausedAt = monotonic();
+      await new Promise<void>((goOn) => soon(goOn));
+      slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((monotonic() - pausedAt) * TOPICS_PER_BUSY_MS)));
     }
   }
 
