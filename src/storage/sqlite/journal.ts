@@ -2,13 +2,14 @@
  * Keeps the updates of a busy store in a journal, and writes them to the tables later.
  *
  * SQLite writes a whole page for each row that changes. Workers on many topics change a page for each task and each log, in
- * every commit. So a commit that updates many logs stores its updates as one record in the table `journal`. Later, the rows go to their
- * tables together with their neighbours, and only in their last state.
+ * every commit. So a commit that updates many logs stores its updates as one record in the table `journal`. Later, the rows go
+ * to their tables together with their neighbours, and only in their last state.
  *
  *     update ──commit──▶ record, and row in memory ──a later commit──▶ row in its table ──▶ record deleted
  *
  * Only updates of tasks and logs wait. So the tables know which rows exist, and a read only replaces the rows that it has found.
  * Statements that search a table see older rows. `canWait` lists the changes that they must not miss.
+ *
  * A store that opens carries out the records that it finds. Each update names the version that it replaces, so an update that
  * the table already has changes nothing.
  */
@@ -21,7 +22,7 @@ import type { RowChange, TableRows, Update } from './rows.ts';
 const RECORD_LOGS = 8;
 /** Tasks of a log with so many consecutive ids go to the table together. They fill a few pages. */
 const NEIGHBOURS = 64;
-/** At most so many rows wait. They take about 10 MB, with payloads of 200 bytes. */
+/** At most so many rows wait. With 2,000 topics, that is seven tasks for each page that is written. */
 const MOST_ROWS = 16_000;
 /** A row waits for at most so many commits, and records of this length. That bounds the work of the next start. */
 const MOST_COMMITS = 1_000;
