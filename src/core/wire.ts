@@ -3,6 +3,7 @@
 /** Fields that may be a JSON value or bytes. */
 const FIELDS = ['payload', 'progress', 'result', 'position'] as const;
 type Field = (typeof FIELDS)[number];
+/** Each field with its name for bytes. */
 const NAMES = FIELDS.map((field) => [field, `${field}Base64`] as const);
 
 /** An object in its JSON form. */
@@ -12,12 +13,12 @@ export type OnWire<T> = Omit<T, Field> & {
 
 export function toWire<T extends object>(item: T): OnWire<T> {
   let wire = item as Record<string, unknown>;
-  for (const field of FIELDS) {
+  for (const [field, name] of NAMES) {
     const value = wire[field];
     if (!(value instanceof Uint8Array)) continue;
     const { [field]: _, ...rest } = wire;
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength);
-    wire = { ...rest, [`${field}Base64`]: bytes.toString('base64') };
+    wire = { ...rest, [name]: bytes.toString('base64') };
   }
   return wire as OnWire<T>;
 }
