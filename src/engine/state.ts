@@ -459,7 +459,7 @@ export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: Task
 
 /** A row's name in memory. It is unique, because only the last part of a key can hold a line break. */
 function nameOf<T extends HeldTable>(table: T, key: KeyOf<T>): string {
-  // Each task of the client has such a row, and the loop takes twice as long.
+  // Each task of the client has such a row. Named columns are faster to read than the loop below.
   if (table === 'message') return `\n${(key as KeyOf<'message'>).topic}\n${(key as KeyOf<'message'>).key}`;
   let name: string = table;
   for (const column of TABLES[table as Table].key) name += `\n${key[column as keyof KeyOf<T>]}`;
