@@ -3,7 +3,6 @@ import { existsSync } from 'node:fs';
 import { createServer as createSocketServer } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { resolve } from 'node:path';
-import { getHeapStatistics } from 'node:v8';
 import closeWithGrace from 'close-with-grace';
 import {
   type Environment,
@@ -197,22 +196,16 @@ function memoryWarnings(
   const { memoryBytes } = limitsFrom({ memoryBytes: maxMemoryBytes });
   const { env, flag } = SETTINGS.maxMemoryBytes;
   const inputBytes = inputShareOf(memoryBytes);
-  const heapBytes = getHeapStatistics().heap_size_limit;
   return [
     {
       holds: isGiven && memoryBytes < maxMemoryBytes,
       fields: { given: maxMemoryBytes, used: memoryBytes },
-      message: `${env} (--${flag}) is more than half of the machine's memory; the server uses half`,
+      message: `${env} (--${flag}) is more than half of the machine's memory or of the heap of Node.js (--max-old-space-size); the server uses half`,
     },
     {
       holds: inputBytes < maxBodyBytes,
       fields: { maxBodyBytes, inputBytes },
       message: `requests as large as ${SETTINGS.maxBodyBytes.env} will be refused: they do not fit into three quarters of ${env}`,
-    },
-    {
-      holds: heapBytes < memoryBytes,
-      fields: { heapBytes, memoryBytes },
-      message: `the heap of Node.js is smaller than ${env}; lower that setting, or start with NODE_OPTIONS=--max-old-space-size=${Math.ceil(memoryBytes / 1024 ** 2)}`,
     },
   ].filter(({ holds }) => holds);
 }

@@ -36,6 +36,7 @@ export type QueueCalls = Omit<
   | 'letters'
   | 'workers'
   | 'endLeases'
+  | 'endLeasesOfKeys'
   | 'status'
   | 'servers'
   | 'busiest'

@@ -237,6 +237,8 @@ export class SharedQueue implements Queue {
     if (!isPresent) await this.#router.each('endLeases', only === undefined ? [worker] : [worker, only]);
   }
 
+  endLeasesOfKeys: Queue['endLeasesOfKeys'] = async (ids) => this.#self.session?.queue.endLeasesOfKeys(ids);
+
   cursors: Queue['cursors'] = (topic) => this.#router.of(topic, 'cursors', [topic]);
   why: Queue['why'] = (topic, id) => this.#router.of(topic, 'why', id === undefined ? [topic] : [topic, id]);
   drained: Queue['drained'] = (topic, options = {}) =>

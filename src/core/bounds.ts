@@ -55,6 +55,26 @@ export const KEY_NAME_BYTES = 128;
 export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
+/** The part of each budget that one key may hold, of the room that other keys leave. A confined key has prefixes. */
+export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
+/** How keys share the time of a server. See `http/turns.ts`. */
+export const KEY_TIME = {
+  /** A key runs calls for this time in each round. */
+  sliceMs: 1,
+  /** A call that takes longer than this is a stall. */
+  freeMs: 4,
+  /** Each further millisecond pauses the key for this many. */
+  pauseFactor: 200,
+  /** A key may owe this much pause before it has to wait. So a garbage collection during a call pauses no key. */
+  creditMs: 20_000,
+  longestPauseMs: 60_000,
+  /** This many bytes of a body or an answer count as one millisecond. */
+  bytesPerMs: 100_000,
+} as const;
+/** The most schedules below the prefixes of a confined key, and the most of them that have a field for seconds. */
+export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
+/** The most disconnected workers whose return a server waits for. */
+export const ABSENT_WORKERS = 10_000;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;
 

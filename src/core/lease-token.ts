@@ -14,8 +14,14 @@ export interface LeaseToken {
   readonly place: Place;
 }
 
-/** The lease id has 128 bits in base64url. Tier, id and topic follow. */
-const TOKEN = /^([A-Za-z0-9_-]{22})\.(0|[1-9]\d?)\.(0|[1-9]\d{0,14})\.(.+)$/s;
+/** A lease id has 128 random bits in base64url. If an API key has taken the lease, the id of that key follows. */
+const RANDOM_LENGTH = 22;
+
+/** The id of the API key that has taken a lease. Null: the caller had no key. */
+export const keyOfLease = (leaseId: string): string | null => leaseId.slice(RANDOM_LENGTH) || null;
+
+/** The lease id, the tier, the id and the topic. */
+const TOKEN = /^([A-Za-z0-9_-]{22}(?:[0-9a-f]{12})?)\.(0|[1-9]\d?)\.(0|[1-9]\d{0,14})\.(.+)$/s;
 
 /** Makes the token of a lease. Callers must not read it, because its format may change. */
 export const formatLeaseToken = (leaseId: string, place: Place): string =>

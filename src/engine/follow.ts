@@ -15,6 +15,7 @@ import { AlarmClock } from './alarm.ts';
 import type { Counters } from './counters.ts';
 import type { Folder } from './folders.ts';
 import type { HeldTable } from './held.ts';
+import { KeyLeases } from './key-leases.ts';
 import { Ring } from './ring.ts';
 import { type Follower, type State, taskIn } from './state.ts';
 import { isOpen, isSettled, isUntouched, type Log, type Topic, taskBytes } from './topics.ts';
@@ -81,6 +82,7 @@ export class Following implements Follower {
   readonly alarms: Alarms;
   readonly trimming: Trimming;
   readonly workers = new Workers();
+  readonly keyLeases = new KeyLeases();
   /** By topic. */
   readonly runs = new Map<string, DelayedRun>();
   /** How often a lease has taken tasks from a log. */
@@ -195,6 +197,7 @@ export class Following implements Follower {
       const log = topic.log(row.tier);
       log.open ??= new Set();
       log.open.add(row.id);
+      this.keyLeases.count(row, 1);
       if (row.status === 'ready' && row.dueAt === null) log.giveAgain(row);
       this.arm(log, row);
     }
@@ -213,6 +216,7 @@ export class Following implements Follower {
   end(topic: Topic): void {
     this.ring.delete(topic);
     const counts = topic.counts();
+    if (counts.leased > 0) this.keyLeases.forget(topic.name);
     for (const where of ['ready', 'delayed', 'leased', 'dead'] as const) sum(topic, where, -counts[where]);
   }
 
@@ -226,6 +230,8 @@ export class Following implements Follower {
     const topic = state.topic(row.topic);
     const log = topic.log(row.tier);
     state.touch(log);
+    if (before !== null) this.keyLeases.count(before, -1);
+    if (after !== null) this.keyLeases.count(after, 1);
     if (before !== null) count(state, log, before, -1);
     if (after !== null) {
       count(state, log, after, 1);

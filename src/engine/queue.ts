@@ -45,7 +45,7 @@ import { task, taskByMessageId, tasks } from './commands/task.ts';
 import { busiest, cursors, topic, topics } from './commands/topics.ts';
 import { leaseOrWait, untilReady } from './commands/wait.ts';
 import { why } from './commands/why.ts';
-import { endLeases, workers } from './commands/workers.ts';
+import { endLeases, endLeasesOfKeys, workers } from './commands/workers.ts';
 import { readLarge } from './content.ts';
 import { Engine, type Surroundings } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
@@ -282,6 +282,7 @@ export class EngineQueue implements Queue {
   letters: Queue['letters'] = (prefix = '', only) => this.#run(() => letters(this.#engine, prefix, only ?? null));
   workers: Queue['workers'] = () => this.#run(() => workers(this.#engine));
   endLeases: Queue['endLeases'] = (worker, only) => this.#run(() => endLeases(this.#engine, worker, only ?? null));
+  endLeasesOfKeys: Queue['endLeasesOfKeys'] = (ids) => this.#run(() => endLeasesOfKeys(this.#engine, ids));
   cursors: Queue['cursors'] = (name) => this.#run(() => cursors(this.#engine, name));
   why: Queue['why'] = (name, id) => this.#run(() => why(this.#engine, name, id));
 

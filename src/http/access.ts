@@ -7,7 +7,8 @@ import type { FastifyRequest } from 'fastify';
 import { type KeyRow, mayUse, narrowPrefix, ROLES, type Role } from '../core/api-key.ts';
 import { QueueError, show } from '../core/errors.ts';
 import type { Keyring } from '../queue/keys.ts';
-import type { App } from './app.ts';
+import type { Account } from './accounts.ts';
+import type { App, Surroundings } from './app.ts';
 import { ConfinedQueue, type TopicQueue } from './confined-queue.ts';
 import { RateLimits } from './rate-limits.ts';
 
@@ -35,6 +36,8 @@ export const OBSERVE = { roles: ['observe', 'admin'] } as const;
 export interface Caller {
   /** Null: neither the server nor the route requires a key. */
   readonly key: KeyRow | null;
+  /** Records how much of each budget the key holds. */
+  readonly account: Account;
   /** When the key was checked, on the monotonic clock. */
   readonly since: number;
   /** The queue, limited to the topics of the key. */
@@ -49,6 +52,8 @@ declare module 'fastify' {
   }
   interface FastifyRequest {
     caller: Caller;
+    /** Why access is denied. `admitRequests` answers with it in the caller's turn, so that a flood of refusals delays nobody. */
+    denial: QueueError | null;
   }
 }
 
@@ -59,19 +64,20 @@ const LONG_MS = 1_000;
  * Checks every request before its body is read. Call this before adding routes.
  * @param keys null: the server does not require keys, so everybody who can reach it can do everything
  */
-export function controlAccess(app: App, queue: TopicQueue, keys: Keyring | null): void {
+export function controlAccess(app: App, { budgets }: Surroundings, queue: TopicQueue, keys: Keyring | null): void {
+  const { accounts } = budgets;
   // If the server requires keys, callers without one see no topics.
   const seen = keys === null ? queue : new ConfinedQueue(queue, []);
-  const anybody: Caller = { key: null, since: 0, queue: seen, recheck: async () => {} };
+  const anybody: Caller = { key: null, account: accounts.anonymous, since: 0, queue: seen, recheck: async () => {} };
   const limits = new RateLimits();
-  const views = new WeakMap<KeyRow, TopicQueue>();
+  const views = new WeakMap<Account, TopicQueue>();
 
   const queueOf = (key: KeyRow): TopicQueue => {
     if (key.prefixes === null) return queue;
-    let view = views.get(key);
+    let view = views.get(accounts.of(key));
     if (view === undefined) {
       view = new ConfinedQueue(queue, key.prefixes);
-      views.set(key, view);
+      views.set(accounts.of(key), view);
     }
     return view;
   };
@@ -83,6 +89,7 @@ export function controlAccess(app: App, queue: TopicQueue, keys: Keyring | null)
   });
 
   app.decorateRequest('caller');
+  app.decorateRequest('denial', null);
   app.addHook('onRequest', (request, _reply, done) => {
     request.caller = anybody;
     done();
@@ -92,27 +99,28 @@ export function controlAccess(app: App, queue: TopicQueue, keys: Keyring | null)
     const access = accessOf(request);
     if (typeof access === 'string') return;
     const key = await keys.check(bearerOf(request.headers.authorization));
-    if (key === null) throw unauthenticated();
-    const waitMs = limits.take(key, performance.now());
-    if (waitMs > 0) {
-      reply.header('retry-after', Math.ceil(waitMs / 1000));
-      throw new QueueError('rate-limited', rateText(key));
+    if (key === null) {
+      request.denial = unauthenticated();
+      return;
     }
-    mayCall(key, access);
     request.caller = {
       key,
+      account: accounts.of(key),
       since: performance.now(),
       queue: queueOf(key),
       recheck: async () => {
         if (!(await keys.isValid(key))) throw unauthenticated();
       },
     };
+    const waitMs = limits.take(key, performance.now());
+    if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
+    request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
   });
   // Only reads: a caller should learn that its change was made.
   app.addHook('preSerialization', async (request, reply, payload) => {
-    const { key, since, recheck } = request.caller;
+    const { key, account, since, recheck } = request.caller;
     const isLong = key !== null && performance.now() - since > LONG_MS;
-    if (isLong && request.method === 'GET' && reply.statusCode < 400) await recheck();
+    if ((isLong || account.hasEnded) && request.method === 'GET' && reply.statusCode < 400) await recheck();
     return payload;
   });
 }
@@ -137,17 +145,18 @@ const unauthenticated = (): QueueError =>
     'This call needs a valid API key: missing, wrong, expired and revoked keys are refused; for example: Authorization: Bearer ebb_…',
   );
 
-function mayCall({ roles, prefixes }: KeyRow, access: Exclude<Access, string>): void {
+function denialOf({ roles, prefixes }: KeyRow, access: Exclude<Access, string>): QueueError | null {
   if (!access.roles.some((role) => roles.includes(role))) {
     const wanted = access.roles.join(' or ');
-    throw new QueueError(
+    return new QueueError(
       'forbidden',
       `This call needs a key with the role ${wanted}; this key has ${roles.join(', ')}`,
     );
   }
   if (access.allTopics && prefixes !== null) {
-    throw new QueueError('forbidden', 'This call needs a key for all topics; this key is limited by prefixes');
+    return new QueueError('forbidden', 'This call needs a key for all topics; this key is limited by prefixes');
   }
+  return null;
 }
 
 /**

@@ -1,14 +1,10 @@
-/**
- * Admits requests within the budgets, before their bodies are read. A request gives its room back when its work is done, and
- * the client has received the answer or is gone. A request without a client still counts while it runs. Otherwise a client
- * that leaves and returns could have any number of them running.
- */
+/** Admits requests within the budgets, before their bodies are read. */
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QueueError } from '../core/errors.ts';
-import { Admission } from './admission.ts';
-import type { App, Budget, Surroundings } from './app.ts';
+import { Admission, type Budget } from './admission.ts';
+import type { App, Surroundings } from './app.ts';
 import type { Budgets } from './budgets.ts';
 import { dropRest } from './last-words.ts';
 import { problemHeaders, problemOf } from './problem.ts';
@@ -17,47 +13,89 @@ import { problemHeaders, problemOf } from './problem.ts';
 const MAX_HEADERS = 100;
 /** Unanswered requests on one connection. Node goes on reading while the first one waits. */
 const MAX_PIPELINED = 64;
+/** While this many requests on all connections wait behind others, a connection may have only a few. Each takes memory. */
+const CROWDED = { all: 1_024, each: 4 };
 
 /** Closes connections with too many unanswered requests. Call this before adding other hooks: their refusals count as well. */
 export function limitPipelining(app: App, { budgets, waits }: Surroundings): void {
   const unanswered = new WeakMap<Socket, number>();
+  let behindOthers = 0;
 
   app.addHook('onRequest', ({ raw }, reply, done) => {
     const pending = (unanswered.get(raw.socket) ?? 0) + 1;
-    unanswered.set(raw.socket, pending);
-    waits.whenOver(reply.raw, () => unanswered.set(raw.socket, unanswered.get(raw.socket)! - 1));
-    if (pending <= MAX_PIPELINED) {
-      done();
-      return;
-    }
-    budgets.countRefusal('pipelining');
+    const isOver = pending > (behindOthers < CROWDED.all ? MAX_PIPELINED : CROWDED.each);
+    if (isOver && !raw.socket.destroyed) budgets.countRefusal('pipelining');
     // An answer would have to wait for the others, and use memory until then.
-    raw.socket.destroy();
-    done(new QueueError('busy'));
+    if (isOver) raw.socket.destroy();
+    unanswered.set(raw.socket, pending);
+    behindOthers += Number(pending > 1);
+    waits.whenOver(reply.raw, () => {
+      unanswered.set(raw.socket, unanswered.get(raw.socket)! - 1);
+      behindOthers -= Number(pending > 1);
+    });
+    // Node also hands over the requests that it had read before the connection closed.
+    if (raw.socket.destroyed || raw.socket.writableEnded) ignore(reply);
+    done();
   });
 }
 
+/** Ends a request whose connection takes no further answer. */
+function ignore(reply: FastifyReply): void {
+  reply.hijack();
+  reply.request.raw.resume();
+}
+
 /**
- * Adds the hooks that admit requests. Call this after adding access control.
+ * Adds the hooks that admit requests. Call this after adding access control, and before adding routes.
  * @param maxBodyBytes the largest body of one request
  */
-export function admitRequests(app: App, { budgets, waits, answers }: Surroundings, maxBodyBytes: number): void {
+export function admitRequests(app: App, surroundings: Surroundings, maxBodyBytes: number): void {
+  const { budgets, waits, answers, connections } = surroundings;
   app.decorateRequest('admission');
+  app.addHook('onRoute', (route) => {
+    const { handler } = route;
+    route.handler = function (request, reply) {
+      return request.admission.work(() => handler.call(this, request, reply));
+    };
+  });
+
   app.addHook('onRequest', (request, reply, done) => {
-    const { budget } = request.routeOptions.config;
-    const isInput = budget === 'enqueue' || budget === 'publish';
-    const admission = new Admission(budgets, isInput ? budgets.input : budgets.rest, reply.raw, maxBodyBytes);
-    request.admission = admission;
-    waits.whenOver(reply.raw, () => admission.gone());
-    try {
-      // The error handler explains the wrong address. A body takes no room here: no key was checked, and a caller without one
-      // could use up the memory budget by announcing large bodies.
-      if (request.is404) throw new QueueError('not-found');
-      admit(request.raw, admission, budgets, budget);
+    const { raw, caller, denial } = request;
+    const { budget, access } = request.routeOptions.config;
+    const isProbe = budget === 'service' && access === 'open';
+    if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
+    // The route for peers checks their secret later, and admits their connections then.
+    if (access !== 'servers' && !connections.admit(raw.socket, isProbe ? 'probe' : caller.account)) {
+      ignore(reply);
       done();
-    } catch (error) {
-      done(error as Error);
+      return;
     }
+    const account = access === 'servers' ? budgets.accounts.peers : caller.account;
+    const admission = new Admission(surroundings, account, budget, reply.raw, maxBodyBytes);
+    request.admission = admission;
+    const goOn = (): void => {
+      try {
+        if (denial !== null) throw denial;
+        // The error handler explains the wrong address. A body takes no room here: no key was checked, and a caller without one
+        // could use up the memory budget by announcing large bodies.
+        if (request.is404) throw new QueueError('not-found');
+        admit(raw, admission, budgets, budget);
+      } catch (error) {
+        done(error as Error);
+        return;
+      }
+      done();
+    };
+    if (access === 'servers') done();
+    else admission.inTurn(goOn, done);
+  });
+
+  app.addHook('preParsing', ({ raw, admission, routeOptions: { config } }, reply, _payload, done) => {
+    if (config.access === 'servers') {
+      if (connections.admit(raw.socket, 'peer')) admit(raw, admission, budgets, config.budget);
+      else ignore(reply);
+    }
+    done();
   });
 
   app.addHook('onSend', (request, reply, payload: unknown, done) => {
@@ -69,14 +107,13 @@ export function admitRequests(app: App, { budgets, waits, answers }: Surrounding
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
     // A request that failed early has no admission.
-    if (admission?.answers(bytes, isRefusable(request, reply)) ?? true) {
+    const error = admission?.answers(bytes, isRefusable(request, reply)) ?? null;
+    if (error === null) {
       done();
       return;
     }
     waits.lose(reply.raw);
-    const problem = problemOf(
-      new QueueError('busy', 'Other answers use up the memory (EBBMARK_MAX_MEMORY_BYTES); try again in a moment'),
-    );
+    const problem = problemOf(error);
     const refusal = Buffer.from(JSON.stringify(problem));
     admission.answers(refusal.length, false);
     reply.code(problem.status).headers(problemHeaders(problem.code));
@@ -92,7 +129,7 @@ const isRefusable = ({ method, routeOptions }: FastifyRequest, { statusCode }: F
 
 /** @throws QueueError if the request is refused */
 function admit(
-  { rawHeaders, headers }: IncomingMessage,
+  { method, rawHeaders, headers }: IncomingMessage,
   admission: Admission,
   budgets: Budgets,
   budget: Budget | undefined,
@@ -107,5 +144,6 @@ function admit(
   if (budget === 'lease') budgets.refuseWhenFull();
   // At least one. The exact number is known once the body is read.
   if (budget === 'enqueue') admission.enqueues(1);
-  admission.hasBody(Number(headers['content-length'] ?? 0));
+  // The server reads no body of these, so a caller cannot take room by announcing one.
+  if (method !== 'GET' && method !== 'HEAD') admission.hasBody(Number(headers['content-length'] ?? 0));
 }

@@ -2,11 +2,15 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider } from 'fastify';
 import type { TSchema } from 'typebox';
 import type { ErrorCode } from '../core/errors.ts';
-import type { Admission } from './admission.ts';
+import type { Admission, Budget } from './admission.ts';
 import type { Answers } from './answers.ts';
 import type { Budgets } from './budgets.ts';
+import type { Connections } from './connections.ts';
 import type { Wire } from './contract/schema.ts';
 import type { Metrics } from './metrics.ts';
+import type { Presence } from './presence.ts';
+import type { ReadinessCheck } from './readiness.ts';
+import type { Turns } from './turns.ts';
 import type { Waits } from './waits.ts';
 
 /** Derives the types of handlers from their schemas. */
@@ -35,8 +39,11 @@ export interface Surroundings {
   /** Whether the server is shutting down, and refuses new work. */
   readonly isStopping: () => boolean;
   readonly metrics: Metrics;
-  /** The names of the workers that are connected to this server, once for each connection. */
-  readonly present: string[];
+  readonly connections: Connections;
+  readonly presence: Presence;
+  readonly readiness: ReadinessCheck;
+  /** Null: the server requires no keys, so it cannot tell callers apart. */
+  readonly turns: Turns | null;
 }
 
 /** What the OpenAPI document says about a route, in addition to its schemas. */
@@ -46,15 +53,6 @@ export interface RouteDocs {
   /** Whether the body is optional (see `orEmpty`). */
   readonly optionalBody?: boolean;
 }
-
-/**
- * Which budgets a route uses, in addition to memory for its answer:
- * - `enqueue` tasks, and memory for input;
- * - `publish` memory for input;
- * - `lease`   tasks;
- * - `service` none: the server always tells how it is.
- */
-export type Budget = 'enqueue' | 'publish' | 'lease' | 'service';
 
 declare module 'fastify' {
   interface FastifyContextConfig {

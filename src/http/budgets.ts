@@ -10,7 +10,9 @@
  *   accepted tasks would pile up faster than workers can lease them.
  */
 import { totalmem } from 'node:os';
+import { getHeapStatistics } from 'node:v8';
 import { QueueError } from '../core/errors.ts';
+import { type Account, Accounts, BUDGET_NAMES, type Holding } from './accounts.ts';
 
 /**
  * - `connections`  too many connections;
@@ -18,6 +20,8 @@ import { QueueError } from '../core/errors.ts';
  * - `tasks`        too many tasks in progress;
  * - `input`        no memory left for published payloads;
  * - `rest`         no memory left for answers and other requests;
+ * - `key-share`    an API key holds its share of a budget;
+ * - `key-time`     an API key has used its share of the server's time;
  * - `too-large`    a request that can never fit;
  * - `headers`      too many or too large headers;
  * - `slow-request` a request that did not arrive in time;
@@ -29,6 +33,8 @@ export const REFUSAL_REASONS = [
   'tasks',
   'input',
   'rest',
+  'key-share',
+  'key-time',
   'too-large',
   'headers',
   'slow-request',
@@ -43,6 +49,8 @@ export const REFUSALS: Readonly<Record<RefusalReason, string>> = {
   tasks: 'refused a call: too many tasks are in progress (EBBMARK_MAX_TASKS)',
   input: 'refused a call: the memory for new tasks is in use (EBBMARK_MAX_MEMORY_BYTES)',
   rest: 'refused a call: the memory for results and other requests is in use (EBBMARK_MAX_MEMORY_BYTES)',
+  'key-share': 'refused a call: its API key holds its share of connections, memory or tasks',
+  'key-time': "refused a call: its API key has used its share of the server's time",
   'too-large': 'refused a call: it has too many bytes, or too many tasks',
   headers: 'refused a call: its headers are too large',
   'slow-request': 'closed a connection: the request did not arrive in time',
@@ -81,8 +89,11 @@ export function halfOfMemory(machineBytes = totalmem(), containerBytes = process
   return Math.floor(Math.min(machineBytes, containerBytes || machineBytes) / 2);
 }
 
-/** The given limits, or their defaults. The memory is never more than half of what there is. */
-export const limitsFrom = (given: Partial<BudgetLimits>, mostBytes = halfOfMemory()): BudgetLimits => ({
+/** Parsed bodies and answers lie in the heap, and the engine needs the rest of it. */
+const mostMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
+
+/** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */
+export const limitsFrom = (given: Partial<BudgetLimits>, mostBytes = mostMemory()): BudgetLimits => ({
   tasks: given.tasks ?? DEFAULTS.tasks,
   connections: given.connections ?? DEFAULTS.connections,
   memoryBytes: Math.min(given.memoryBytes ?? DEFAULTS.memoryBytes, mostBytes),
@@ -136,6 +147,7 @@ export class Share {
 
 export class Budgets {
   readonly limits: BudgetLimits;
+  readonly accounts: Accounts;
   /** Memory for published payloads. */
   readonly input: Share;
   /** Memory for other requests, and for answers. */
@@ -157,7 +169,13 @@ export class Budgets {
    * @param leasesHeld tells how many tasks are leased; every enqueue and lease calls it
    * @param refused called for each refusal
    */
-  constructor(limits: BudgetLimits, leasesHeld: () => number, refused: (reason: RefusalReason) => void = () => {}) {
+  constructor(
+    limits: BudgetLimits,
+    leasesHeld: () => number,
+    refused: (reason: RefusalReason) => void = () => {},
+    accounts = new Accounts(false),
+  ) {
+    this.accounts = accounts;
     this.#tell = refused;
     const inputBytes = inputShareOf(limits.memoryBytes);
     this.limits = limits;
@@ -179,6 +197,23 @@ export class Budgets {
   countRefusal(reason: RefusalReason): void {
     this.#refused[reason]++;
     this.#tell(reason);
+  }
+
+  /** Counts the refusal of a key that holds its share of a budget. */
+  overShare(what: Holding): QueueError {
+    this.countRefusal('key-share');
+    return new QueueError('busy', `This key holds its share of the ${BUDGET_NAMES[what]}; try again in a moment`);
+  }
+
+  /**
+   * Whether a key may take more of a budget. Its only request may exceed its share; otherwise a large one would never fit.
+   * @param own how much the request holds already
+   */
+  fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
+    const limit = what === 'tasks' ? this.#unleased : what === 'enqueued' ? this.#mostEnqueued : this[what].limit;
+    return (
+      account.holds(what) <= own || amount <= account.room(what, what === 'rest' ? limit * ANSWERS_OF_REST : limit)
+    );
   }
 
   // ── connections ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -235,6 +270,21 @@ export class Budgets {
     return this.#enqueued + this.#awaited + this.#reserved + this.#leasesHeld() - this.#returning;
   }
 
+  /** The tasks that leases leave room for. The engine bounds the leases of each key. */
+  get #unleased(): number {
+    return this.limits.tasks - this.#leasesHeld();
+  }
+
+  get #mostEnqueued(): number {
+    return Math.max(ENQUEUES_AT_LEAST, this.limits.tasks * ENQUEUES_OF_TASKS);
+  }
+
+  /** How many of these tasks a lease call of a key may reserve. Other calls of the key still find room. */
+  shareOfLeases(account: Account, tasks: number): number {
+    const room = Math.max(0, account.room('tasks', this.#unleased));
+    return Math.min(tasks, account.holds('tasks') === 0 ? room : Math.ceil(room / PARTS));
+  }
+
   /** Takes room for tasks to enqueue. @throws QueueError `busy`; `body-too-large` if they can never fit */
   enqueue(tasks: number, known = 0): void {
     const { tasks: limit } = this.limits;
@@ -245,7 +295,7 @@ export class Budgets {
     }
     // A single call can use the whole limit.
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
-    const most = isShort ? ENQUEUES_AT_LEAST : Math.max(ENQUEUES_AT_LEAST, limit * ENQUEUES_OF_TASKS);
+    const most = isShort ? ENQUEUES_AT_LEAST : this.#mostEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
     if (isCrowded || this.#tasks + tasks > limit) throw this.tooManyTasks();
     this.#enqueued += tasks;

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { mayUse, narrowPrefix } from '../core/api-key.ts';
-import { SCHEDULE_PAGE } from '../core/bounds.ts';
+import { KEY_SCHEDULES, SCHEDULE_PAGE } from '../core/bounds.ts';
 import { QueueError, show } from '../core/errors.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { checkSelector, checkTopics } from '../core/names.ts';
@@ -39,13 +39,24 @@ import { checkScheduleName, scheduleNotFound } from '../queue/validate.ts';
 /** The calls of a queue that are about topics. Callers see nothing else. */
 export type TopicQueue = Omit<
   Queue,
-  'enqueue' | 'workers' | 'status' | 'servers' | 'busiest' | 'measures' | 'backup' | 'readiness' | 'stop'
+  | 'enqueue'
+  | 'endLeasesOfKeys'
+  | 'workers'
+  | 'status'
+  | 'servers'
+  | 'busiest'
+  | 'measures'
+  | 'backup'
+  | 'readiness'
+  | 'stop'
 > & {
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
 };
 
 /** No topic has this name. A read of a topic outside the key is answered as for this one. */
 const NOWHERE = `nowhere-${randomUUID()}`;
+/** Schedules that a list reads at once. The store reads them with their payloads. */
+const SCHEDULES_AT_ONCE = 100;
 /** No lease has this id. */
 const NO_LEASE = '';
 
@@ -61,6 +72,8 @@ const NO_LEASE = '';
 export class ConfinedQueue implements TopicQueue {
   readonly #queue: TopicQueue;
   readonly #prefixes: readonly string[];
+  /** The key sets one schedule at a time, so that concurrent calls cannot exceed its limit. */
+  #lastSet: Promise<unknown> = Promise.resolve();
 
   /** @param prefixes none of them begins with another one, and they are in order */
   constructor(queue: TopicQueue, prefixes: readonly string[]) {
@@ -197,11 +210,29 @@ export class ConfinedQueue implements TopicQueue {
   async setSchedule(name: string, schedule: ScheduleInput): Promise<ScheduleInfo> {
     this.#mayName(name);
     this.#mayChange(schedule?.topic);
+    const set = this.#lastSet.then(() => this.#setSchedule(name, schedule));
+    this.#lastSet = set.catch(() => {});
+    return set;
+  }
+
+  async #setSchedule(name: string, schedule: ScheduleInput): Promise<ScheduleInfo> {
     const before = await this.#queue.schedule(name).catch(unlessMissing);
     if (before !== null && !mayUse(this.#prefixes, before.topic)) {
       throw new QueueError('forbidden', `${show(name)}: a schedule outside the topics of this key has this name`);
     }
+    if (before === null || (isBySecond(schedule) && !isBySecond(before))) await this.#mayAdd(name, schedule);
     return this.#queue.setSchedule(name, schedule);
+  }
+
+  /** A schedule costs the server time without any call, so turns cannot bound it (Q10). @throws QueueError `forbidden` */
+  async #mayAdd(name: string, schedule: ScheduleInput): Promise<void> {
+    const { all, bySecond } = KEY_SCHEDULES;
+    const others = (await this.schedules({ limit: all + 1 })).schedules.filter((other) => other.name !== name);
+    if (others.length < all && (!isBySecond(schedule) || others.filter(isBySecond).length < bySecond)) return;
+    throw new QueueError(
+      'forbidden',
+      `${show(name)}: a key with prefixes can have ${all} schedules, and ${bySecond} of them with a field for seconds; delete one, or use a key for all topics`,
+    );
   }
 
   async schedule(name: string): Promise<ScheduleInfo> {
@@ -220,12 +251,20 @@ export class ConfinedQueue implements TopicQueue {
   async schedules(request: Parameters<Queue['schedules']>[0] = {}): Promise<SchedulePage> {
     const limit = optionalInteger(request.limit, '/limit', 1, SCHEDULE_PAGE) ?? 100;
     const found: ScheduleSummary[] = [];
-    let after = request.after;
-    do {
-      const page = await this.#queue.schedules({ limit: SCHEDULE_PAGE, ...(after !== undefined && { after }) });
-      found.push(...page.schedules.filter((one) => this.#mayUseBoth(one)));
-      after = page.after;
-    } while (after !== undefined && found.length < limit);
+    const from = request.after === undefined ? '' : checkScheduleName(request.after, '/after');
+    // Only the ranges of the key's prefixes: other tenants may have very many schedules.
+    for (const prefix of this.#prefixes) {
+      if (found.length >= limit) break;
+      // A page begins behind a name, so it lacks a schedule that has the prefix itself as its name.
+      const first = from < prefix ? await this.schedule(prefix).catch(unlessMissing) : null;
+      if (first !== null) found.push(withoutTask(first));
+      let after: string | undefined = [from, prefix].sort()[1];
+      while (after?.startsWith(prefix) && found.length < limit) {
+        const page: SchedulePage = await this.#queue.schedules({ limit: SCHEDULES_AT_ONCE, after });
+        found.push(...page.schedules.filter((one) => one.name.startsWith(prefix) && this.#mayUseBoth(one)));
+        after = page.after;
+      }
+    }
     const schedules = found.slice(0, limit);
     return schedules.length < limit ? { schedules } : { schedules, after: schedules.at(-1)!.name };
   }
@@ -284,6 +323,16 @@ const asAsked = (
   asked: readonly { readonly leaseId: string }[] = [],
   results: readonly SettleItem[],
 ): readonly SettleItem[] => results.map((result, nth) => ({ ...result, leaseId: asked[nth]!.leaseId }));
+
+/** Whether the pattern has a field for seconds, so that the schedule may fire more often than once a minute. */
+const isBySecond = ({ pattern }: { readonly pattern: string }): boolean => pattern.trim().split(/\s+/).length > 5;
+
+const withoutTask = ({
+  payload: _payload,
+  metadata: _metadata,
+  next: _next,
+  ...summary
+}: ScheduleInfo): ScheduleSummary => summary;
 
 function unlessMissing(error: unknown): null {
   if (error instanceof QueueError && error.code === 'schedule-not-found') return null;

@@ -47,17 +47,23 @@ export class Leasing {
    */
   async lease(
     reply: FastifyReply,
-    { queue, recheck }: Caller,
+    { queue, account, recheck }: Caller,
     request: LeaseRequest,
     signal?: AbortSignal,
   ): Promise<readonly LeasedTask[]> {
     const { waitMs, ...atOnce } = request;
     const { max = 1 } = request;
-    const there = await this.now(reply, queue, max, (room) => queue.lease({ ...atOnce, max: room }));
+    const limit = this.#budgets.limits.tasks;
+    const holder = account.key === null ? {} : { key: { id: account.key.id, share: account.share, limit } };
+    const reserved = this.#budgets.shareOfLeases(account, max);
+    if (reserved === 0) throw this.#budgets.overShare('tasks');
+    account.add('tasks', reserved);
+    const leaseNow = (room: number) => queue.lease({ ...atOnce, ...holder, max: room });
+    const there = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
     if (there === null) throw this.#budgets.tooManyTasks();
     if (there.length > 0 || !waitMs || signal?.aborted) return there;
     const room = this.#budgets.roomForLeases(max);
-    const tasks = await queue.lease({ ...request, max: Math.max(1, room), ...(signal ? { signal } : {}) });
+    const tasks = await queue.lease({ ...request, ...holder, max: Math.max(1, room), ...(signal ? { signal } : {}) });
     const excess = this.#budgets.excessOf(tasks.length);
     const kept = tasks.length - excess;
     if (excess > 0) this.#giveBack(queue, tasks.slice(kept));

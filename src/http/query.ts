@@ -13,9 +13,10 @@ export function parseQuery(text: string): Record<string, unknown> {
       const at = pair.indexOf('=');
       const name = decode(at < 0 ? pair : pair.slice(0, at));
       const value = at < 0 ? '' : decode(pair.slice(at + 1));
-      const before = query[name];
+      const before = query[name] as string | string[] | undefined;
       // A name that occurs twice becomes an array, which validation refuses.
-      query[name] = before === undefined ? value : [before, value].flat();
+      if (Array.isArray(before)) before.push(value);
+      else query[name] = before === undefined ? value : [before, value];
     }
     return query;
   } catch {

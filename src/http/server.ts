@@ -6,12 +6,13 @@ import type { Queue } from '../queue/api.ts';
 import type { Keyring } from '../queue/keys.ts';
 import { silentLogger, throttledWarnings } from '../queue/logger.ts';
 import { controlAccess } from './access.ts';
+import { Accounts } from './accounts.ts';
 import { admitRequests, limitPipelining } from './admit.ts';
 import { Answers } from './answers.ts';
 import type { App, HttpLogger, Surroundings } from './app.ts';
 import { readsJson } from './body.ts';
 import { type BudgetLimits, Budgets, limitsFrom, REFUSALS } from './budgets.ts';
-import { limitConnections } from './connections.ts';
+import { Connections } from './connections.ts';
 // Makes the compiler fail if the contract and the queue's types differ.
 import './contract/agreement.ts';
 import type { PeerAnswers } from '../core/wire.ts';
@@ -24,7 +25,10 @@ import { describeApi } from './docs.ts';
 import { answerError, answersClientErrors, handleErrors } from './errors.ts';
 import { metricsOf } from './metrics.ts';
 import { logOperators } from './operators.ts';
+import { Presence } from './presence.ts';
 import { parseQuery } from './query.ts';
+import { ReadinessCheck } from './readiness.ts';
+import { Revocations } from './revocations.ts';
 import { adminRoutes } from './routes/admin.ts';
 import { backupRoute } from './routes/backup.ts';
 import { clusterRoute } from './routes/cluster.ts';
@@ -39,6 +43,7 @@ import { topicRoutes } from './routes/topics.ts';
 import { readStatus, StatusDesk } from './status-page.ts';
 import { contextOf, Handshakes, httpsOptions, type ServerTls } from './tls.ts';
 import { traceRequests } from './tracing.ts';
+import { Turns } from './turns.ts';
 import { validatorCompiler } from './validation.ts';
 import { Waits } from './waits.ts';
 
@@ -123,12 +128,14 @@ const NAMED = [TaskInput, Task, Topic, Cursors, Schedule, ScheduleSummary, ApiKe
 /** Makes a server for a queue. Call `listen` to start it. */
 export async function createServer(queue: Queue, options: ServerOptions = {}): Promise<HttpServer> {
   const log = options.log ?? null;
+  const keys = options.keys ?? null;
   const waits = new Waits();
   const warn = throttledWarnings(log ?? silentLogger, () => performance.now());
   const budgets = new Budgets(
     limitsFrom(options.budgets ?? {}),
     options.leasesHeld ?? (() => queue.status().leased),
     (reason) => warn({}, REFUSALS[reason]),
+    new Accounts(keys !== null),
   );
   const answers = new Answers(budgets, options.timeouts?.answerMs);
   const maxBodyBytes = options.maxBodyBytes ?? DEFAULT_MAX_BODY_BYTES;
@@ -152,7 +159,10 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     answers,
     log,
     isStopping: () => stopping !== null,
-    present: options.peers?.present ?? [],
+    connections: new Connections(app.server, budgets),
+    presence: new Presence(waits, log, options.peers?.present ?? []),
+    readiness: new ReadinessCheck(queue, log),
+    turns: keys === null ? null : new Turns(() => budgets.countRefusal('key-time')),
     metrics: metricsOf(queue, {
       processMetrics: options.processMetrics ?? false,
       budgets,
@@ -169,10 +179,8 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   readsJson(app);
   // Without this, Node would answer `100 Continue` before the request is admitted.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
-  limitConnections(app.server, budgets);
   guard(app, surroundings, options.anyHost ?? false);
-  const keys = options.keys ?? null;
-  controlAccess(app, queue, keys);
+  controlAccess(app, surroundings, queue, keys);
   admitRequests(app, surroundings, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
   if (log !== null) logOperators(app, log);
@@ -181,10 +189,11 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   adminRoutes(app, queue);
   keyRoutes(app, surroundings, keys);
   backupRoute(app, surroundings, queue);
-  serviceRoutes(app, surroundings, queue);
+  serviceRoutes(app, surroundings);
   dashboardRoutes(app, queue, basePath);
   if (options.statusPage ?? true) statusRoute(app, statusDesk(queue, budgets, options.logLinesDropped));
   if (options.peers !== undefined) clusterRoute(app, surroundings, options.peers);
+  const revocations = keys === null ? null : new Revocations(surroundings, queue, keys);
 
   return {
     app,
@@ -192,6 +201,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     listen: (host, port) => app.listen({ host, port }),
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {
+      revocations?.stop();
       stopping ??= stopServer(app, surroundings, handshakes, graceMs);
       return stopping;
     },
@@ -328,10 +338,12 @@ function measureRequests(app: App, { metrics }: Surroundings): void {
 
 async function stopServer(
   app: App,
-  { waits, answers }: Surroundings,
+  { waits, answers, presence, readiness }: Surroundings,
   handshakes: Handshakes | null,
   graceMs: number,
 ): Promise<void> {
+  readiness.stop();
+  presence.stop();
   waits.stop();
   await closeApp(app, handshakes, graceMs).finally(() => answers.stop());
 }

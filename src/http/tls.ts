@@ -11,8 +11,12 @@ import type { Server } from 'node:https';
 import type { Socket } from 'node:net';
 import type { SecureContextOptions, TLSSocket } from 'node:tls';
 import { QueueError } from '../core/errors.ts';
-import type { HttpLogger } from './app.ts';
+
 import { endWith, lastAnswer } from './last-words.ts';
+
+interface DebugLogger {
+  debug(fields: object, message: string): void;
+}
 
 /** Certificates of a server, as PEM text. */
 export interface ServerTls {
@@ -46,12 +50,12 @@ export const httpsOptions = (tls: ServerTls, handshakeMs = HANDSHAKE_MS) => ({
 
 /** Connections before the end of their handshake. */
 export class Handshakes {
-  readonly #log: HttpLogger | null;
+  readonly #log: DebugLogger | null;
   readonly #handshakeMs: number;
   /** By remote address and port: a TLS socket does not name the raw socket beneath it. */
   readonly #underWay = new Map<string, Socket>();
 
-  constructor(server: Server, log: HttpLogger | null, handshakeMs = HANDSHAKE_MS) {
+  constructor(server: Server, log: DebugLogger | null, handshakeMs = HANDSHAKE_MS) {
     this.#log = log;
     this.#handshakeMs = handshakeMs;
     const begin = server.listeners('connection');
@@ -109,4 +113,5 @@ const PLAIN_TEXT = lastAnswer(
   ),
 );
 
-const otherEnd = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`;
+/** Names a connection. A TLS socket and the TCP socket beneath it have the same name. */
+export const otherEnd = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`;

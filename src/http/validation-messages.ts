@@ -24,7 +24,7 @@ interface Described {
 
 export function issuesOf(errors: readonly ErrorObject[]): InputIssue[] {
   // Errors inside the branches of a `oneOf` only repeat the error of the `oneOf`.
-  const choices = errors.filter((error) => error.keyword === 'oneOf').map((error) => `${error.schemaPath}/`);
+  const choices = [...new Set(errors.flatMap((error) => (error.keyword === 'oneOf' ? `${error.schemaPath}/` : [])))];
   const issues = errors.filter((error) => !choices.some((choice) => error.schemaPath.startsWith(choice))).map(issueOf);
   const seen = new Set<string>();
   return issues.filter(({ path, message }) => seen.size < seen.add(`${path}\0${message}`).size);

@@ -1,6 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { FastifyReply } from 'fastify';
+import type { Account } from './accounts.ts';
 
 /** A call that waits. Call `end` when the wait is over. */
 interface Wait {
@@ -16,7 +17,7 @@ interface Wait {
  * All requests on a socket share one listener.
  */
 export class Waits {
-  readonly #open = new Set<AbortController>();
+  readonly #open = new Map<AbortController, Account>();
   readonly #onClose = new WeakMap<Socket, Set<() => void>>();
   readonly #onLoss = new WeakMap<ServerResponse, () => void>();
   #stopping = false;
@@ -25,7 +26,7 @@ export class Waits {
     const { socket } = reply.request.raw;
     const controller = new AbortController();
     if (this.#stopping || socket.destroyed) controller.abort();
-    this.#open.add(controller);
+    this.#open.set(controller, reply.request.caller.account);
     const forget = this.whenGone(socket, () => controller.abort());
     return {
       signal: controller.signal,
@@ -94,9 +95,14 @@ export class Waits {
     return () => all.delete(callback);
   }
 
+  /** Ends the waits of a key. */
+  endAll(account: Account): void {
+    for (const [controller, of] of this.#open) if (of === account) controller.abort();
+  }
+
   /** Ends all waits, including those that begin later. */
   stop(): void {
     this.#stopping = true;
-    for (const controller of this.#open) controller.abort();
+    for (const controller of this.#open.keys()) controller.abort();
   }
 }

@@ -68,6 +68,8 @@ export interface EnqueueOptions {
 export type LeaseOrder = 'fair' | 'priority';
 
 export interface LeaseRequest {
+  /** Set by the HTTP server: the API key that takes the leases, and its share of the server's limit of leases. */
+  readonly key?: { readonly id: string; readonly share: number; readonly limit: number };
   /** Names, or prefixes that end with `*`. Default: all topics. */
   readonly topics?: readonly string[];
   /** At most this many tasks, up to 1,000. Default 1. The call may return fewer, although more are ready. */
@@ -641,6 +643,8 @@ export interface Queue {
    * @param only for callers that see only topics with one of these prefixes
    */
   endLeases(worker: string, only?: readonly string[]): Promise<void>;
+  /** Ends the leases that these API keys hold at this server, as if they had run out. */
+  endLeasesOfKeys(ids: ReadonlySet<string>): Promise<void>;
   /** How far a topic is handed out and settled, by priority. @throws QueueError `topic-not-found` */
   cursors(topic: string): Promise<TopicCursors>;
   /**

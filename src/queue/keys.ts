@@ -159,6 +159,13 @@ export class Keyring implements KeyCalls {
     return row !== undefined && isUsable(row, this.#env.now());
   }
 
+  /** The ids of the keys that are revoked or expired. @throws QueueError `store-unavailable` */
+  async ended(): Promise<ReadonlySet<string>> {
+    const { byId } = await this.#current();
+    const now = this.#env.now();
+    return new Set([...byId.values()].filter((row) => !isUsable(row, now)).map(({ id }) => id));
+  }
+
   /** Whether the store has any valid key. @throws QueueError `store-unavailable` */
   async hasAny(): Promise<boolean> {
     const { byId } = await this.#current();

@@ -236,6 +236,7 @@ export interface CheckedLease {
   readonly waitMs: number;
   readonly leaseMs: number | null;
   readonly worker: string | null;
+  readonly key?: LeaseRequest['key'] | undefined;
 }
 
 const LEASE_FIELDS: ReadonlySet<string> = new Set<keyof LeaseRequest>([
@@ -248,6 +249,7 @@ const LEASE_FIELDS: ReadonlySet<string> = new Set<keyof LeaseRequest>([
   'waitMs',
   'leaseMs',
   'worker',
+  'key',
   'signal',
 ]);
 
@@ -256,7 +258,8 @@ export function checkLease(request: LeaseRequest): CheckedLease {
     throw invalid('', request, 'a lease request', '{"topics": ["mail/example.org"], "max": 10}');
   }
   checkFields(request, '', 'a lease request', LEASE_FIELDS, '{"topics": ["mail/example.org"]}');
-  const { topics, worker, order } = request;
+  const { topics, worker, order, key } = request;
+  if (key !== undefined && !/^[0-9a-f]{12}$/.test(key?.id)) throw invalid('/key', key, 'set by a server', 'none');
   if (topics !== undefined) checkCount(topics, '/topics', LEASE_TOPICS, '["mail/example.org", "crawl/*"]');
   const selected = topics?.map((topic, index) => checkSelector(topic, `/topics/${index}`));
   if (worker !== undefined && (typeof worker !== 'string' || utf8Bytes(worker) > WORKER_BYTES)) {
@@ -280,6 +283,7 @@ export function checkLease(request: LeaseRequest): CheckedLease {
     waitMs: optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0,
     leaseMs: optionalInteger(request.leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max),
     worker: worker ?? null,
+    key,
   };
 }
 

@@ -221,6 +221,10 @@ export class TestQueue implements Queue {
     return this.#queue.workers();
   }
 
+  endLeasesOfKeys(ids: ReadonlySet<string>) {
+    return this.#change(this.#queue.endLeasesOfKeys(ids));
+  }
+
   endLeases(worker: string) {
     return this.#change(this.#queue.endLeases(worker));
   }

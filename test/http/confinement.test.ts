@@ -248,7 +248,7 @@ function withoutRandom(text: string): string {
       // Cut short in an error's detail.
       .replace(/(?<=idempotency-key:)[0-9a-f-]+/g, placeholder)
       .replace(/\b[0-9A-HJKMNP-TV-Z]{26}\b/g, placeholder)
-      .replace(/(?<=")[\w-]{22}(?=\.\d+\.\d+\.)/g, placeholder)
+      .replace(/(?<=")[\w-]{34}(?=\.\d+\.\d+\.)/g, placeholder)
       // The cursor behind a delayed task holds its id.
       .replace(/(?<="after":"\d+-\d+\.)[0-9A-Z]{27}(?=")/g, placeholder)
   );

@@ -41,14 +41,15 @@ interface Call {
 }
 
 /** Decides which tasks a call gets. Null: it found only purged or expired tasks, and has to look again. */
-export function lease(engine: Engine, request: CheckedLease): readonly LeasedTask[] | null {
+export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
+  const request = withinShare(engine, asked);
   const { env, following } = engine;
   if (engine.isLate) {
     // The worker would hear of its tasks too late.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
-  const [leaseId, now] = [env.token(), env.now()];
+  const [leaseId, now] = [env.token() + (request.key?.id ?? ''), env.now()];
   const call: Call = { request, leaseId, now, tasks: [], shares: new Map(), logs: [], ended: [], bytes: 0 };
   if (request.order === 'priority') takeByTier(engine, call);
   else goRound(engine, call);
@@ -61,6 +62,20 @@ export function lease(engine: Engine, request: CheckedLease): readonly LeasedTas
   }
   if (call.ended.length >= STEP) following.ring.served(call.ended.at(-1)!, 1);
   return call.tasks.length === 0 && call.ended.length > 0 ? null : call.tasks;
+}
+
+/** Cuts a request down to the leases that its API key may still take (Q10). @throws QueueError `busy` */
+function withinShare({ state, following }: Engine, request: CheckedLease): CheckedLease {
+  const { key, max, ahead } = request;
+  if (key === undefined) return request;
+  const own = following.keyLeases.totalOf(key.id);
+  const room = Math.ceil((key.limit - (state.folders.all.leased - own)) * key.share) - own;
+  if (room >= max) return request;
+  if (room > 0) return { ...request, max: room, ahead: Math.max(0, ahead - (max - room)) };
+  throw new QueueError(
+    'busy',
+    `This key holds ${own} leases, which is its share of the server's ${key.limit} (EBBMARK_MAX_TASKS); settle some of them first`,
+  );
 }
 
 const isFull = ({ tasks, bytes, ended, request }: Call): boolean =>

@@ -1,5 +1,5 @@
 /** Lists workers, and the leases that they have held for longest. Ends the leases of a worker that is dead. */
-import { mayUse } from '../../core/api-key.ts';
+import { keyOfLease } from '../../core/lease-token.ts';
 import type { LeaseInfo, WorkerInfo, WorkerSurvey } from '../../queue/api.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import { Best } from '../best.ts';
@@ -18,10 +18,10 @@ interface Counted {
 }
 
 /** Looks at the open tasks of all logs that have leases. */
-const eachOpen = ({ survey }: Engine, look: (place: KeyOf<'task'>) => void): Promise<void> =>
+const eachOpen = ({ survey }: Engine, look: (place: KeyOf<'task'>) => void, prefix = ''): Promise<void> =>
   survey.each(({ name: topic, logs }) => {
     for (const { tier, leased, open } of logs) if (leased > 0) for (const id of open ?? []) look({ topic, tier, id });
-  });
+  }, prefix);
 
 export const workers = (engine: Engine): Promise<WorkerSurvey> =>
   engine.looks.share('workers', async () => {
@@ -53,21 +53,42 @@ export const workers = (engine: Engine): Promise<WorkerSurvey> =>
     };
   });
 
-/** Lets the leases of a worker run out now. Then the same happens as if it were their time. */
+/** Lets the leases of a worker run out now. */
 export async function endLeases(engine: Engine, worker: string, only: readonly string[] | null): Promise<void> {
-  const { state, env } = engine;
   const leased: KeyOf<'task'>[] = [];
-  await eachOpen(engine, (place) => {
-    const row = state.peek('task', place);
-    const mayBeTheirs = row === undefined || row?.worker === worker;
-    if (mayBeTheirs && (only === null || mayUse(only, place.topic))) leased.push(place);
-  });
+  const look = (place: KeyOf<'task'>): void => {
+    const row = engine.state.peek('task', place);
+    if (row === undefined || row?.worker === worker) leased.push(place);
+  };
+  for (const prefix of only ?? ['']) await eachOpen(engine, look, prefix);
+  await runOut(engine, leased, (row) => row.worker === worker);
+}
+
+/** Lets the leases of API keys run out now. */
+export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>): Promise<void> {
+  const { keyLeases } = engine.following;
+  for (const key of keyLeases.keys().filter((id) => ids.has(id))) {
+    const logs = keyLeases.topicsOf(key).flatMap((name) => engine.state.topics.get(name)?.logs ?? []);
+    const places = logs.flatMap(({ topic, tier, open }) =>
+      [...(open ?? [])].map((id) => ({ topic: topic.name, tier, id })),
+    );
+    await runOut(engine, places, (row) => keyOfLease(row.leaseId!) === key);
+  }
+}
+
+/** Ends leases in steps. Then the same happens as if it were their time. */
+async function runOut(
+  engine: Engine,
+  leased: readonly KeyOf<'task'>[],
+  isTheirs: (row: TaskRow) => boolean,
+): Promise<void> {
+  const { state, env } = engine;
   for (let from = 0; from < leased.length; from += STEP) {
     await engine.execute(() => {
       const places = leased.slice(from, from + STEP).filter(({ topic }) => state.topics.has(topic));
       for (const row of state.all('task', places)) {
-        const isTheirs = row.status === 'leased' && row.worker === worker && row.leaseUntil! > env.now();
-        if (isTheirs) state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
+        if (row.status === 'leased' && isTheirs(row) && row.leaseUntil! > env.now())
+          state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
       }
     });
   }

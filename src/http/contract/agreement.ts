@@ -33,7 +33,7 @@ interface Agreed {
   ListQuery: Same<Omit<Wire<typeof Tasks.ListQuery>, 'messageId'>, Api.ListRequest>;
   TaskPage: Same<keyof Wire<typeof Tasks.TaskPage>, keyof Api.TaskPage>;
   RescheduleBody: Same<Wire<typeof Tasks.RescheduleBody>, Parameters<Api.Queue['reschedule']>[2]>;
-  LeaseBody: Same<Wire<typeof Leases.LeaseBody>, Omit<Api.LeaseRequest, 'signal'>>;
+  LeaseBody: Same<Wire<typeof Leases.LeaseBody>, Omit<Api.LeaseRequest, 'signal' | 'key'>>;
   LeasedTask: Same<WithoutPayload<Wire<typeof Leases.LeasedTask>>, WithoutPayload<Api.LeasedTask>>;
   SettleBody: Same<Omit<Wire<typeof Leases.SettleBody>, Carrying>, Omit<Api.SettleRequest, Carrying>>;
   Nack: Same<ItemOf<Wire<typeof Leases.SettleBody>, 'nack'>, ItemOf<Api.SettleRequest, 'nack'>>;

@@ -6,13 +6,12 @@ import { LeaseAnswer, LeaseBody, PresenceAnswer, PresenceBody, SettleAnswer, Set
 import { NoQuery } from '../contract/service.ts';
 import { Leasing } from '../leasing.ts';
 import { orEmpty } from '../optional-body.ts';
-import { stayPresent } from '../presence.ts';
 
 const tags = ['leases'];
 
 /** Calls for workers: lease tasks, and settle them. */
 export function leaseRoutes(app: App, surroundings: Surroundings): void {
-  const { waits } = surroundings;
+  const { waits, presence } = surroundings;
   const leasing = new Leasing(surroundings);
 
   app.post(
@@ -56,7 +55,7 @@ export function leaseRoutes(app: App, surroundings: Surroundings): void {
         body: SettleBody,
         response: { 200: SettleAnswer },
       },
-      config: { access: { roles: ['consume'] }, docs: { codes: ['outcome-unknown'] } },
+      config: { access: { roles: ['consume'] }, docs: { codes: ['outcome-unknown'] }, budget: 'settle' },
     },
     (request) => request.caller.queue.settle(settlementsWith(fromWire, request.body) as SettleRequest),
   );
@@ -74,8 +73,8 @@ export function leaseRoutes(app: App, surroundings: Surroundings): void {
         body: PresenceBody,
         response: { 200: PresenceAnswer },
       },
-      config: { access: { roles: ['consume'] } },
+      config: { access: { roles: ['consume'] }, budget: 'settle' },
     },
-    (request, reply) => stayPresent(surroundings, reply, request.caller, request.body) as Promise<never>,
+    (request, reply) => presence.stay(reply, request.caller, request.body) as Promise<never>,
   );
 }

@@ -1,4 +1,3 @@
-import type { Queue } from '../../queue/api.ts';
 import { OBSERVE } from '../access.ts';
 import type { App, Surroundings } from '../app.ts';
 import { Health, NoQuery, Ready } from '../contract/service.ts';
@@ -12,7 +11,7 @@ const text = (description: string, type = 'text/plain') => ({
 });
 
 /** Health checks, metrics, and the page that explains the error codes. */
-export function serviceRoutes(app: App, { isStopping, metrics }: Surroundings, queue: Queue): void {
+export function serviceRoutes(app: App, { metrics, readiness }: Surroundings): void {
   app.get(
     '/healthz',
     {
@@ -41,11 +40,9 @@ export function serviceRoutes(app: App, { isStopping, metrics }: Surroundings, q
       config: { access: 'open', budget: 'service' },
     },
     async (_request, reply) => {
-      const readiness = isStopping()
-        ? { ready: false, reasons: ['the server is shutting down'] }
-        : await queue.readiness();
-      if (!readiness.ready) reply.code(503);
-      return readiness;
+      const now = await readiness.check();
+      if (!now.ready) reply.code(503);
+      return now;
     },
   );
 

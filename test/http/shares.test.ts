@@ -1,0 +1,51 @@
+/** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
+import { expect, it, onTestFinished } from 'vitest';
+import { connectRaw, eventually, startServer, type TestServerOptions } from './support/server.ts';
+
+async function start(options: TestServerOptions) {
+  const server = await startServer({ needsKeys: true, ...options });
+  onTestFinished(() => server.close());
+  const tenant = async (prefix: string) => {
+    const { id, key } = await server.newKey({ prefixes: [prefix] });
+    const call = (path: string, body: object) => server.post(path, body, { authorization: `Bearer ${key}` });
+    const stay = async (worker: string) => {
+      const raw = await connectRaw(server.port);
+      const body = JSON.stringify({ worker, returnAfterMs: 60_000 });
+      const head = `Host: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json`;
+      raw.socket.write(`POST /v1/leases/presence HTTP/1.1\r\n${head}\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
+      await raw.until(/^HTTP/);
+      return raw;
+    };
+    return { id, call, stay };
+  };
+  return { ...server, evil: await tenant('evil/'), good: await tenant('good/') };
+}
+
+it('a presence call releases its memory', async () => {
+  const { server, evil } = await start({});
+  (await evil.stay('w')).socket.destroy();
+  await eventually(() => server.budgets.usage().memory.rest.now === 0);
+});
+
+it('a key holds half of the leases, and loses them when it is revoked', async () => {
+  const { queue, evil, good } = await start({ budgets: { tasks: 10 } });
+  await queue.enqueue('evil/t', Array(20).fill({ payload: 1 }));
+  const lease = () => evil.call('/v1/leases', { max: 20, leaseMs: 3_600_000 });
+  expect((await lease()).json.tasks).toHaveLength(5);
+  expect((await lease()).json).toMatchObject({ code: 'busy', detail: expect.stringContaining('its share') });
+  expect((await good.call('/v1/topics/good%2Ft/tasks', { tasks: [{ payload: 1 }] })).status).toBe(201);
+  expect((await good.call('/v1/leases', {})).json.tasks).toHaveLength(1);
+  await queue.keys.revokeKey(evil.id);
+  await eventually(() => queue.status().leased === 1);
+});
+
+it('a key holds half of the connections; a full server answers probes and other keys', async () => {
+  const { queue, port, get, evil, good } = await start({ budgets: { connections: 4 } });
+  const held = [await evil.stay('a'), await evil.stay('b')];
+  expect(await (await evil.stay('c')).closed).toContain('its share of the connections');
+  await Promise.all([connectRaw(port), connectRaw(port)]);
+  expect((await get('/healthz')).status).toBe(200);
+  expect((await good.call('/v1/leases', {})).status).toBe(200);
+  await queue.keys.revokeKey(evil.id);
+  await Promise.all(held.map(({ closed }) => closed));
+});
