@@ -30,14 +30,19 @@ const CALLS = 4;
 export class Batcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly O[]>;
   readonly #waiting: Waiting<I, O>[] = [];
+  readonly #calls: number;
   #bytes = 0;
   #underWay = 0;
   #timer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
-  /** @param send makes the call, and returns an answer for each item in the same order */
-  constructor(send: (items: readonly I[]) => Promise<readonly O[]>) {
+  /**
+   * @param send makes the call, and returns an answer for each item in the same order
+   * @param keepsOrder whether the server must get the items in their order. Then only one call runs at a time
+   */
+  constructor(send: (items: readonly I[]) => Promise<readonly O[]>, keepsOrder = false) {
     this.#send = send;
+    this.#calls = keepsOrder ? 1 : CALLS;
   }
 
   get isIdle(): boolean {
@@ -49,11 +54,16 @@ export class Batcher<I, O> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ item, bytes, context: context.active(), resolve, reject });
       this.#bytes += bytes;
-      if (this.#underWay >= CALLS) return;
+      if (this.#underWay >= this.#calls) return;
       if (this.#waiting.length >= BATCH_ENTRIES || this.#bytes >= BATCH_BYTES) this.#flush();
       else if (this.#underWay === 0) this.#soon ??= setImmediate(() => this.#flush());
       else this.#timer ??= setTimeout(() => this.#flush(), LINGER_MS);
     });
+  }
+
+  /** Whether an item can go into the call that begins with `first`. */
+  protected canJoin(_first: I, _item: I): boolean {
+    return true;
   }
 
   #flush(): void {
@@ -61,7 +71,7 @@ export class Batcher<I, O> {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#soon = null;
     this.#timer = null;
-    if (this.#underWay >= CALLS || this.#waiting.length === 0) return;
+    if (this.#underWay >= this.#calls || this.#waiting.length === 0) return;
     this.#underWay++;
     void this.#carry(this.#nextBatch()).finally(() => {
       this.#underWay--;
@@ -76,6 +86,7 @@ export class Batcher<I, O> {
     for (const waiting of this.#waiting) {
       // An item that is larger than a full call goes alone.
       if (count >= BATCH_ENTRIES || (count > 0 && bytes + waiting.bytes > BATCH_BYTES)) break;
+      if (!this.canJoin(this.#waiting[0]!.item, waiting.item)) break;
       count++;
       bytes += waiting.bytes;
     }
@@ -90,9 +101,9 @@ export class Batcher<I, O> {
       const answers = await callIn(of, () => this.#send(batch.map(({ item }) => item)));
       for (const [at, { resolve }] of batch.entries()) resolve(answers[at]!);
     } catch (error) {
-      if (batch.length > 1 && isRefusal(error) && !isOfAll(error))
-        await Promise.all(batch.map((one) => this.#carry([one])));
-      else for (const { reject } of batch) reject(error);
+      if (batch.length === 1 || !isRefusal(error) || isOfAll(error)) for (const { reject } of batch) reject(error);
+      else if (this.#calls === 1) for (const one of batch) await this.#carry([one]);
+      else await Promise.all(batch.map((one) => this.#carry([one])));
     }
   }
 }

@@ -60,8 +60,10 @@ const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 /** Adds tasks to topics, and waits for their results. */
 export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
   readonly #context: ClientContext;
-  /** By topic. Calls that cannot be repeated have batchers of their own. */
+  /** By topic. Each keeps the order of its tasks, because the topic may be ordered. */
   readonly #batchers = new Map<string, TaskBatcher>();
+  /** Resolves when the schemas have checked all payloads so far. */
+  #checked: Promise<void> = Promise.resolve();
 
   constructor(context: ClientContext, onClosed: () => void) {
     super(context.connection, onClosed);
@@ -119,9 +121,8 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
       checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
       if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
       topics.check(topic);
-      if (!topics.isOpen) await topics.parse(topic, payload);
-      const isRepeatable = options.onDuplicate !== 'again' || options.messageId === undefined;
-      const answer = await this.#batcher(topic, isRepeatable).publish(payload as TaskPayload, options);
+      if (!topics.isOpen) await this.#inOrder(topics.parse(topic, payload));
+      const answer = await this.#batcher(topic).publish(payload as TaskPayload, options);
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
       const { id, settled, replaced } = answer;
       const deduplicated = answer.deduplicated && options.messageId !== undefined;
@@ -140,12 +141,18 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     }
   }
 
-  #batcher(topic: string, isRepeatable: boolean): TaskBatcher {
-    const key = `${isRepeatable ? 'r' : 'o'}${topic}`;
-    let batcher = this.#batchers.get(key);
+  /** Waits for the check of a payload, and for all earlier ones: an asynchronous schema must not reorder tasks. */
+  async #inOrder(check: unknown): Promise<void> {
+    this.#checked = Promise.allSettled([this.#checked, check]).then(() => {});
+    await this.#checked;
+    await check;
+  }
+
+  #batcher(topic: string): TaskBatcher {
+    let batcher = this.#batchers.get(topic);
     if (batcher === undefined) {
-      batcher = new TaskBatcher((tasks) => this.#enqueue(topic, tasks, isRepeatable));
-      this.#batchers.set(key, batcher);
+      batcher = new TaskBatcher((tasks) => this.#enqueue(topic, tasks), true);
+      this.#batchers.set(topic, batcher);
       // A publisher can use millions of topics.
       if (this.#batchers.size % 256 === 0) {
         for (const [name, other] of this.#batchers) {
@@ -156,12 +163,12 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     return batcher;
   }
 
-  #enqueue(topic: string, tasks: readonly TaskInput[], isRepeatable: boolean): Promise<readonly EnqueueResult[]> {
+  #enqueue(topic: string, tasks: readonly TaskInput[]): Promise<readonly EnqueueResult[]> {
     const { backend, connection, retryMs } = this.#context;
     return connection.call(() => backend.enqueue(topic, tasks), {
       forMs: retryMs,
       signal: this.closing,
-      isRepeatable: (error) => isRepeatable || !mayHaveBeenDone(error),
+      isRepeatable: (error) => isRepeatable(tasks[0]!) || !mayHaveBeenDone(error),
     });
   }
 
@@ -211,6 +218,10 @@ class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
     return this.add(task.messageId === undefined ? this.#withKey(task) : task, TASK_BYTES + bytes + metadata);
   }
 
+  protected override canJoin(first: TaskInput, task: TaskInput): boolean {
+    return isRepeatable(first) === isRepeatable(task);
+  }
+
   #withKey(task: TaskInput): TaskInput {
     const nth = this.#count++ % ENQUEUE_TASKS;
     if (nth === 0) this.#key = randomUUID();
@@ -218,6 +229,8 @@ class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
     return Object.assign(task, task.onDuplicate === undefined ? { messageId } : { messageId, onDuplicate: 'keep' });
   }
 }
+
+const isRepeatable = ({ onDuplicate }: TaskInput): boolean => onDuplicate !== 'again';
 
 const mayHaveBeenDone = (error: unknown): boolean =>
   error instanceof ConnectionError

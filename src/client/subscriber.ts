@@ -8,7 +8,7 @@ import { checkFields } from '../core/fields.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
 import type { LeasedTask, LeaseRequest, TaskPayload } from '../queue/api.ts';
 import { callIn, processing, received, tracer } from '../telemetry/spans.ts';
-import { abortedBy, sleep, untilAborted } from './abort.ts';
+import { sleep, untilAborted } from './abort.ts';
 import type { ClientContext, Trouble } from './context.ts';
 import { Drainable } from './drainable.ts';
 import { handled, isRefusal, UnrecoverableError } from './errors.ts';
@@ -68,7 +68,7 @@ const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency
 const SPARE_MS = 1_000;
 /** The shortest time from one empty lease call to the next. */
 const SHORT_WAIT_MS = 100;
-/** If no handler takes a task within this time, those that were leased ahead are given back. */
+/** If a task that was leased ahead waits this long for a handler, the subscriber releases all such tasks. */
 const IDLE_MS = 500;
 
 /** A worker that was disconnected connects again after at most a third of this. */
@@ -100,7 +100,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #returnAfterMs: number | null;
   readonly #pace = new Pace();
   readonly #recipient: Recipient;
-  readonly #buffer = new Set<Delivery>();
+  /** Tasks without a taker, and when each arrived. */
+  readonly #buffer = new Map<Delivery, number>();
   readonly #taken = new Set<Delivery>();
   readonly #takers = new Set<Taker>();
   /** Aborted when draining begins. */
@@ -113,7 +114,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   /** Settlements under way, of tasks whose handlers are over. */
   #settling = 0;
   #onSettled: (() => void)[] = [];
-  #tookSome = false;
+  /** Ends the presence connection. Null: there is none. */
+  #presence: AbortController | null = null;
   #idleTimer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
@@ -147,6 +149,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       ended: (delivery, error) => {
         this.#buffer.delete(delivery);
         this.#taken.delete(delivery);
+        this.#followPresence();
         if (error !== undefined) this.failDrain(error);
         this.letGo();
       },
@@ -230,7 +233,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   }
 
   protected override giveBack(): void {
-    for (const delivery of this.#buffer) void this.#release(delivery);
+    for (const delivery of this.#buffer.keys()) void this.#release(delivery);
   }
 
   // ── working ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -323,14 +326,21 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
 
   #enter(): () => void {
     this.#consumers++;
-    const { controller, unlink } = abortedBy(this.closing);
-    void this.#stayPresent(controller.signal);
+    this.#followPresence();
     return () => {
-      controller.abort();
-      unlink();
       this.#consumers--;
       if (this.#consumers === 0) this.giveBack();
+      this.#followPresence();
     };
+  }
+
+  /** The worker stays present while it takes tasks or holds some. A task can outlive the iteration that took it. */
+  #followPresence(): void {
+    const isNeeded = !this.isClosed && this.#consumers + this.#taken.size > 0;
+    if (isNeeded === (this.#presence !== null)) return;
+    this.#presence?.abort();
+    this.#presence = isNeeded ? new AbortController() : null;
+    if (this.#presence !== null) void this.#stayPresent(this.#presence.signal);
   }
 
   /** Keeps a connection open, by which the server notices the end of this process. Never rejects. */
@@ -371,10 +381,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   }
 
   #buffered(): Delivery | null {
-    for (const delivery of this.#buffer) {
+    // Handlers that compute without a pause let no timer run.
+    this.#releaseStale();
+    for (const delivery of this.#buffer.keys()) {
       this.#buffer.delete(delivery);
       this.#taken.add(delivery);
-      this.#tookSome = true;
       this.#leaseSoon();
       return delivery;
     }
@@ -449,7 +460,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       });
       this.#isMore = tasks.length === wanted.max;
       for (const task of tasks) this.#arrived(task);
-      if (this.#prefetch === null && this.#buffer.size > 0) this.#watchIdle();
+      this.#watchIdle();
       const isEarly = performance.now() - askedAt < Math.max(this.#request.waitMs / 2, SHORT_WAIT_MS);
       if (tasks.length === 0 && isEarly && wanted.waitMs !== 0) await connection.rest(callOff);
     } catch (error) {
@@ -479,16 +490,25 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     else await this.#context.connection.rest(this.#stopped.signal).catch(() => {});
   }
 
-  /** Gives back what was leased ahead, if the handlers have become slow. */
+  /** When the oldest task in the buffer has waited too long. An explicit `prefetch` has no such limit. */
+  get #staleAt(): number {
+    const [arrivedAt] = this.#prefetch === null ? this.#buffer.values() : [];
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + IDLE_MS;
+  }
+
+  /** Releases the tasks that were leased ahead, if the handlers have become too slow for them. */
+  #releaseStale(): void {
+    if (this.#staleAt <= performance.now()) this.giveBack();
+  }
+
   #watchIdle(): void {
-    if (this.#idleTimer !== null) return;
-    this.#tookSome = false;
-    this.#idleTimer = setTimeout(() => {
+    if (this.#idleTimer !== null || this.#staleAt === Number.POSITIVE_INFINITY) return;
+    const look = (): void => {
       this.#idleTimer = null;
-      if (this.#buffer.size === 0) return;
-      if (this.#tookSome) this.#watchIdle();
-      else this.giveBack();
-    }, IDLE_MS).unref();
+      this.#releaseStale();
+      this.#watchIdle();
+    };
+    this.#idleTimer = setTimeout(look, Math.max(1, this.#staleAt - performance.now())).unref();
   }
 
   #arrived(leased: LeasedTask): void {
@@ -500,12 +520,13 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       this.#taken.add(delivery);
       taker.resolve(delivery);
     } else if (this.isEmptying || this.#consumers === 0) void this.#release(delivery);
-    else this.#buffer.add(delivery);
+    else this.#buffer.set(delivery, performance.now());
   }
 
   /** Cancels all work when the subscriber closes. The tasks return when their leases end. */
   #cutShort(): void {
-    for (const delivery of [...this.#buffer, ...this.#taken]) delivery.abandon(this.closing.reason);
+    for (const delivery of [...this.#buffer.keys(), ...this.#taken]) delivery.abandon(this.closing.reason);
+    this.#followPresence();
     this.#endTakers();
   }
 

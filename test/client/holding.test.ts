@@ -1,0 +1,59 @@
+/** The client keeps the order of publishes, and holds tasks exactly as long as it needs them. */
+import { setImmediate } from 'node:timers/promises';
+import { expect, it, onTestFinished } from 'vitest';
+import { Client } from '../../src/client/index.ts';
+import { eventually } from '../http/support/server.ts';
+import { gate, startWorld, tapped } from './support/queue.ts';
+
+async function start(calls: (queue: Parameters<typeof tapped>[0]) => Parameters<typeof tapped>[1]) {
+  const { queue } = await startWorld('in process');
+  const client = new Client(tapped(queue, calls(queue)));
+  onTestFinished(() => client.close());
+  return { queue, client };
+}
+
+it('publishes arrive in their order, also if a call is slow', async () => {
+  const seen: unknown[] = [];
+  const { client } = await start((queue) => ({
+    enqueue: async (topic, tasks) => {
+      if (tasks[0]!.payload === 0) await setImmediate();
+      seen.push(...tasks.map(({ payload }) => payload));
+      return queue.enqueue(topic, tasks);
+    },
+  }));
+  const [publisher, all] = [client.publisher(), [...Array(600).keys()]];
+  await Promise.all(all.map((nth) => publisher.publish('t', nth)));
+  expect(seen).toEqual(all);
+});
+
+it('a worker stays present until the last task of its iteration is settled', async () => {
+  const present = gate<AbortSignal>();
+  const { queue, client } = await start(() => ({
+    presence: (_worker, _ms, signal) => new Promise(() => present.open(signal)),
+  }));
+  await queue.enqueue('t', { payload: 1 });
+  const tasks = client.subscriber('t', { returnAfterMs: 1_000 })[Symbol.asyncIterator]();
+  const { value: task } = await tasks.next();
+  const drained = client.drain();
+  expect((await tasks.next()).done).toBe(true);
+  expect((await present.opened).aborted).toBe(false);
+  await task.success();
+  await drained;
+  expect((await present.opened).aborted).toBe(true);
+});
+
+it('a worker that has become slow releases the tasks that it has leased ahead', async () => {
+  const released = gate();
+  const { queue, client } = await start((queue) => ({
+    settle: (request) => {
+      if (request.release?.length) released.open();
+      return queue.settle(request);
+    },
+  }));
+  await queue.enqueue('t', Array(1_000).fill({ payload: 1 }));
+  void client.subscriber('t').run(async () => {
+    const until = performance.now() + 200;
+    if (queue.status().delivered > 200) await eventually(() => performance.now() > until);
+  });
+  await released.opened;
+});
