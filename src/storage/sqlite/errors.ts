@@ -35,6 +35,9 @@ export const isBusy = (error: unknown): boolean => {
   return code !== null && isKind(code, ['SQLITE_BUSY', 'SQLITE_LOCKED']);
 };
 
+/** Whether the disk is full, or has failed. */
+export const isOfDisk = (error: unknown): boolean => isKind(sqliteCode(error) ?? '', ['SQLITE_FULL', 'SQLITE_IOERR']);
+
 /** Whether the disk failed to sync a transaction. The transaction may be stored nevertheless. */
 export const isUnconfirmed = (error: unknown): boolean => sqliteCode(error) === 'SQLITE_IOERR_FSYNC';
 

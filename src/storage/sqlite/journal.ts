@@ -59,6 +59,7 @@ export class Journal {
   /** The length of all records so far. */
   length = 0;
   readonly #tableOf: (table: Table) => TableRows<Table>;
+  readonly #records: Statement<[], string>;
   readonly #append: Statement;
   readonly #deleteBefore: Statement;
   /** The oldest first. */
@@ -69,17 +70,28 @@ export class Journal {
   /** The table has no record before this number. Null: it has none at all. */
   #first: number | null = null;
 
-  /** Carries out the records that the file has. @throws StoreDamagedError */
   constructor(db: Database, tableOf: (table: Table) => TableRows<Table>) {
     this.#tableOf = tableOf;
     this.#append = db.prepare('INSERT INTO journal (nth, record) VALUES (?, ?)');
     this.#deleteBefore = db.prepare('DELETE FROM journal WHERE nth < ?');
-    const records = db.prepare<[], string>('SELECT record FROM journal ORDER BY nth').pluck().all();
-    if (records.length === 0) return;
-    db.transaction(() => {
-      for (const record of records) this.#replay(record);
-      this.#deleteBefore.run(Number.MAX_SAFE_INTEGER);
-    })();
+    this.#records = db.prepare<[], string>('SELECT record FROM journal ORDER BY nth').pluck();
+  }
+
+  /**
+   * Carries out the records that the file had when it was opened. Call it inside a transaction, before the first write.
+   * @throws StoreDamagedError
+   */
+  replay(): void {
+    const records = this.#records.all();
+    for (const record of records) this.#replay(record);
+    if (records.length > 0) this.#deleteBefore.run(Number.MAX_SAFE_INTEGER);
+  }
+
+  /** Commits and deletes a record without updates, to test the disk. Call it between two transactions. */
+  probe(bytes: number): void {
+    this.#deleteBefore.run(0);
+    this.#append.run(-1, '{}'.padEnd(bytes));
+    this.#deleteBefore.run(0);
   }
 
   get isEmpty(): boolean {

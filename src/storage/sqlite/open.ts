@@ -11,7 +11,7 @@ import { accessSync, constants, existsSync, realpathSync, rmSync, statSync } fro
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
-import { inUse, isBusy, storeError } from './errors.ts';
+import { inUse, isBusy, sqliteCode, storeError } from './errors.ts';
 import type { FileFormat } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
 import { logFault } from './wal.ts';
@@ -38,6 +38,10 @@ export interface OpenFile {
   readonly migration: Migration;
   /** Whether the file is still at its path. It may have been deleted, moved or replaced. */
   isInPlace(): boolean;
+  /** Whether the log (`-wal`) is still at its path. */
+  isLogInPlace(): boolean;
+  /** Copies the commits of a lost log into the file, and begins a new log. SQLite still has the lost one open. */
+  renewLog(): void;
   /** Closes the connection, and unlocks the file. */
   close(): void;
 }
@@ -63,6 +67,8 @@ export function openFile(path: string, format: FileFormat, upgrade: Upgrade = {}
       path: null,
       migration: migrate(db, path, format, upgrade),
       isInPlace: () => true,
+      isLogInPlace: () => true,
+      renewLog: () => {},
       close: () => void db.close(),
     };
   }
@@ -74,11 +80,19 @@ export function openFile(path: string, format: FileFormat, upgrade: Upgrade = {}
   if (before.leavesShm) rmSync(`${file}-shm`, { force: true });
   const identity = identityOf(file)!;
   openHere.add(identity);
+  let log = inodeOf(`${file}-wal`);
   return {
     db,
     path: file,
     migration,
     isInPlace: () => inodeOf(file) === identity,
+    isLogInPlace: () => inodeOf(`${file}-wal`) === log,
+    renewLog: () => {
+      db.pragma('wal_checkpoint(TRUNCATE)');
+      db.pragma('journal_mode = DELETE');
+      configure(db);
+      log = inodeOf(`${file}-wal`);
+    },
     close: () => {
       db.close();
       openHere.delete(identity);
@@ -102,7 +116,11 @@ function inspectFile(
     checkReadOnly(file, format);
   } catch (error) {
     if (!hadShm) rmSync(`${file}-shm`, { force: true });
-    throw error;
+    // A full disk has no room for the index (-shm) of a read-only connection. The exclusive one keeps its index in memory.
+    if (!sqliteCode((error as Error).cause)?.startsWith('SQLITE_IOERR_SHM')) throw error;
+    const fault = logFault(`${file}-wal`);
+    if (fault !== null) throw damaged(file, fault);
+    return { contentsChecked: false, leavesShm: false };
   }
   return { contentsChecked: true, leavesShm: !hadShm };
 }
@@ -169,6 +187,8 @@ function configure(db: Database.Database): void {
   db.pragma('cache_size = -32768');
   db.pragma('temp_store = MEMORY');
   db.pragma('trusted_schema = OFF');
+  // The first read opens the log.
+  db.pragma('user_version');
 }
 
 function guarded<T>(file: string, act: () => T): T {

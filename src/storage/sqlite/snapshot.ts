@@ -8,15 +8,19 @@
  * Meanwhile the log grows, by about 10 MB a second under full load. After the snapshot it is copied at once, and 128 MiB take a
  * moment. If the log gets longer than that, the snapshot is cancelled, and the queue goes on.
  *
+ * A full disk has no room for the checkpoint. Then the snapshot reads the newer pages from the log, which only grows meanwhile.
+ *
  * The file is opened once, and closed only after the connection. `openHere` in open.ts explains why.
  */
-import { closeSync, openSync, read as readCallback } from 'node:fs';
+import { closeSync, openSync, read as readCallback, readSync } from 'node:fs';
 import { promisify } from 'node:util';
 import type { Database } from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
 import { StoreUnavailableError } from '../store.ts';
+import { isOfDisk } from './errors.ts';
 import type { FileFormat } from './format.ts';
 import { CHECKPOINT_PAGES, logBytes, openFile } from './open.ts';
+import { readLog } from './wal.ts';
 
 const read = promisify(readCallback);
 
@@ -24,6 +28,13 @@ const read = promisify(readCallback);
 const PIECE_BYTES = 256 * 1024;
 /** A snapshot is cancelled if the log gets longer than this. */
 export const MAX_LOG_BYTES = 128 * 1024 * 1024;
+
+/** Committed pages that only the log has. */
+interface Overlay {
+  readonly descriptor: number;
+  readonly pageSize: number;
+  readonly pages: ReadonlyMap<number, number>;
+}
 
 export class Snapshots {
   readonly #db: Database;
@@ -45,14 +56,43 @@ export class Snapshots {
   /** Begins a snapshot. Call it between two transactions. @returns null if another snapshot is open */
   begin(): Snapshot | null {
     if (this.#current !== null) return null;
-    const [state] = this.#db.pragma('wal_checkpoint(TRUNCATE)') as { readonly busy: number }[];
-    if (state?.busy !== 0) throw new StoreUnavailableError(`${this.#path}: SQLite did not copy the log into the file`);
-    this.#db.pragma('wal_autocheckpoint = 0');
     this.#descriptor ??= openSync(this.#path, 'r');
-    const pages = Number(this.#db.pragma('page_count', { simple: true }));
-    const bytes = pages * Number(this.#db.pragma('page_size', { simple: true }));
-    this.#current = new OpenSnapshot(this.#path, this.#descriptor, bytes, () => this.#end());
+    const pageSize = Number(this.#db.pragma('page_size', { simple: true }));
+    const bytes = pageSize * Number(this.#db.pragma('page_count', { simple: true }));
+    const overlay = this.#checkpoint() ? null : this.#overlay(pageSize);
+    this.#db.pragma('wal_autocheckpoint = 0');
+    this.#current = new OpenSnapshot(this.#path, this.#descriptor, bytes, overlay, () => {
+      if (overlay !== null) closeSync(overlay.descriptor);
+      this.#end();
+    });
     return this.#current;
+  }
+
+  /** @returns whether the file has all commits now */
+  #checkpoint(): boolean {
+    try {
+      return (this.#db.pragma('wal_checkpoint(TRUNCATE)') as { readonly busy: number }[])[0]?.busy === 0;
+    } catch (error) {
+      if (isOfDisk(error)) return false;
+      throw error;
+    }
+  }
+
+  #overlay(pageSize: number): Overlay {
+    const descriptor = openSync(`${this.#path}-wal`, 'r');
+    try {
+      const { fault, pages } = readLog(descriptor);
+      if (fault !== null) throw new StoreUnavailableError(`${this.#path}: ${fault}`);
+      return { descriptor, pageSize, pages };
+    } catch (error) {
+      closeSync(descriptor);
+      throw error;
+    }
+  }
+
+  /** Cancels the snapshot, because the file is about to change. */
+  cancel(fault: string): void {
+    this.#current?.cancel(fault);
   }
 
   /** Cancels the snapshot if the log is too long. Call it after each commit. */
@@ -104,12 +144,14 @@ class OpenSnapshot implements Snapshot {
   readonly bytes: number;
   readonly #path: string;
   readonly #descriptor: number;
+  readonly #overlay: Overlay | null;
   readonly #end: () => void;
   #at = 0;
   #isOpen = true;
   #fault = 'the snapshot was closed';
 
-  constructor(path: string, descriptor: number, bytes: number, end: () => void) {
+  constructor(path: string, descriptor: number, bytes: number, overlay: Overlay | null, end: () => void) {
+    this.#overlay = overlay;
     this.bytes = bytes;
     this.#path = path;
     this.#descriptor = descriptor;
@@ -123,14 +165,24 @@ class OpenSnapshot implements Snapshot {
     while (filled < piece.length) {
       this.#mustBeOpen();
       const bytesRead = await this.#readInto(piece, filled);
+      if (bytesRead === 0 && this.#overlay !== null) break;
       if (bytesRead === 0) throw new StoreUnavailableError(`${this.#path} ends after ${this.#at + filled} bytes`);
       filled += bytesRead;
     }
     // If the snapshot ended during the read, these bytes may be newer than the rest.
     this.#mustBeOpen();
-    this.#at += filled;
+    if (this.#overlay !== null) this.#addLog(piece.fill(0, filled), this.#overlay);
+    this.#at += piece.length;
     if (this.#at === this.bytes) this.close();
     return piece;
+  }
+
+  #addLog(piece: Buffer, { descriptor, pageSize, pages }: Overlay): void {
+    for (let at = 0; at < piece.length; at += pageSize) {
+      const offset = pages.get((this.#at + at) / pageSize + 1);
+      if (offset !== undefined && readSync(descriptor, piece, at, pageSize, offset) < pageSize)
+        throw new StoreUnavailableError(`${this.#path}: its log (-wal) was cut off during the backup`);
+    }
   }
 
   async #readInto(piece: Buffer, from: number): Promise<number> {

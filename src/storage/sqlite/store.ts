@@ -16,7 +16,7 @@ import {
   type TrimmedRange,
 } from '../store.ts';
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
-import { isDamage, isUnconfirmed, storeError } from './errors.ts';
+import { isDamage, isOfDisk, isUnconfirmed, storeError } from './errors.ts';
 import { FORMAT } from './format.ts';
 import { Journal } from './journal.ts';
 import { LargeContent } from './large.ts';
@@ -45,6 +45,8 @@ const SWEPT = 10;
 const LARGE_BYTES = 4_096;
 /** The most rows that one commit trims. This takes about 5 ms. */
 const TRIM_ROWS = 1_000;
+/** After a disk error, the store is ready again when a commit succeeds, or a test write of this size. */
+const PROBE_BYTES = 64 * 1024;
 /** How often an idle store checks that its file still exists. */
 const WATCH_MS = 2_000;
 /** If the store is always busy, work that waits for a pause runs after this many turns of the event loop. */
@@ -80,6 +82,10 @@ export class SqliteStore implements ScannedStore, Writes {
   #hasLarge: boolean;
   /** The length of the journal at the last `reclaim`. */
   #journalSeen = 0;
+  /** Whether the journal of the last run is stored in the tables. Until then, an open transaction shows it to reads. */
+  #isReplayed = false;
+  /** Whether the disk has failed since the last commit. */
+  #isDiskSuspect = false;
   #wasInPlace = true;
   #damage: unknown = null;
 
@@ -100,6 +106,13 @@ export class SqliteStore implements ScannedStore, Writes {
     this.#tables = Object.fromEntries(tables) as AllRows;
     try {
       this.#journal = new Journal(db, (table) => this.#tables[table] as TableRows<Table>);
+      try {
+        this.#storeReplay();
+      } catch (error) {
+        if (!isOfDisk(error)) throw error;
+        if (db.inTransaction) db.exec('ROLLBACK');
+        this.#isDiskSuspect = true;
+      }
     } catch (error) {
       file.close();
       throw storeError(error, path);
@@ -122,7 +135,41 @@ export class SqliteStore implements ScannedStore, Writes {
       .raw();
     this.#snapshots = file.path === null ? null : new Snapshots(db, file.path);
     this.file = this.#snapshots === null ? null : this.#fileOf(file.path!, this.#snapshots, maxBytes ?? null);
-    this.#watch = setInterval(() => this.#missing(), WATCH_MS).unref();
+    this.#watch = setInterval(() => this.#look(), WATCH_MS).unref();
+  }
+
+  #look(): void {
+    if (this.#missing() !== null || this.#open.isLogInPlace()) return;
+    // The next look tries again, and /readyz reports the error meanwhile.
+    this.#do(() => this.#prepareWrite()).catch(() => {});
+  }
+
+  /** Lets reads see the journal of the last run, also on a full disk. */
+  #showReplay(): void {
+    if (this.#isReplayed || this.#db.inTransaction) return;
+    this.#db.pragma('cache_spill = OFF');
+    this.#db.exec('BEGIN');
+    this.#journal.replay();
+  }
+
+  #storeReplay(): void {
+    if (this.#isReplayed) return;
+    this.#showReplay();
+    this.#db.exec('COMMIT');
+    this.#db.pragma('cache_spill = ON');
+    this.#isReplayed = true;
+  }
+
+  /** Makes sure that a restart will find the next write. */
+  #prepareWrite(): void {
+    this.#mustBeInPlace();
+    if (!this.#open.isLogInPlace()) {
+      if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
+      this.#snapshots?.cancel(`${this.#path}: the backup was cancelled, because the log (-wal) was deleted`);
+      this.#open.renewLog();
+      this.#log?.error({ path: this.#path }, 'replaced the log (-wal) of the store, which was deleted or moved');
+    }
+    this.#storeReplay();
   }
 
   /** Free pages do not count, because SQLite uses them before the file grows. */
@@ -134,8 +181,10 @@ export class SqliteStore implements ScannedStore, Writes {
 
   ping(): Promise<void> {
     return this.#do(() => {
-      this.#mustBeInPlace();
+      this.#prepareWrite();
       this.#db.pragma('user_version');
+      if (this.#isDiskSuspect) this.#journal.probe(PROBE_BYTES);
+      this.#isDiskSuspect = false;
     });
   }
 
@@ -178,7 +227,10 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   #read<T extends Table, R>(table: T, read: (rows: TableRows<T>) => readonly R[]): Promise<readonly R[]> {
-    return this.#do(() => read(this.#tables[table] as TableRows<T>).map((row) => this.#journal.latest(table, row)));
+    return this.#do(() => {
+      this.#showReplay();
+      return read(this.#tables[table] as TableRows<T>).map((row) => this.#journal.latest(table, row));
+    });
   }
 
   logsOfTasks(): AsyncIterable<KeyOf<'log'>> {
@@ -194,7 +246,7 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   #write(all: readonly RowChange[], trimmed: readonly TrimmedRange[]): void {
-    this.#mustBeInPlace();
+    this.#prepareWrite();
     const now = this.now();
     this.#begin.run();
     const { changes, committed } = this.#journal.write(all, trimmed);
@@ -216,6 +268,7 @@ export class SqliteStore implements ScannedStore, Writes {
     this.#finish();
     committed();
     this.commits++;
+    this.#isDiskSuspect = false;
     this.#snapshots?.committed();
   }
 
@@ -230,7 +283,10 @@ export class SqliteStore implements ScannedStore, Writes {
       await new Promise((resolve) => setImmediate(resolve));
       if (this.commits === commits) break;
     }
-    await this.#do(work);
+    await this.#do(() => {
+      this.#storeReplay();
+      work();
+    });
   }
 
   /** @throws OutcomeUnknownError */
@@ -260,6 +316,7 @@ export class SqliteStore implements ScannedStore, Writes {
     } catch (error) {
       // After some errors, such as a full disk, SQLite has already rolled back.
       if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
+      this.#isDiskSuspect ||= isOfDisk(error);
       const told = storeError(error, this.#path);
       if (told !== error && isDamage(told)) this.#damage = told;
       throw told;
@@ -278,6 +335,8 @@ export class SqliteStore implements ScannedStore, Writes {
       },
       snapshot: () => {
         this.#mustBeInPlace();
+        // The copy has the records of the journal, so it needs no replay.
+        if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
         return snapshots.begin();
       },
     };

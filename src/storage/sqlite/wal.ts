@@ -20,17 +20,35 @@ const MAGIC = 0x377f0682;
 
 type Sums = readonly [number, number];
 
-/** @returns what is wrong with the log, or null */
+interface LogContent {
+  /** The damage of the log. Null: it has none. */
+  readonly fault: string | null;
+  /** The offset in the log of the last committed content of each page, by the number of the page. */
+  readonly pages: ReadonlyMap<number, number>;
+}
+
+/** @returns the damage of the log, or null */
 export function logFault(path: string): string | null {
   const descriptor = openSync(path, 'r');
   try {
-    return faultOf(descriptor);
+    return readLog(descriptor).fault;
   } finally {
     closeSync(descriptor);
   }
 }
 
-function faultOf(descriptor: number): string | null {
+export function readLog(descriptor: number): LogContent {
+  const pages = new Map<number, number>();
+  const uncommitted: (readonly [number, number])[] = [];
+  const fault = faultOf(descriptor, (page, offset, isCommit) => {
+    uncommitted.push([page, offset]);
+    if (isCommit) for (const frame of uncommitted.splice(0)) pages.set(...frame);
+  });
+  return { fault, pages };
+}
+
+/** @param found called for each valid frame */
+function faultOf(descriptor: number, found: (page: number, offset: number, isCommit: boolean) => void): string | null {
   const header = new DataView(new ArrayBuffer(HEADER_BYTES));
   if (readSync(descriptor, header, 0, HEADER_BYTES, 0) < HEADER_BYTES) return null;
   const magic = header.getUint32(0);
@@ -53,7 +71,10 @@ function faultOf(descriptor: number): string | null {
     if (sums !== null) {
       sums = isOfThisRound ? checksum(frame, 0, 8, sums, isLittle) : null;
       if (sums !== null) sums = checksum(frame, FRAME_HEADER_BYTES, pageSize, sums, isLittle);
-      if (sums?.[0] === frame.getUint32(16) && sums[1] === frame.getUint32(20)) continue;
+      if (sums?.[0] === frame.getUint32(16) && sums[1] === frame.getUint32(20)) {
+        found(frame.getUint32(0), offset + FRAME_HEADER_BYTES, frame.getUint32(4) !== 0);
+        continue;
+      }
       sums = null;
       bad = number;
     }

@@ -6,6 +6,7 @@ import { EngineQueue } from '../../../src/engine/queue.ts';
 import { systemEnvironment } from '../../../src/queue/environment.ts';
 import { silentLogger } from '../../../src/queue/logger.ts';
 import { eventually } from '../../http/support/server.ts';
+import { fill, idsOf } from './fill.ts';
 import { opened, scratch } from './support.ts';
 
 it('refuses changes, is not ready and says so, until the same file is back', async () => {
@@ -39,4 +40,14 @@ it('refuses changes, is not ready and says so, until the same file is back', asy
   expect(lines).toContainEqual(expect.stringMatching(/^accepting changes again/));
   expect(await queue.readiness()).toEqual({ ready: true, reasons: [] });
   expect((await queue.lease({ max: 10 })).length).toBe(2);
+});
+
+it('replaces a deleted log, so that a crash loses no commit', async () => {
+  const [path, crashed] = [join(scratch(), 'store.db'), join(scratch(), 'store.db')];
+  const store = opened(path);
+  await fill(store, 0, 1);
+  rmSync(`${path}-wal`);
+  await fill(store, 1, 1);
+  for (const end of ['', '-wal']) copyFileSync(path + end, crashed + end);
+  expect(await idsOf(opened(crashed))).toEqual([0, 1]);
 });
