@@ -5,6 +5,7 @@ import { type BenchOptions, readOptions, type ScenarioName } from './options.ts'
 import type { Place } from './place.ts';
 import { delayed } from './scenarios/delayed.ts';
 import { handOver } from './scenarios/hand-over.ts';
+import { hostile } from './scenarios/hostile.ts';
 import { http } from './scenarios/http.ts';
 import { inProcess } from './scenarios/in-process.ts';
 import { ingest } from './scenarios/ingest.ts';
@@ -34,6 +35,7 @@ const ON_SQLITE: Readonly<Partial<Record<ScenarioName, Scenario<SqlitePlace>>>> 
   delayed,
   topics,
   noisy,
+  hostile,
   'request-reply': requestReply,
   ingest,
   'ingest-topics': ingestTopics,

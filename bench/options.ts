@@ -12,6 +12,7 @@ const SCENARIOS = {
   delayed: ['sqlite', 'cassandra'],
   topics: ['sqlite', 'cassandra'],
   noisy: ['sqlite'],
+  hostile: ['sqlite'],
   'request-reply': ['sqlite'],
   ingest: ['sqlite'],
   'ingest-topics': ['sqlite'],
@@ -85,7 +86,7 @@ Options:
   --tasks N        tasks of the scenario delayed (default: 1000000; with --quick 200000)
   --quick          fewer rounds and tasks: says whether it runs, not how fast
   --rounds N       rounds that count, after one that warms up (default: ${ROUNDS.sqlite}, on Cassandra ${ROUNDS.cassandra}; with --quick 3)
-  --seconds N      of soak: how long is measured, after 2 s that warm up (default: 60; with --quick 10)
+  --seconds N      of soak and hostile: how long is measured, after 2 s that warm up (default: 60; with --quick 10)
   --window N       of soak: seconds of a window (default: 5; with --quick 1)
   --publishers N   of soak: callers that each publish a task and wait for its result, again and again (default: 8)
   --rate N         of soak: so many tasks published a second instead, 1,000 under way at the most; times count from
@@ -159,7 +160,8 @@ export function readOptions(args: readonly string[]): BenchOptions | null {
     }
   } else {
     const stray = (['seconds', 'window', 'publishers', 'rate', 'workers', 'disturb'] as const).find(
-      (name) => values[name] !== undefined && values[name] !== false,
+      (name) =>
+        values[name] !== undefined && values[name] !== false && !(name === 'seconds' && scenarios.includes('hostile')),
     );
     if (stray !== undefined) {
       throw new Error(`--${stray}: is for soak, not for ${scenarios.join(', ')}; for example: --scenario soak --csv`);
