@@ -31,7 +31,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.task (
   payload text,
   part text,
   PRIMARY KEY ((topic,segment), tier, id, part)
-);
+) WITH comment = 'Leveled: range deletions must soon meet their rows. Grace of ten days: a deleted task must not come back. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   segment bigint,
@@ -62,7 +64,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   payload text,
   part text,
   PRIMARY KEY ((topic,segment), due_at, uid, part)
-);
+) WITH comment = 'Leveled: each row is deleted, and ranges are read. Grace of ten days: a cancelled task must not come back. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.message (
   bucket bigint,
@@ -75,7 +79,10 @@ CREATE TABLE IF NOT EXISTS ebbmark.message (
   keep_until bigint,
   generation bigint,
   PRIMARY KEY ((topic,bucket), key)
-);
+) WITH comment = 'Leveled: rows are read by key, and expire at different times. Grace of ten days: a free id must not be taken again. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000
+  AND bloom_filter_fp_chance = 0.01;
 
 CREATE TABLE IF NOT EXISTS ebbmark.log (
   segment bigint,
@@ -95,7 +102,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.log (
   leased_at bigint,
   settled_at bigint,
   PRIMARY KEY ((topic,segment), tier)
-);
+) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   shard bigint,
@@ -104,7 +113,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   settings text,
   generation bigint,
   PRIMARY KEY ((shard), prefix)
-);
+) WITH comment = 'Leveled: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.folder (
   prefix text,
@@ -113,7 +124,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.folder (
   done bigint,
   generation bigint,
   PRIMARY KEY ((prefix), shard)
-);
+) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   shard bigint,
@@ -140,7 +153,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   metadata text,
   payload text,
   PRIMARY KEY ((shard), name)
-);
+) WITH comment = 'Leveled: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.api_key (
   shard bigint,
@@ -148,7 +163,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.api_key (
   version bigint,
   value text,
   PRIMARY KEY ((shard), id)
-);
+) WITH comment = 'Leveled: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
 
 ALTER TABLE ebbmark.log ADD IF NOT EXISTS settings text;
 
@@ -164,7 +181,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.shard (
   holder text,
   since bigint,
   PRIMARY KEY (part, shard)
-);
+) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.server (
   part text,
@@ -172,19 +191,25 @@ CREATE TABLE IF NOT EXISTS ebbmark.server (
   address text,
   secret text,
   PRIMARY KEY (part, server)
-);
+) WITH comment = 'Leveled: one partition is read each second. Grace of an hour: a row that comes back has no open journal, and is deleted again.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 3600;
 
 CREATE TABLE IF NOT EXISTS ebbmark.meta (
   name text PRIMARY KEY,
   value text
-);
+) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
 
 CREATE TABLE IF NOT EXISTS ebbmark.active (
   shard int,
   topic text,
   tier bigint,
   PRIMARY KEY (shard, topic, tier)
-);
+) WITH comment = 'Leveled: a take-over reads whole partitions. No grace: tombstones go at once, and a pointer that comes back only costs a read.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 0;
 
 CREATE TABLE IF NOT EXISTS ebbmark.journal (
   server text,
@@ -192,6 +217,9 @@ CREATE TABLE IF NOT EXISTS ebbmark.journal (
   revision bigint,
   open boolean,
   id text,
+  number bigint,
   record text,
   PRIMARY KEY (server, slot)
-);
+) WITH comment = 'Leveled: the same 64 rows are overwritten. Grace of ten days: a deleted journal must not come back as an open one.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;

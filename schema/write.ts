@@ -16,7 +16,7 @@ function readable(statement: string): string {
   const match = /^(CREATE TABLE .*?) \((.*)\)(.*)$/.exec(statement);
   if (match === null) return `${statement};`;
   const columns = match[2]!.split(/, (?![^(]*\))/);
-  return `${match[1]} (\n  ${columns.join(',\n  ')}\n)${match[3]};`;
+  return `${match[1]} (\n  ${columns.join(',\n  ')}\n)${match[3]!.replace(/ AND (?=\w+ = )/g, '\n  AND ')};`;
 }
 
 const files = {

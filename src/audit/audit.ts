@@ -15,13 +15,23 @@ import { isDelayed } from '../engine/tasks.ts';
 import { isSettled, isUntouched, taskBytes } from '../engine/topics.ts';
 import { timetableOf } from '../queue/cron.ts';
 import type { Scanned, ScannedStore } from '../storage/scan.ts';
-import type { Change } from '../storage/store.ts';
-import { DELAYED_TIER, isApart, type KeyOf, type LogRow, type MessageRow, type Rows } from '../storage/tables.ts';
+import { type Change, delayedAfter } from '../storage/store.ts';
+import {
+  DELAYED_TIER,
+  isActive,
+  isApart,
+  type KeyOf,
+  type LogRow,
+  type MessageRow,
+  type Rows,
+  shardOfRow,
+} from '../storage/tables.ts';
 import { type AuditReport, type Fault, Findings, type Rules } from './report.ts';
 
 /** docs/audit.md explains these rules. */
 export const RULES = {
   'missing-log': ['lost', 'there are tasks in a log that no server knows'],
+  'unlisted-log': ['lost', 'the index of active logs lacks a log with tasks, so no server loads it'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
@@ -74,6 +84,7 @@ class StoreAudit {
 
   async run(): Promise<AuditReport> {
     for await (const log of this.#all('log')) {
+      await this.#lookAtIndex(log);
       await (log.tier === DELAYED_TIER ? this.#lookAtDelayed(log) : this.#lookAtLog(log));
     }
     await this.#lookForLogs();
@@ -88,6 +99,17 @@ class StoreAudit {
     }
     const { description } = this.#store;
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
+  }
+
+  /** Checks that a server finds an active log at its start. A later repair of the log's row updates the index itself. */
+  async #lookAtIndex(log: LogRow): Promise<void> {
+    if (!isActive(log)) return;
+    const { topic, tier } = log;
+    const shard = shardOfRow('log', log, this.#store.shards);
+    const [listed] = await this.#store.readPage('log', shard, { topic, tier: tier - 1 }, 1);
+    if (listed?.topic === topic && listed.tier === tier) return;
+    this.#tell('unlisted-log', { topic, tier }, 'the index does not have it', null);
+    if (this.#options.repair) await this.#store.reindex?.(log);
   }
 
   async #lookAtLog(log: LogRow): Promise<void> {
@@ -128,7 +150,7 @@ class StoreAudit {
       tally.bytes += rows.reduce((sum, row) => sum + taskBytes(row), 0);
       await this.#lookAtTasks(rows);
       if (rows.length < PAGE) break;
-      from = { topic, dueAt: rows.at(-1)!.dueAt, uid: `${rows.at(-1)!.uid}0` };
+      from = delayedAfter(rows.at(-1)!);
     }
     await this.#write(log, tally, countFaults(log, tally));
   }

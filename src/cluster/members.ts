@@ -13,7 +13,6 @@ import type { QueueLogger } from '../queue/logger.ts';
 import type { Server, Shard, View } from '../storage/cassandra/shards.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { DeposedError, StoreUnavailableError } from '../storage/store.ts';
-import type { KeyOf } from '../storage/tables.ts';
 import { type Peers, PeerUnreachableError } from './peers.ts';
 import { plan } from './plan.ts';
 
@@ -44,8 +43,6 @@ export interface MembersContext {
   enter(shards: readonly number[]): Promise<void>;
   /** Stops to decide about topics, and then calls back. */
   leave<T>(letGo: () => T): T;
-  /** The logs of a shard in which there is something to do. */
-  activeLogs(shard: number): Promise<readonly KeyOf<'log'>[]>;
   /** Other servers hold some shards now. */
   changed(): void;
   /** Another server has taken all shards of this one. */
@@ -190,21 +187,9 @@ export class Members {
       if (env.monotonic() - this.#tidiedAt > TIDY_MS) {
         this.#tidiedAt = env.monotonic();
         await store.shardTable.tidy(view);
-        void this.#tidyIndexes();
       }
     } catch (error) {
       this.#failed(error);
-    }
-  }
-
-  async #tidyIndexes(): Promise<void> {
-    const { store, activeLogs, log } = this.#context;
-    try {
-      for (const { shard } of this.#view.shards) {
-        if (store.holds(shard) && !this.#isStopped) await store.tidyIndex(shard, () => activeLogs(shard));
-      }
-    } catch (error) {
-      if (!this.#isStopped) log.warn({ err: error }, 'failed to forget topics at rest; will retry');
     }
   }
 

@@ -118,7 +118,6 @@ export class Membership {
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
       enter: (shards) => queue.enter(shards),
       leave: (letGo) => queue.leave(letGo),
-      activeLogs: (shard) => queue.activeLogs(shard),
       changed: this.#changed,
       deposed: () => void this.#renew(members),
     });

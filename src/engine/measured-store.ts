@@ -9,6 +9,7 @@ export function measuredStore(store: Store, measures: Measures, clock: () => num
   return {
     ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead },
     ...(store.holds === undefined ? {} : { holds: store.holds }),
+    readDelayed: store.readDelayed && ((from, limit) => call('read_range', () => store.readDelayed!(from, limit))),
     now: () => store.now(),
     isFull: () => store.isFull(),
     ping: () => call('ping', () => store.ping()),

@@ -28,7 +28,7 @@ import type { Distribution, Measures } from '../queue/measures.ts';
 import { traceEnqueue, traceLease, traceSettle } from '../queue/spans.ts';
 import { checkLease } from '../queue/validate.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
-import { type KeyOf, type PrefixRow, shardOfRow } from '../storage/tables.ts';
+import type { PrefixRow } from '../storage/tables.ts';
 import { apiKeys } from './api-keys.ts';
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
@@ -129,18 +129,6 @@ export class EngineQueue implements Queue {
     }
     if (shards.includes(0)) await armSchedules(this.#engine);
     this.#each('a purge', purges, finishPurge);
-  }
-
-  /** The logs of a shard in which there is something to do. Resolves when all that this rests on is durable. */
-  async activeLogs(shard: number): Promise<readonly KeyOf<'log'>[]> {
-    const { survey, store } = this.#engine;
-    const logs: KeyOf<'log'>[] = [];
-    await survey.each((topic) => {
-      if (shardOfRow('topic', { topic: topic.name }, store.shards) !== shard) return;
-      for (const { tier, isActive } of topic.logs) if (isActive) logs.push({ topic: topic.name, tier });
-    });
-    await this.#engine.execute(() => null);
-    return logs;
   }
 
   /** The settings of a prefix. Only the holder of shard 0 can answer. */

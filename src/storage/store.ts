@@ -44,6 +44,12 @@ export interface Listed extends Pick<Rows, 'prefix' | 'schedule' | 'apiKey'> {
 }
 export type Paged = keyof Listed;
 
+export interface DelayedPage {
+  readonly rows: readonly Rows['delayed'][];
+  /** Where the next page begins. Null: this page is the last one. */
+  readonly next: KeyOf<'delayed'> | null;
+}
+
 export interface Store {
   /** The name of the store in messages and on the status page. It has no secrets. */
   readonly description: string;
@@ -77,6 +83,9 @@ export interface Store {
    */
   readRange<T extends 'task' | 'delayed' | 'log'>(table: T, from: KeyOf<T>, limit: number): Promise<readonly Rows[T][]>;
 
+  /** For `delayedPage`, if deleted tasks slow down the driver's reads. It stops after `limit` rows, deleted ones included. */
+  readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
+
   /**
    * Reads one page of the rows of a shard, in the order of the store. Prefixes, schedules and API keys are in shard 0. Fewer
    * than `limit` rows mean the end.
@@ -100,6 +109,20 @@ export interface Store {
    * @returns null if there is none. Otherwise the engine undoes the decision, waits for the promise, and decides again
    */
   readonly writeAhead?: ((changes: readonly Change[]) => Promise<unknown> | null) | undefined;
+}
+
+/** The first key after a delayed task. */
+export const delayedAfter = ({ topic, dueAt, uid }: KeyOf<'delayed'>): KeyOf<'delayed'> => ({
+  topic,
+  dueAt,
+  uid: `${uid}0`,
+});
+
+/** Reads at most `limit` delayed tasks of a topic, with bounded work. A page can be empty although more pages follow. */
+export async function delayedPage(store: Store, from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> {
+  if (store.readDelayed !== undefined) return store.readDelayed(from, limit);
+  const rows = await store.readRange('delayed', from, limit);
+  return { rows, next: rows.length < limit ? null : delayedAfter(rows.at(-1)!) };
 }
 
 /** All pages of `readPage`. */

@@ -68,6 +68,18 @@ test.each([
   expect(await found(path, true)).toEqual(left);
 });
 
+test('a log that the index of active logs lacks', async () => {
+  const path = await worked();
+  const run = (sql: string) => new Database(path).unsafeMode().exec(`PRAGMA writable_schema = ON; ${sql}`).close();
+  const define = (from: string, to: string) =>
+    run(`UPDATE sqlite_schema SET sql = replace(sql, '${from}', '${to}') WHERE name = 'log_active'`);
+  define('delayed > 0', 'delayed > 9');
+  run('REINDEX log_active');
+  define('delayed > 9', 'delayed > 0');
+  expect(await found(path, true)).toEqual({ 'unlisted-log': [1, 1] });
+  expect(await found(path)).toEqual({});
+});
+
 test('a task whose message id went to another task is not reported when that id has expired', async () => {
   const path = join(scratch(), 'store.db');
   const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);

@@ -79,6 +79,18 @@ test('a row stays for a read that began before its last write, also when an earl
   expect([unwritten.find('topic', row('t', 0)), unwritten.bytes]).toEqual([undefined, 0]);
 });
 
+test('a record that takes over the rows of a write under way also undoes what that write changes', () => {
+  const unwritten = new Unwritten(() => 0);
+  const purging = { ...row('t', 2), purging: 1 };
+  change(unwritten, row('t', 1), purging);
+  for (const one of unwritten.due(Number.POSITIVE_INFINITY, 0)) void unwritten.write(one, () => new Promise(() => {}));
+  change(unwritten, purging, row('t', 3));
+  expect(unwritten.draft([], 4, 3).writes).toMatchObject([
+    { time: 2, cells: { purging: 1 } },
+    { time: 3, cells: { purging: 0 } },
+  ]);
+});
+
 test('a partition that changes during each of its writes does not fill the store', async () => {
   const unwritten = new Unwritten(() => 0);
   change(unwritten, null, row('t', 1));

@@ -1,7 +1,8 @@
 /** Work that starts by itself when its time comes: leases run out, retries and delayed tasks are due, tasks expire. */
 
 import { DEAD_TIER } from '../../core/bounds.ts';
-import type { TaskRow } from '../../storage/tables.ts';
+import { delayedPage } from '../../storage/store.ts';
+import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, type DueTasks, dueTime, nextTick } from '../follow.ts';
@@ -66,41 +67,50 @@ export async function delayedDue(engine: Engine, topic: string): Promise<void> {
   const run = { nextAt: Number.POSITIVE_INFINITY, isCalledAgain: false };
   runs.set(topic, run);
   try {
-    for (let isMore = true; isMore || run.isCalledAgain; ) {
-      run.isCalledAgain = false;
-      isMore = await bringUp(engine, topic, run);
+    for (let next: KeyOf<'delayed'> | null = null, isFirst = true; isFirst || next !== null || run.isCalledAgain; ) {
+      run.isCalledAgain = isFirst = false;
+      next = await bringUp(engine, topic, run, next);
     }
   } finally {
     runs.delete(topic);
   }
 }
 
-/** @returns whether more may be due */
-async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<boolean> {
+/**
+ * Moves one page of delayed tasks.
+ * @param cursor the result of the call before. Null: this is the first page
+ * @returns where the next page begins. Null: no more tasks are due
+ */
+async function bringUp(
+  engine: Engine,
+  topic: string,
+  run: DelayedRun,
+  cursor: KeyOf<'delayed'> | null,
+): Promise<KeyOf<'delayed'> | null> {
   const { state, store, env, following } = engine;
   engine.send();
+  // No task is due before `wakeAt`. The cursor also skips deleted tasks of the same millisecond, unless a task arrived there.
+  const first = { topic, dueAt: state.topics.get(topic)?.find(DELAYED_TIER)?.wakeAt ?? 0, uid: '' };
+  const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
-  // None is due before. Cassandra would read past all that were deleted there.
-  const dueAt = state.topics.get(topic)?.find(DELAYED_TIER)?.wakeAt ?? 0;
-  const rows = await store.readRange('delayed', { topic, dueAt, uid: '' }, STEP);
+  const page = await delayedPage(store, from, STEP);
   return engine.execute(() => {
     const log = state.topic(topic).log(DELAYED_TIER);
     const now = env.now();
-    const left = state.all('delayed', rows);
+    const left = state.all('delayed', page.rows);
     const due = left.filter(({ dueAt }) => dueAt <= now);
     forAll(due, (row) => {
       if (row.era < state.topic(topic).era) end(state, row, 'cancelled', { reason: 'purged' }, now);
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
-    // All that were read are gone, and there may be others behind them.
-    if (due.length === left.length && rows.length === STEP) return true;
-    const next = Math.min(left[due.length]?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt);
-    if (next <= now) return true;
+    const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
+    const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt);
     const wakeAt = next === Number.POSITIVE_INFINITY ? null : next;
     if (wakeAt !== log.wakeAt) state.touch(log);
     log.wakeAt = wakeAt;
+    if (next <= now) return unread ?? { topic, dueAt: next, uid: '' };
     following.alarms.delayed.set(topic, nextTick(next));
-    return false;
+    return null;
   });
 }
 

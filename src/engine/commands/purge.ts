@@ -8,7 +8,8 @@
  * A purge can also forget message ids. Each id remembers a generation of the topic. To raise the generation frees all ids at
  * once, however many there are.
  */
-import { DELAYED_TIER } from '../../storage/tables.ts';
+import { type DelayedPage, delayedPage } from '../../storage/store.ts';
+import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state.ts';
 import type { AnyTask } from '../task-id.ts';
@@ -41,7 +42,7 @@ export async function finishPurge(engine: Engine, name: string): Promise<void> {
   const { state } = engine;
   const { logs, era } = await engine.execute(() => state.topic(name));
   for (const log of [...logs])
-    await (log.tier === DELAYED_TIER ? cancelDelayed(engine, name) : cancelReady(engine, log));
+    await (log.tier === DELAYED_TIER ? cancelDelayed(engine, log) : cancelReady(engine, log));
   await engine.execute(() => {
     const topic = state.topic(name);
     if (topic.era === era && topic.row!.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
@@ -58,12 +59,11 @@ async function cancelReady(engine: Engine, log: Log): Promise<void> {
     await engine.execute(() => cancelEarlier(engine, engine.state.all('task', places)));
 }
 
-async function cancelDelayed(engine: Engine, topic: string): Promise<void> {
-  for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
-    const rows = await engine.store.readRange('delayed', from, STEP);
+async function cancelDelayed(engine: Engine, log: Log): Promise<void> {
+  let from: KeyOf<'delayed'> | null = { topic: log.topic.name, dueAt: log.wakeAt ?? 0, uid: '' };
+  while (from !== null && log.delayed > 0) {
+    const { rows, next }: DelayedPage = await delayedPage(engine.store, from, STEP);
     await engine.execute(() => cancelEarlier(engine, engine.state.all('delayed', rows)));
-    const last = rows.at(-1);
-    if (last === undefined || rows.length < STEP) return;
-    from = { topic, dueAt: last.dueAt, uid: `${last.uid}0` };
+    from = next;
   }
 }

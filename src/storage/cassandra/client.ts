@@ -9,12 +9,15 @@ import cassandra, { type Client, type Host, type QueryOptions } from 'cassandra-
 import { StoreUnavailableError } from '../store.ts';
 import type { Access, CassandraAddress } from './address.ts';
 import { describeAddress } from './address.ts';
+import { serializeRefreshes } from './control-connection.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './errors.ts';
 import { RingOrderPolicy } from './routing.ts';
 
 /** Longer than Cassandra's own timeouts (2 s for writes, 5 s for reads). Its answer says more than a timeout here. */
 const REQUEST_MS = 6_000;
 const CONNECT_MS = 5_000;
+/** The driver's timeouts do not cover all of its waits, such as for a connection. This one covers a whole call. */
+const CALL_MS = 20_000;
 /** A change of the schema waits until all nodes have it. */
 const DEFINE_MS = 30_000;
 /** The delay between attempts to reconnect to a node. */
@@ -39,6 +42,10 @@ export interface ReadOptions {
   readonly pageRows?: number;
 }
 
+interface Warnings {
+  warn(fields: object, message: string): void;
+}
+
 export class Cluster {
   readonly name: string;
   readonly keyspace: string;
@@ -51,7 +58,7 @@ export class Cluster {
   readonly #waiting: (() => void)[] = [];
   #closing: Promise<void> | null = null;
 
-  private constructor(address: CassandraAddress, access: Access, inKeyspace: boolean) {
+  private constructor(address: CassandraAddress, access: Access, log: Warnings | undefined) {
     const { consistencies } = cassandra.types;
     const isLocal = address.consistency === 'local';
     this.name = describeAddress(address);
@@ -64,7 +71,6 @@ export class Cluster {
       // If the driver has to negotiate the version, it can free a stream id twice. Two requests then share it, and one hangs.
       protocolOptions: { port: address.port, maxVersion: cassandra.types.protocolVersion.v4 },
       ...access,
-      ...(inKeyspace ? { keyspace: address.keyspace } : {}),
       policies: {
         loadBalancing: this.#policy,
         retry: new cassandra.policies.retry.FallthroughRetryPolicy(),
@@ -81,20 +87,20 @@ export class Cluster {
       // The store copies payloads right after reading, so the driver need not.
       encoding: { copyBuffer: false },
     });
+    serializeRefreshes(this.#client, (err) => log?.warn({ err }, 'failed to reconnect to Cassandra; will retry'));
   }
 
   /**
-   * @param inKeyspace makes the keyspace of the address the default. It must exist
    * @throws StoreUnavailableError if no node can be reached
    * @throws QueueError if the datacenter does not exist
    */
-  static async connect(address: CassandraAddress, access: Access, inKeyspace = false): Promise<Cluster> {
-    const cluster = new Cluster(address, access, inKeyspace);
+  static async connect(address: CassandraAddress, access: Access, log?: Warnings): Promise<Cluster> {
+    const cluster = new Cluster(address, access, log);
     try {
-      await cluster.#client.connect();
+      await inTime(cluster.#client.connect(), DEFINE_MS + CALL_MS);
       return cluster;
     } catch (error) {
-      await cluster.#client.shutdown();
+      await cluster.close();
       throw storeError(error, cluster.name);
     }
   }
@@ -153,12 +159,12 @@ export class Cluster {
 
   /** Refreshes the driver's list of replicas. Needed if another server has just created the keyspace. */
   async learnReplicas(): Promise<void> {
-    await this.#client.metadata.refreshKeyspace(this.keyspace).catch((error: unknown) => {
+    await this.#run(() => this.#client.metadata.refreshKeyspace(this.keyspace)).catch((error: unknown) => {
       throw storeError(error, this.name);
     });
   }
 
-  /** Writes to one partition without a condition. The writes must be safe to repeat. */
+  /** Writes one batch without a condition. The writes must be safe to repeat. */
   async write(statements: readonly Statement[]): Promise<void> {
     await this.#repeating(() => this.#send(statements));
   }
@@ -179,9 +185,11 @@ export class Cluster {
   async define(statement: string): Promise<void> {
     const [host] = this.hosts;
     const options: QueryOptions = { prepare: false, readTimeout: DEFINE_MS, ...(host === undefined ? {} : { host }) };
-    const { info } = await this.#run(() => this.#client.execute(statement, [], options)).catch((error) => {
-      throw storeError(error, this.name);
-    });
+    const { info } = await this.#run(() => this.#client.execute(statement, [], options), DEFINE_MS + CALL_MS).catch(
+      (error) => {
+        throw storeError(error, this.name);
+      },
+    );
     if (!(info as { isSchemaInAgreement?: boolean }).isSchemaInAgreement) {
       throw new StoreUnavailableError(`${this.name}: the nodes do not agree on the schema. One of them may be down`);
     }
@@ -193,14 +201,16 @@ export class Cluster {
 
   /** Waits for running requests, then closes the connection. It is safe to call it again. */
   close(): Promise<void> {
-    this.#closing ??= Promise.allSettled(this.#underWay).then(() => this.#client.shutdown());
+    this.#closing ??= Promise.allSettled(this.#underWay).then(() =>
+      inTime(this.#client.shutdown(), CONNECT_MS).catch(() => {}),
+    );
     return this.#closing;
   }
 
   #send(statements: readonly Statement[]): Promise<cassandra.types.ResultSet> {
     const [first] = statements;
     if (statements.length === 1) return this.#client.execute(first!.query, first!.params as unknown[]);
-    // Not logged: all statements are in one partition, so the batch is atomic anyway.
+    // Not logged: the journal makes commits atomic.
     return this.#client.batch(statements as { query: string; params: unknown[] }[], { prepare: true, logged: false });
   }
 
@@ -226,9 +236,9 @@ export class Cluster {
     }
   }
 
-  async #run<T>(send: () => Promise<T>): Promise<T> {
+  async #run<T>(send: () => Promise<T>, ms = CALL_MS): Promise<T> {
     if (this.#closing !== null) throw new StoreUnavailableError(`${this.name} is closed`);
-    const run = this.#inTurn(send);
+    const run = this.#inTurn(() => inTime(send(), ms));
     this.#underWay.add(run);
     try {
       return await run;
@@ -240,4 +250,13 @@ export class Cluster {
       this.#underWay.delete(run);
     }
   }
+}
+
+/** Rejects like a timeout of the driver if the call takes longer. Its outcome is unknown then. */
+function inTime<T>(call: Promise<T>, ms: number): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const late = (): void => reject(new cassandra.errors.OperationTimedOutError(`no answer within ${ms} ms`));
+    const timer = setTimeout(late, ms);
+    call.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
 }

@@ -3,6 +3,7 @@
  * or not at all.
  */
 import { setTimeout as wait } from 'node:timers/promises';
+import { backoffMs } from '../../core/backoff.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { Cluster, Row, Statement } from './client.ts';
 import { storeError, verdictOf } from './errors.ts';
@@ -15,7 +16,7 @@ type Answer =
 
 /** A write fails if no node has accepted it for this time. */
 const GIVE_UP_MS = 10_000;
-const RETRY_MS = 50;
+const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /** The column that says whether the write was applied. */
 const APPLIED_COLUMN = '[applied]';
@@ -45,7 +46,7 @@ export async function definite(
   isThere: () => Promise<boolean> = async () => false,
 ): Promise<boolean> {
   const startedAt = performance.now();
-  for (let isUnknown = false; ; await wait(RETRY_MS)) {
+  for (let [isUnknown, attempt] = [false, 1]; ; await wait(backoffMs(attempt++, RETRY, Math.random()))) {
     try {
       const { kind } = await conditionally(cluster, statements);
       if (kind === 'applied') return true;

@@ -6,6 +6,9 @@
  * open, and the revision is the one that this server wrote last. So commits are in order, and none follows the closing of the
  * journal. The condition names only the header, because Cassandra reads every column of a row that a condition names.
  *
+ * Each commit also notes the oldest record that the tables still need. A take-over skips older records: they could bring
+ * back rows whose tombstones Cassandra has purged since.
+ *
  * If a write has no clear answer, the server repeats exactly the same write. If the repetition is refused, the id of the record
  * tells whether the first attempt was applied.
  */
@@ -13,7 +16,7 @@ import { randomUUID } from 'node:crypto';
 import { DeposedError } from '../store.ts';
 import type { Cluster, Row, Statement } from './client.ts';
 import { definite } from './conditional.ts';
-import { bigint, numberOrNull } from './values.ts';
+import { bigint, numberOf, numberOrNull } from './values.ts';
 import { fromRecord, type Write } from './writes.ts';
 
 /** The number of records. It is small, so that another server can read them all quickly. */
@@ -65,19 +68,20 @@ export class Journal {
 
   /**
    * Makes a record durable. With null, it only checks that the journal is still open.
+   * @param needed the number of the oldest record with a change that the tables lack
    * @throws DeposedError if the journal is closed
    * @throws StoreUnavailableError if nothing was written, and nothing will be
    */
-  async append(record: string | null, time: number): Promise<void> {
+  async append(record: string | null, time: number, needed: number): Promise<void> {
     const table = `${this.#cluster.keyspace}.journal`;
     const [id, slot] = [randomUUID(), this.count % RECORDS];
     const header: Statement = {
-      query: `UPDATE ${table} SET revision = ? WHERE server = ? AND slot = ? IF revision = ? AND open = true`,
-      params: [bigint(time), this.name, HEADER, bigint(this.#revision)],
+      query: `UPDATE ${table} SET revision = ?, number = ? WHERE server = ? AND slot = ? IF revision = ? AND open = true`,
+      params: [bigint(time), bigint(Math.min(needed, this.count)), this.name, HEADER, bigint(this.#revision)],
     };
     const body: Statement = {
-      query: `UPDATE ${table} SET id = ?, record = ? WHERE server = ? AND slot = ?`,
-      params: [id, record, this.name, slot],
+      query: `UPDATE ${table} SET id = ?, number = ?, record = ? WHERE server = ? AND slot = ?`,
+      params: [id, bigint(this.count), record, this.name, slot],
     };
     const isThere = () => (record === null ? this.#isAt(time) : this.#has(slot, id));
     const isApplied = await definite(this.#cluster, record === null ? [header] : [header, body], isThere);
@@ -134,14 +138,17 @@ export async function readRevisions(cluster: Cluster, names: readonly string[]):
   );
 }
 
-/** Reads all records of a closed journal, and its last revision. */
+/** Reads the records of a closed journal that the tables may lack, and its last revision. */
 export async function readJournal(
   cluster: Cluster,
   name: string,
 ): Promise<{ readonly revision: number; readonly writes: readonly Write[] }> {
-  const query = `SELECT slot, revision, record FROM ${cluster.keyspace}.journal WHERE server = ?`;
+  const query = `SELECT slot, revision, number, record FROM ${cluster.keyspace}.journal WHERE server = ?`;
   const rows = await cluster.rows(query, [name], { pageRows: PAGE_RECORDS });
   const header = rows.find(({ slot }) => slot === HEADER);
-  const records = rows.flatMap(({ record }) => (record == null ? [] : [record as string]));
+  const needed = numberOrNull(header?.number) ?? 0;
+  const records = rows.flatMap(({ number, record }) =>
+    record == null || numberOf(number) < needed ? [] : [record as string],
+  );
   return { revision: numberOrNull(header?.revision) ?? 0, writes: records.flatMap(fromRecord) };
 }

@@ -1,7 +1,6 @@
 /** Opens a keyspace: connects, creates missing tables, and starts the clock. All stores in a keyspace share these. */
 
 import { type Migration, StoreDamagedError, StoreOutdatedError } from '../store.ts';
-import { ActiveLogs } from './active-logs.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from './address.ts';
 import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from './checks.ts';
 import { Cluster } from './client.ts';
@@ -29,7 +28,7 @@ export interface Keyspace {
   readonly cluster: Cluster;
   readonly clock: DatabaseClock;
   readonly tables: Tables;
-  readonly active: ActiveLogs;
+  readonly log: StoreLog;
   /** How many shards there are. */
   readonly shards: number;
   /** The changes that brought the tables up to date. */
@@ -46,7 +45,7 @@ export interface Keyspace {
 export async function openKeyspace(options: CassandraOptions): Promise<Keyspace> {
   const { log = silentLog } = options;
   const address = parseCassandraAddress(options.address);
-  const cluster = await Cluster.connect(address, readAccess(options));
+  const cluster = await Cluster.connect(address, readAccess(options), log);
   try {
     await checkVersions(cluster);
     const { from, missing } = await missingIn(cluster);
@@ -71,16 +70,8 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
     };
     const applied = missing.map((statement) => /^.*?\.(\w+(?: ADD.*)?)/.exec(statement)![1]!);
     const migration = { from, to: SCHEMA, applied };
-    const tables = new Tables(cluster, () => clock.now());
-    return {
-      cluster,
-      clock,
-      tables,
-      active: new ActiveLogs(cluster, shards, () => clock.now()),
-      shards,
-      migration,
-      close,
-    };
+    const tables = new Tables(cluster, shards, () => clock.now());
+    return { cluster, clock, tables, log, shards, migration, close };
   } catch (error) {
     await cluster.close();
     throw error;

@@ -12,11 +12,11 @@
  * past the times of all holders before.
  */
 
-import type { KeyOf } from '../tables.ts';
 import { definite } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { bigint, bigintOrNull, numberOrNull } from './values.ts';
+import { shardOfWrite } from './writes.ts';
 
 /** A server that uses this keyspace, or did until lately. */
 export interface Server {
@@ -99,14 +99,15 @@ export class Shards {
    * @returns the shards that this server holds now: none if another server was faster
    */
   async take(shards: readonly Shard[]): Promise<readonly number[]> {
-    const { cluster, tables, active } = this.#keyspace;
+    const { cluster, tables } = this.#keyspace;
     const holder = shards[0]!.holder;
     await this.#commit();
     if (holder !== null) {
       await closeJournal(cluster, holder);
-      const { revision, writes } = await readJournal(cluster, holder);
-      const logs = writes.flatMap((write) => (write.kind === 'row' && write.table === 'log' ? [write.cells] : []));
-      await Promise.all(logs.map((log) => active.add(log as unknown as KeyOf<'log'>)));
+      const { revision, writes: all } = await readJournal(cluster, holder);
+      // Other shards of that journal may have had new holders for a long time.
+      const taken = new Set(shards.map(({ shard }) => shard));
+      const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
       await tables.writeAll(writes);
       this.#journal.advancePast(revision);
     }
@@ -156,7 +157,12 @@ export class Shards {
     const { keyspace } = cluster;
     const named = new Set(shards.map(({ holder }) => holder));
     for (const { name, secret, revision } of servers) {
-      if (revision !== null || named.has(name)) continue;
+      if (named.has(name)) continue;
+      if (revision !== null) {
+        // No take-over closes the journal of a server that died without shards. The next call deletes it.
+        if (clock.now() - revision / 1_000 >= ASKS_MS) await closeJournal(cluster, name);
+        continue;
+      }
       const last = (await readJournal(cluster, name)).revision / 1_000;
       const isGone = secret === '';
       if (!isGone && clock.now() - last < ASKS_MS) continue;

@@ -6,26 +6,29 @@
  * The rows go to the tables later. So if a task is settled soon, its row is written once.
  */
 import { setImmediate, setTimeout as wait } from 'node:timers/promises';
+import { backoffMs } from '../../core/backoff.ts';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Scanned, ScannedStore } from '../scan.ts';
 import {
   type Change,
+  type DelayedPage,
   DeposedError,
+  delayedAfter,
   type Listed,
   type Paged,
   StoreUnavailableError,
   type TrimmedRange,
 } from '../store.ts';
 import { isActive, type KeyOf, type LogRow, type Rows, shardOfRow, type Table } from '../tables.ts';
-import { atMost } from './at-most.ts';
+import { compareLogs } from './active-logs.ts';
 import { type Journal, RECORDS } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large.ts';
-import { compareRows, LAYOUT, partitionName, type Row, rowName, valueIn } from './layout.ts';
+import { partitionName, type Row, rowName } from './layout.ts';
+import { RangeRead } from './range-read.ts';
 import { type Shard, Shards } from './shards.ts';
-import { AT_ONCE } from './tables.ts';
-import { together } from './together.ts';
-import { type Draft, isWithin, type Partition, type Sent, Unwritten } from './unwritten.ts';
+import { checkContent } from './tables.ts';
+import { type Draft, type Sent, Unwritten } from './unwritten.ts';
 import { toRecord, type Write } from './writes.ts';
 
 /** Commits share a record up to this size. A larger commit gets a record of its own. */
@@ -39,16 +42,13 @@ const WRITE_AFTER_MS = 1_000;
 /** Turns of the event loop: the client needs one to lease, the engine one to commit, and either may yield once. */
 const TURNS_BETWEEN_RECORDS = 4;
 const CHECK_MS = 250;
-const RETRY_MS = 500;
+const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
+/** The store logs failed writes at most this often. */
+const WARN_MS = 10_000;
 /** The delay before the store checks again whether rows are written. */
 const LINGER_MS = 10;
-/** A smaller index of active logs is not rewritten. */
-const INDEX_ROWS = 10_000;
-/** One batch writes at most this many partitions, if each has few changes. Cassandra warns about larger batches. */
-const PARTITIONS = 10;
-const FEW_WRITES = 10;
-/** `close` waits at most this time for a database that does not answer. */
-const CLOSE_MS = 10_000;
+/** The store waits at most this time for the tables to take its rows, and at `close` for each step. */
+const FLUSH_MS = 10_000;
 /** The server refuses new tasks while more than this waits to be written to the tables. */
 const MAX_UNWRITTEN_BYTES = 64 * 1024 * 1024;
 
@@ -77,11 +77,10 @@ export class CassandraStore implements ScannedStore {
   #committing: Promise<void> | null = null;
   /** Set when another server has taken the shards. Then no more commits are possible. */
   #deposed: DeposedError | null = null;
-  /** The shard whose index of active logs is being rewritten. */
-  #rewritten: number | null = null;
   readonly #timer: NodeJS.Timeout;
-  readonly #inTurn = atMost(AT_ONCE);
-  readonly #writeFew: (writes: readonly Write[]) => Promise<void>;
+  #warnedAt = Number.NEGATIVE_INFINITY;
+  /** Set at the end of `close`. Failed writes are not repeated after that. */
+  #isClosed = false;
   #closing: Promise<void> | null = null;
 
   constructor(keyspace: Keyspace, journal: Journal) {
@@ -91,8 +90,7 @@ export class CassandraStore implements ScannedStore {
     this.#journal = journal;
     this.#large = new LargeContent(keyspace.tables);
     this.shardTable = new Shards(keyspace, journal, () => this.commit([], []));
-    this.#writeFew = together(PARTITIONS, (some) => this.#inTurn(() => keyspace.tables.write(some.flat())));
-    this.#timer = setInterval(() => void this.#writeBehind(performance.now() - WRITE_AFTER_MS), CHECK_MS).unref();
+    this.#timer = setInterval(() => this.#writeBehind(performance.now() - WRITE_AFTER_MS), CHECK_MS).unref();
   }
 
   now(): number {
@@ -115,16 +113,23 @@ export class CassandraStore implements ScannedStore {
     }
   }
 
+  /** Each read combines the tables with memory in one step, after its last wait. So it returns the state of that moment. */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
     return this.#unwritten.during(async () => {
-      const missing = keys.filter((key) => this.#unwritten.find(table, key) === undefined);
-      const found = new Map(
-        (await this.#keyspace.tables.find(table, missing)).map((row) => [fullName(table, row), row]),
-      );
-      return keys.map((key) => {
-        const unwritten = this.#unwritten.find(table, key);
-        return (unwritten === undefined ? (found.get(fullName(table, key)) ?? null) : unwritten) as Rows[T] | null;
-      });
+      const stored = new Map<string, Row | null>();
+      for (;;) {
+        // A row that was written before this read began can leave memory during the wait. The next round reads it.
+        const rows = keys.map((key) => {
+          const unwritten = this.#unwritten.find(table, key);
+          if (unwritten !== undefined) return unwritten;
+          const row = stored.get(fullName(table, key));
+          return row && checkContent(table, row);
+        });
+        const missing = keys.filter((_, nth) => rows[nth] === undefined);
+        if (missing.length === 0) return rows as (Rows[T] | null)[];
+        for (const key of missing) stored.set(fullName(table, key), null);
+        for (const row of await this.#keyspace.tables.find(table, missing)) stored.set(fullName(table, row), row);
+      }
     });
   }
 
@@ -133,19 +138,38 @@ export class CassandraStore implements ScannedStore {
     from: KeyOf<T>,
     limit: number,
   ): Promise<readonly Rows[T][]> {
-    const rows = await this.#range(table, '>=', from, limit);
-    if (table !== 'task') return rows as unknown as readonly Rows[T][];
-    // A task log can have more segments. Its row in `log` tells where it ends.
-    const { topic, tier, id } = from as KeyOf<'task'>;
-    for (let next = this.#segmentBehind(id); rows.length < limit; next = this.#segmentBehind(next)) {
-      const [log] = await this.read('log', [{ topic, tier }]);
-      if (log === null || log!.nextId <= next) break;
-      rows.push(...(await this.#range(table, '>=', { topic, tier, id: next }, limit - rows.length)));
-    }
-    return rows as unknown as readonly Rows[T][];
+    if (table === 'task') return (await this.#tasks(from as KeyOf<'task'>, limit)) as readonly Rows[T][];
+    return (await this.#range(table, '>=', from, limit)) as readonly Rows[T][];
   }
 
-  readonly #segmentBehind = (id: number): number => (Math.floor(id / SEGMENT_SIZE) + 1) * SEGMENT_SIZE;
+  /** Reads tasks of a log, from as many segments as needed. */
+  #tasks({ topic, tier, id }: KeyOf<'task'>, limit: number): Promise<readonly Row[]> {
+    return this.#unwritten.during(async () => {
+      const segments: RangeRead[] = [];
+      const found = () => segments.flatMap((segment) => segment.rows());
+      for (let next = id; ; ) {
+        const rows = found();
+        if (rows.length >= limit) return rows.slice(0, limit);
+        if (segments.at(-1)?.isEnd ?? true) {
+          // The row in `log` tells where the log ends.
+          const [log] = segments.length === 0 ? [] : await this.read('log', [{ topic, tier }]);
+          if (log !== undefined && (log?.nextId ?? 0) <= next) return found().slice(0, limit);
+          segments.push(this.#rangeRead('task', '>=', { topic, tier, id: next }));
+          next = (Math.floor(next / SEGMENT_SIZE) + 1) * SEGMENT_SIZE;
+        }
+        await segments.at(-1)!.fetch(limit - rows.length);
+      }
+    });
+  }
+
+  readonly readDelayed = (from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> =>
+    this.#unwritten.during(async () => {
+      const read = this.#rangeRead('delayed', '>=', from);
+      await read.fetch(limit);
+      const rows = read.rows() as readonly Rows['delayed'][];
+      const last = rows.length > limit ? rows[limit - 1]! : (read.last as KeyOf<'delayed'> | null);
+      return { rows: rows.slice(0, limit), next: last && delayedAfter(last) };
+    });
 
   async readPage<T extends Paged>(
     table: T,
@@ -158,46 +182,47 @@ export class CassandraStore implements ScannedStore {
     return (await this.#range(table, '>', after, limit)) as unknown as readonly Listed[T][];
   }
 
-  async #activeLogs(shard: number, after: KeyOf<'log'> | null, limit: number): Promise<readonly KeyOf<'log'>[]> {
-    const { active } = this.#keyspace;
-    // The index may still lack some logs. All of these are in memory.
-    const unwritten = [...this.#unwritten.of('log')]
-      .filter(({ latest }) => latest !== null && isActive(latest as LogRow))
-      .map(({ key }) => key as KeyOf<'log'>)
-      .filter(
-        (key) => shardOfRow('log', key, this.shards) === shard && (after === null || active.compare(key, after) > 0),
-      );
-    const keys = [...(await active.page(shard, after, limit)), ...unwritten];
-    return [...new Map(keys.map((key) => [`${key.tier}/${key.topic}`, key])).values()]
-      .sort(active.compare)
-      .slice(0, limit);
+  #activeLogs(shard: number, after: KeyOf<'log'> | null, limit: number): Promise<readonly KeyOf<'log'>[]> {
+    return this.#unwritten.during(async () => {
+      const keys = [...(await this.#keyspace.tables.active.page(shard, after, limit))];
+      // The index may still lack some logs. All of these are in memory.
+      for (const { latest } of this.#unwritten.of('log')) {
+        const log = latest as LogRow | null;
+        if (log === null || !isActive(log) || shardOfRow('log', log, this.shards) !== shard) continue;
+        if (after === null || compareLogs(log, after) > 0) keys.push(log);
+      }
+      return [...new Map(keys.map((key) => [`${key.tier}/${key.topic}`, key])).values()]
+        .sort(compareLogs)
+        .slice(0, limit);
+    });
   }
 
-  /** Rows of one partition, including changes that the tables lack. */
-  async #range(table: Table, than: '>=' | '>', key: object | null, limit: number): Promise<Row[]> {
-    const place = key ?? {};
+  /** Rows of one partition. */
+  #range(table: Table, than: '>=' | '>', key: object | null, limit: number): Promise<readonly Row[]> {
     return this.#unwritten.during(async () => {
-      const all: Row[] = [];
-      for (let [how, from, isEnd] = [than, key, false]; !isEnd && all.length < limit; how = '>') {
-        const found = await this.#keyspace.tables.range(table, place, how, from, limit - all.length);
-        isEnd = found.isEnd;
-        const last = found.rows.at(-1);
-        const isInside = (row: object): boolean => {
-          if (!agree(table, row, place)) return false;
-          const distance = from === null ? 1 : compareRows(table, row, from);
-          return (distance > 0 || (distance === 0 && how === '>=')) && (isEnd || compareRows(table, row, last!) <= 0);
-        };
-        all.push(...merge(table, found.rows, this.#unwritten.partition(table, place), isInside));
-        from = last ?? from;
+      const read = this.#rangeRead(table, than, key);
+      for (;;) {
+        await read.fetch(limit);
+        const rows = read.rows();
+        if (read.isEnd || rows.length >= limit) return rows.slice(0, limit);
       }
-      return all.slice(0, limit);
     });
+  }
+
+  #rangeRead(table: Table, than: '>=' | '>', key: object | null): RangeRead {
+    return new RangeRead(this.#keyspace.tables, this.#unwritten, table, than, key);
   }
 
   /** Reads the tables after all durable changes are in them. */
   async scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    while (!this.#unwritten.isEmpty) await this.#writeBehind(Number.POSITIVE_INFINITY);
+    await this.#flush();
     return (await this.#keyspace.tables.scan(table, after, limit)) as unknown as readonly Rows[T][];
+  }
+
+  async reindex(log: LogRow): Promise<void> {
+    // The commit of a new row includes its pointer. Memory must not know the row for that.
+    await this.#flush();
+    await this.commit([{ table: 'log', before: null, after: log }], []);
   }
 
   async *logsOfTasks(): AsyncGenerator<KeyOf<'log'>> {
@@ -240,7 +265,7 @@ export class CassandraStore implements ScannedStore {
           const most = `at most ${MAX_RECORD_BYTES} are possible`;
           throw new StoreUnavailableError(`${this.description}: a change takes ${record.length} bytes; ${most}`);
         }
-        await journal.append(record, time);
+        await journal.append(record, time, this.#unwritten.oldestRecord);
       } catch (error) {
         this.#refused([...commits, ...this.#waiting.splice(0)], error);
         continue;
@@ -248,7 +273,7 @@ export class CassandraStore implements ScannedStore {
       this.#unwritten.confirm(draft, time, journal.count - 1);
       for (const { resolve } of commits) resolve();
       // A few large tasks must not fill the store for a second.
-      if (this.#unwritten.bytes > MAX_UNWRITTEN_BYTES / 4) void this.#writeBehind(Number.POSITIVE_INFINITY);
+      if (this.#unwritten.bytes > MAX_UNWRITTEN_BYTES / 4) this.#writeBehind(Number.POSITIVE_INFINITY);
       // A worker that got its answer just now asks again within these turns. Otherwise it would miss the next record.
       for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await setImmediate();
     }
@@ -290,68 +315,43 @@ export class CassandraStore implements ScannedStore {
     await this.commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));
     const isGiven = (table: Table, key: object) => given.has(shardOfRow(table, key, this.shards));
-    while (this.#unwritten.has(isGiven)) {
-      await this.#writeBehind(Number.POSITIVE_INFINITY);
-      if (this.#unwritten.has(isGiven)) await wait(LINGER_MS);
-    }
+    await this.#flush(() => !this.#unwritten.has(isGiven));
     await this.shardTable.give(shards, heir);
   }
 
-  /**
-   * Rewrites the index of active logs of a shard, if most logs in it have come to rest.
-   * @param read returns the active logs
-   */
-  async tidyIndex(shard: number, read: () => Promise<readonly KeyOf<'log'>[]>): Promise<void> {
-    const { active } = this.#keyspace;
-    if (active.rowsOf(shard) < INDEX_ROWS || this.#rewritten !== null) return;
-    // From now on, each write of an active log also adds it to the index, because the rewrite may miss it.
-    this.#rewritten = shard;
-    try {
-      await active.renew(shard, async () => {
-        const logs = await read();
-        for (const isWritten = this.#unwritten.mark(); !isWritten(); await wait(LINGER_MS)) {
-          await this.#writeBehind(Number.POSITIVE_INFINITY);
-        }
-        return logs;
-      });
-    } finally {
-      this.#rewritten = null;
+  /** Writes to the tables until a condition holds. @throws StoreUnavailableError if that takes too long */
+  async #flush(isDone = (): boolean => this.#unwritten.isEmpty): Promise<void> {
+    for (const deadline = performance.now() + FLUSH_MS; !isDone(); await wait(LINGER_MS)) {
+      if (performance.now() > deadline) {
+        throw new StoreUnavailableError(`${this.description}: failed to write to the tables within ${FLUSH_MS} ms`);
+      }
+      this.#writeBehind(Number.POSITIVE_INFINITY);
     }
   }
 
-  /** @returns when each partition was tried once. Writes that fail are repeated until they succeed. */
-  async #writeBehind(changedBefore: number): Promise<void> {
-    const { tables, active } = this.#keyspace;
-    const firstAttempts: Promise<void>[] = [];
+  /** Starts to write the partitions that are due. */
+  #writeBehind(changedBefore: number): void {
     for (const partition of this.#unwritten.due(changedBefore, this.#journal.count - RECORDS / 2)) {
-      let tried = (): void => {};
-      firstAttempts.push(new Promise((resolve) => (tried = resolve)));
-      const writing = this.#unwritten.write(partition, async (writes, states) => {
-        const logs = states.flatMap(([{ table, written }, row]) =>
-          table === 'log' ? this.#newlyActive(written, row) : [],
-        );
-        for (let isAlone = writes.length > FEW_WRITES; ; isAlone = true) {
-          try {
-            const written = isAlone ? this.#inTurn(() => tables.write(writes)) : this.#writeFew(writes);
-            await Promise.all([written, ...logs.map((log) => active.add(log))]);
-            return;
-          } catch (error) {
-            tried();
-            if (this.#closing !== null) throw error;
-            await wait(RETRY_MS, undefined, { ref: false });
-          }
-        }
-      });
-      writing.then(tried, tried);
+      // It fails only after `close`. The journal still has the rows then.
+      this.#unwritten.write(partition, (writes) => this.#write(writes)).catch(() => {});
     }
-    await Promise.all(firstAttempts);
   }
 
-  #newlyActive(before: Row | null, after: Row | null): readonly LogRow[] {
-    if (after === null || !isActive(after as LogRow)) return [];
-    const isThere = before !== null && isActive(before as LogRow);
-    const isRewritten = shardOfRow('log', after, this.shards) === this.#rewritten;
-    return isThere && !isRewritten ? [] : [after as LogRow];
+  /** Repeats a write until it succeeds, or the store is closed. */
+  async #write(writes: readonly Write[]): Promise<void> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await this.#keyspace.tables.write(writes);
+      } catch (error) {
+        if (this.#isClosed) throw error;
+        if (performance.now() - this.#warnedAt >= WARN_MS) {
+          this.#warnedAt = performance.now();
+          const fields = { err: error, attempt, unwrittenBytes: this.#unwritten.bytes };
+          this.#keyspace.log.warn(fields, 'failed to write rows from the journal to the tables; will retry');
+        }
+        await wait(backoffMs(attempt, RETRY, Math.random()), undefined, { ref: false });
+      }
+    }
   }
 
   /** Writes all durable changes to the tables, then closes the journal. The next start writes what is left. */
@@ -362,39 +362,25 @@ export class CassandraStore implements ScannedStore {
 
   async #close(): Promise<void> {
     clearInterval(this.#timer);
-    const isDone = await Promise.race([
-      this.#committing?.then(() => true) ?? true,
-      wait(CLOSE_MS, false, { ref: false }),
-    ]);
-    if (isDone && this.#deposed === null) {
-      await this.#writeBehind(Number.POSITIVE_INFINITY);
-      const isClosed = this.#unwritten.isEmpty ? this.#journal.close().catch(() => {}) : null;
-      await Promise.race([isClosed, wait(CLOSE_MS, null, { ref: false })]);
+    const inTime = (step: Promise<void> | null) =>
+      Promise.race([
+        step,
+        wait(FLUSH_MS, null, { ref: false }).then(() => {
+          throw new StoreUnavailableError(`${this.description}: no answer within ${FLUSH_MS} ms`);
+        }),
+      ]);
+    try {
+      await inTime(this.#committing);
+      if (this.#deposed === null) {
+        await this.#flush();
+        await inTime(this.#journal.close());
+      }
+    } catch (error) {
+      this.#keyspace.log.warn({ err: error }, 'failed to close the journal; the next holder will recover it');
     }
+    this.#isClosed = true;
     await this.onClose();
   }
 }
 
-/** Replaces rows of the tables with their newer state in memory. */
-function merge(
-  table: Table,
-  found: readonly Row[],
-  unwritten: Partition | undefined,
-  isInside: (row: object) => boolean,
-): readonly Row[] {
-  if (unwritten === undefined) return found;
-  const rows = new Map(found.map((row) => [rowName(table, row), row]));
-  for (const [name, entry] of unwritten.entries) {
-    if (entry.latest === null) rows.delete(name);
-    else if (entry.table === table && isInside(entry.key)) rows.set(name, entry.latest);
-  }
-  return [...rows.values()]
-    .filter((key) => !unwritten.trims.some(({ range }) => isWithin(range, { table, key })))
-    .sort((a, b) => compareRows(table, a, b));
-}
-
 const fullName = (table: Table, key: object): string => `${partitionName(table, key)}\n${rowName(table, key)}`;
-
-/** Whether two rows belong to the same range. */
-const agree = (table: Table, a: object, b: object): boolean =>
-  LAYOUT[table].within.every((column) => valueIn(table, a, column) === valueIn(table, b, column));

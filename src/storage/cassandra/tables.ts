@@ -1,13 +1,21 @@
-/** The tables of a keyspace. Creates them, reads rows, and writes rows without conditions, at a quorum. */
+/**
+ * The tables of a keyspace. Creates them, reads rows, and writes rows without conditions, at a quorum.
+ *
+ * A read fails in Cassandra if it meets 100,000 tombstones, and its `LIMIT` counts only live rows. So each deletion also
+ * writes a marker: a live row with version 0. The marker expires when Cassandra may purge the tombstone, and reads do not
+ * count such tombstones. So the limit of a read also bounds its tombstones. See docs/adr/0006-tombstones-and-pointers.md.
+ */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
 import { DELAYED_TIER, type KeyOf, type LogRow, TABLES, type Table } from '../tables.ts';
+import { ActiveLogs } from './active-logs.ts';
 import { atMost } from './at-most.ts';
 import type { Cluster, Statement } from './client.ts';
 import {
   type Cells,
   columnsOf,
+  compareRows,
   computedOf,
   cqlName,
   cqlType,
@@ -22,21 +30,24 @@ import {
   type Value,
   valueIn,
 } from './layout.ts';
+import { GRACE_S, optionsOf } from './table-options.ts';
 import { together } from './together.ts';
-import { bigint, numberOf } from './values.ts';
+import { bigint, numberOf, numberOrNull } from './values.ts';
 import type { Write } from './writes.ts';
 
 /** The most rows and bytes in one batch. A single row may be larger. */
 const WRITE_ROWS = 100;
 const WRITE_BYTES = 512 * 1024;
-/** The most partitions that are written at the same time. */
-export const AT_ONCE = 32;
+/** Cassandra warns about a batch over several partitions if it has more bytes, or more partitions. */
+const SHARED = { bytes: 5 * 1024, partitions: 10 };
+/** The most batches that are written at the same time. */
+const AT_ONCE = 32;
 /** Large content is cut into pieces of this length. With 512 KiB, a page had 50 MB, and a small node failed to read it. */
 const PIECE_CHARACTERS = 64 * 1024;
 /** Rows in one page of an answer. Each row has at most one piece. */
 const PAGE_ROWS = 100;
 /** Rows in one page when a whole table is read. */
-const SCAN_ROWS = 1_000;
+const SCAN_ROWS = 250;
 /** The most keys in one read. */
 const READ_KEYS = 100;
 /** The most topics in one read. */
@@ -47,29 +58,40 @@ const READ_ROWS = 10;
 const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** Expired rows stay for this time, because clocks may differ. */
 const EXPIRY_SLACK_S = 60;
+/** A row that expires earlier after its write would be a tombstone for the rest of the grace period. */
+const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 
 type CqlRow = Readonly<Record<string, unknown>>;
+
+/** The writes to one partition of a table of the port. */
+type RowWrite = Exclude<Write, { kind: 'pointer' }>;
 
 interface Statements {
   readonly insert: string;
   readonly delete: string;
+  readonly mark: string;
   readonly select: string;
   readonly find: string;
   readonly all: string;
 }
 
 export class Tables {
+  readonly active: ActiveLogs;
   readonly #cluster: Cluster;
   readonly #now: () => number;
   readonly #statements: { readonly [T in Table]: Statements };
   readonly #trim: string;
+  readonly #inTurn = atMost(AT_ONCE);
+  readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<void>;
   readonly #readTopics: (topic: string) => Promise<readonly CqlRow[]>;
 
   /** @param now milliseconds since 1970 by the database's clock */
-  constructor(cluster: Cluster, now: () => number) {
+  constructor(cluster: Cluster, shards: number, now: () => number) {
     const { keyspace } = cluster;
     this.#cluster = cluster;
     this.#now = now;
+    this.active = new ActiveLogs(cluster, shards);
+    this.#writeShared = together(SHARED.bytes, (some) => this.#writeBatch(some.flat()));
     const tables = Object.keys(TABLES).map((table) => [table, statementsOf(keyspace, table as Table)]);
     this.#statements = Object.fromEntries(tables);
     this.#trim = `DELETE FROM ${keyspace}.task USING TIMESTAMP ? WHERE topic = ? AND segment = ? AND tier = ? AND id >= ? AND id < ?`;
@@ -78,7 +100,7 @@ export class Tables {
     this.#readTopics = together(READ_TOPICS, (topics) => cluster.rows(select, [[...new Set(topics)]]));
   }
 
-  /** Finds rows by their keys. Missing rows are left out. */
+  /** Finds rows by their keys. Missing rows are left out. Pass the rows through `checkContent`. */
   async find(table: Table, keys: readonly object[]): Promise<readonly Row[]> {
     const { order, within } = LAYOUT[table];
     const valuesOf = (key: object) => order.map((column) => parameter((key as Cells)[column]!));
@@ -114,7 +136,7 @@ export class Tables {
    * @param place the key of any row in the partition
    * @param than `>=` includes the row with this key, `>` begins after it
    * @param key null: from the beginning
-   * @returns about `limit` rows, and whether these are the last ones
+   * @returns at most about `limit` rows, perhaps none, and the last key that the read has covered. Null: it reached the end
    */
   async range(
     table: Table,
@@ -122,12 +144,12 @@ export class Tables {
     than: '>=' | '>',
     key: object | null,
     limit: number,
-  ): Promise<{ readonly rows: readonly Row[]; readonly isEnd: boolean }> {
+  ): Promise<{ readonly rows: readonly Row[]; readonly last: Row | null }> {
     const { order } = LAYOUT[table];
     if (isOfTopic(table)) {
       const from = (key as KeyOf<'log'>).tier;
       const rows = (await this.#ofTopic(placeOf(table, place))).map((row) => rowOf(table, row) as LogRow);
-      return { rows: rows.filter(({ tier }) => tier > from || (tier === from && than === '>=')), isEnd: true };
+      return { rows: rows.filter(({ tier }) => tier > from || (tier === from && than === '>=')), last: null };
     }
     const names = order.map(cqlName);
     const start = key === null ? '' : ` AND (${names}) ${than} (${names.map(() => '?')})`;
@@ -136,15 +158,27 @@ export class Tables {
     for (let count = Math.max(limit + 1, READ_ROWS); ; count *= 2) {
       const params = [...placeOf(table, place).map(parameter), ...values, count];
       const found = await this.#cluster.rows(query, params, { pageRows: PAGE_ROWS });
-      if (found.length < count) return { rows: assemble(table, found), isEnd: true };
+      if (found.length < count) return { rows: assemble(table, found), last: null };
       // The pieces of the last task may be incomplete, so it is left out.
-      const last = hasParts(table) ? found.findLastIndex(({ part }) => part === '') : found.length - 1;
-      if (last > 0) return { rows: assemble(table, found.slice(0, last)), isEnd: false };
+      const open = rowOf(table, found.at(-1)!);
+      const end = found.findLastIndex((row) => compareRows(table, rowOf(table, row), open) !== 0);
+      if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
     }
   }
 
   /** Reads at most `limit` rows after a key, over all partitions, in the order of the ring. */
   async scan(table: Table, after: object | null, limit: number): Promise<readonly Row[]> {
+    const rows: Row[] = [];
+    for (let from = after; rows.length < limit; ) {
+      const page = await this.#scanPage(table, from);
+      for (const row of page) if (!isMarker(row)) rows.push(rowOf(table, row));
+      if (page.length < SCAN_ROWS) break;
+      from = rowOf(table, page.at(-1)!);
+    }
+    return rows.slice(0, limit);
+  }
+
+  async #scanPage(table: Table, after: object | null): Promise<readonly CqlRow[]> {
     const { partition, order } = LAYOUT[table];
     const { all } = this.#statements[table];
     const found: CqlRow[] = [];
@@ -154,9 +188,9 @@ export class Tables {
       const same = columns.map((column) => `${cqlName(column)} = ?`).join(' AND ');
       const values = [...columns, ...start].map((column) => parameter(valueIn(table, after, column)));
       const query = `${all} WHERE ${same} AND (${names}) > (${names.map(() => '?')}) LIMIT ?`;
-      found.push(...(await this.#cluster.rows(query, [...values, limit])));
+      found.push(...(await this.#cluster.rows(query, [...values, SCAN_ROWS])));
     }
-    if (found.length < limit) {
+    if (found.length < SCAN_ROWS) {
       const columns = partition.map(cqlName);
       const conditions = after === null ? [] : [`token(${columns}) > token(${columns.map(() => '?')})`];
       // The rows of topics are in the same table as those of logs.
@@ -164,21 +198,23 @@ export class Tables {
       const where = conditions.length === 0 ? '' : ` WHERE ${conditions.join(' AND ')}`;
       const values = after === null ? [] : partition.map((column) => parameter(valueIn(table, after, column)));
       const query = `${all}${where} LIMIT ? ALLOW FILTERING`;
-      found.push(...(await this.#cluster.rows(query, [...values, limit - found.length])));
+      found.push(...(await this.#cluster.rows(query, [...values, SCAN_ROWS - found.length])));
     }
-    return found.map((row) => rowOf(table, row));
+    return found;
   }
 
   /** The topics and tiers of all tasks, page by page. */
   async *placesOf(table: 'task' | 'delayed'): AsyncGenerator<readonly KeyOf<'log'>[]> {
     const columns = table === 'task' ? 'topic, tier' : 'topic';
     for (let after: string | null = null; ; ) {
-      const query = `SELECT ${columns} FROM ${this.#cluster.keyspace}.${table}`;
+      const query = `SELECT ${columns}, version FROM ${this.#cluster.keyspace}.${table}`;
       const page: { rows: readonly CqlRow[]; next: string | null } = await this.#cluster.page(query, after, SCAN_ROWS);
-      yield page.rows.map(({ topic, tier }) => ({
-        topic: topic as string,
-        tier: table === 'task' ? numberOf(tier) : DELAYED_TIER,
-      }));
+      yield page.rows
+        .filter((row) => !isMarker(row))
+        .map(({ topic, tier }) => ({
+          topic: topic as string,
+          tier: table === 'task' ? numberOf(tier) : DELAYED_TIER,
+        }));
       if (page.next === null) return;
       after = page.next;
     }
@@ -186,22 +222,32 @@ export class Tables {
 
   /** Reads the rows of a topic and of its logs. */
   async #ofTopic([topic]: readonly Value[]): Promise<readonly CqlRow[]> {
-    return (await this.#readTopics(topic as string)).filter((row) => row.topic === topic);
+    return (await this.#readTopics(topic as string)).filter((row) => row.topic === topic && !isMarker(row));
   }
 
-  /** Writes rows of one partition. It is safe to repeat. */
+  /** Writes rows of one partition, and their pointers. It is safe to repeat. */
   async write(writes: readonly Write[]): Promise<void> {
-    let [statements, bytes]: [Statement[], number] = [[], 0];
+    const pointers = writes.filter((write) => write.kind === 'pointer').map((write) => this.active.write(write));
+    await Promise.all([this.#writeRows(writes.filter((write) => write.kind !== 'pointer')), ...pointers]);
+  }
+
+  async #writeRows(writes: readonly RowWrite[]): Promise<void> {
+    let [batch, bytes]: [RowWrite[], number] = [[], 0];
     for (const write of writes) {
       const size = bytesOf(write);
-      if (statements.length === WRITE_ROWS || (bytes + size > WRITE_BYTES && bytes > 0)) {
-        await this.#cluster.write(statements);
-        [statements, bytes] = [[], 0];
+      if (batch.length === WRITE_ROWS || (bytes + size > WRITE_BYTES && bytes > 0)) {
+        await this.#writeBatch(batch);
+        [batch, bytes] = [[], 0];
       }
-      statements.push(this.#statementOf(write));
+      batch.push(write);
       bytes += size;
     }
-    if (statements.length > 0) await this.#cluster.write(statements);
+    // Writes above the limit get a batch of their own. A batch of one partition has no such limit.
+    if (batch.length > 0) await this.#writeShared(batch, Math.max(bytes, SHARED.bytes / SHARED.partitions));
+  }
+
+  #writeBatch(writes: readonly RowWrite[]): Promise<void> {
+    return this.#inTurn(() => this.#cluster.write(writes.flatMap((write) => this.#statementsOf(write))));
   }
 
   /**
@@ -235,65 +281,100 @@ export class Tables {
       if (known === undefined) partitions.set(name, [write]);
       else known.push(write);
     }
-    const inTurn = atMost(AT_ONCE);
-    await Promise.all([...partitions.values()].map((some) => inTurn(() => this.write(some))));
+    await Promise.all([...partitions.values()].map((some) => this.write(some)));
   }
 
-  #statementOf(write: Write): Statement {
+  #statementsOf(write: RowWrite): readonly Statement[] {
     const time = bigint(write.time);
     if (write.kind === 'trimmed') {
       const { topic, tier, from, to } = write.range;
-      const segment = bigint(Math.floor(from / SEGMENT_SIZE));
-      return { query: this.#trim, params: [time, topic, segment, bigint(tier), bigint(from), bigint(to)] };
+      const log = [topic, bigint(Math.floor(from / SEGMENT_SIZE)), bigint(tier)];
+      return [
+        { query: this.#trim, params: [time, ...log, bigint(from), bigint(to)] },
+        // Only a scan of the whole table needs this marker. No task has its id.
+        { query: this.#statements.task.mark, params: [time, ...log, bigint(-1)] },
+      ];
     }
     const { table, cells } = write;
-    if (write.kind === 'gone') {
-      const key = LAYOUT[table].order.map((column) => cells[column]!);
-      return {
-        query: this.#statements[table].delete,
-        params: [time, ...[...placeOf(table, cells), ...key].map(parameter)],
-      };
+    const statements = this.#statements[table];
+    if (write.kind === 'row' && table !== 'message') {
+      const computed = computedOf(table).map((column) => parameter(valueIn(table, cells, column)));
+      const params = Object.keys(columnsOf(table)).map((column) => parameter(cells[column]));
+      return [{ query: statements.insert, params: [...computed, ...params, time] }];
     }
-    const computed = computedOf(table).map((column) => parameter(valueIn(table, cells, column)));
-    const params = Object.keys(columnsOf(table)).map((column) => parameter(cells[column]));
-    const end = table === 'message' ? [this.#secondsUntil(cells.keepUntil as number | null | undefined)] : [];
-    return { query: this.#statements[table].insert, params: [...computed, ...params, time, ...end] };
+    const key = [...placeOf(table, cells), ...LAYOUT[table].order.map((column) => cells[column]!)].map(parameter);
+    if (write.kind === 'gone') {
+      return [
+        { query: statements.delete, params: [time, ...key] },
+        // Two commits are at least 2 µs apart, so a later row replaces the marker.
+        { query: statements.mark, params: [bigint(write.time + 1), ...key] },
+      ];
+    }
+    const ttl = this.#secondsUntil(cells.keepUntil as number | null | undefined);
+    const values = MESSAGE_VALUES.map((column) => parameter(cells[column]));
+    return [{ query: statements.insert, params: [time, ttl, ...values, ...key] }];
   }
 
-  /** The time to live of a row, at least 1. 0: the row does not expire. */
+  /** The time to live of a row. 0: the row does not expire. */
   #secondsUntil(at: number | null | undefined): number {
     if (at == null || at / 1_000 + EXPIRY_SLACK_S > LAST_EXPIRY_S) return 0;
-    return Math.max(1, Math.ceil((at - this.#now()) / 1_000) + EXPIRY_SLACK_S);
+    return Math.max(MIN_TTL_S, Math.ceil((at - this.#now()) / 1_000) + EXPIRY_SLACK_S);
   }
 }
+
+const MESSAGE_VALUES = Object.keys(columnsOf('message')).filter((column) => column !== 'topic' && column !== 'key');
+
+const isMarker = ({ version }: CqlRow): boolean => numberOrNull(version) === 0;
 
 /** The partition of a topic in these tables has at most a dozen rows, so one read returns all. */
 const isOfTopic = (table: Table): boolean => table === 'log' || table === 'topic';
 
 const idOf = ({ topic, tier, from }: TrimmedRange): Cells => ({ topic, tier, id: from });
 
-const bytesOf = (write: Write): number => (write.kind === 'row' ? 300 + String(write.cells.payload ?? '').length : 100);
+/** At least the size that Cassandra counts for a write in a batch. A cell has a timestamp and an expiry besides its value. */
+function bytesOf(write: RowWrite): number {
+  if (write.kind === 'trimmed') return 256;
+  let bytes = 32;
+  for (const value of Object.values(write.cells))
+    bytes += 24 + (typeof value === 'string' ? Buffer.byteLength(value) : 8);
+  // The key is in both ends of the deletion, and in the marker.
+  return write.kind === 'gone' ? 3 * bytes : bytes;
+}
 
-/** Joins the pieces of large content, and puts it into the row of its task. */
+const CONTENTS = Object.keys(columnsOf('task')).filter((column) => isContent('task', column));
+
+/** Drops markers, joins the pieces of large content, and puts it into the row of its task. */
 function assemble(table: Table, found: readonly CqlRow[]): readonly Row[] {
-  if (!hasParts(table)) return found.map((row) => rowOf(table, row));
-  const contents = Object.keys(columnsOf(table)).filter((column) => isContent(table, column));
+  if (!hasParts(table)) return found.flatMap((row) => (isMarker(row) ? [] : [rowOf(table, row)]));
   const parts = new Map<string, string>();
   for (const row of found) {
     const [name] = (row.part as string).split('/') as [string];
     if (name !== '') parts.set(name, (parts.get(name) ?? '') + (row.payload as string));
   }
   return found.flatMap((row) => {
-    if (row.part !== '') return [];
+    if (row.part !== '' || isMarker(row)) return [];
     const whole: Record<string, unknown> = { ...row };
-    for (const column of contents) {
+    for (const column of CONTENTS) {
       const text = row[column] as string | null;
-      if (!text?.startsWith('@')) continue;
-      whole[column] = parts.get(text.slice(1));
-      if (whole[column] === undefined) throw new StoreDamagedError(`the ${column} of task ${row.uid} is missing`);
+      if (text?.startsWith('@')) whole[column] = parts.get(text.slice(1)) ?? text;
     }
     return [rowOf(table, whole)];
   });
+}
+
+/**
+ * Checks that a row from the tables has its large content. Call it only for rows that memory does not replace: a task can
+ * be deleted between two pages of its pieces.
+ * @throws StoreDamagedError
+ */
+export function checkContent(table: Table, row: Row): Row {
+  for (const column of hasParts(table) ? CONTENTS : []) {
+    const { [column]: content, uid } = row as unknown as Cells;
+    if (typeof content === 'string' && content.startsWith('@')) {
+      throw new StoreDamagedError(`the ${column} of task ${uid} is missing`);
+    }
+  }
+  return row;
 }
 
 function statementsOf(keyspace: string, table: Table): Statements {
@@ -304,10 +385,16 @@ function statementsOf(keyspace: string, table: Table): Statements {
   const place = [...partition, ...within].map((column) => `${cqlName(column)} = ?`).join(' AND ');
   const key = order.map((column) => ` AND ${cqlName(column)} = ?`).join('');
   const [part, noPart] = hasParts(table) ? [', part', ", ''"] : ['', ''];
-  const end = table === 'message' ? ' AND TTL ?' : '';
+  // Rows that expire are written with UPDATE. After an INSERT, the key would be a tombstone for a grace period after its expiry.
+  const update = `UPDATE ${name} USING TIMESTAMP ? AND TTL`;
+  const message = `${update} ? SET ${MESSAGE_VALUES.map((column) => `${cqlName(column)} = ?`)} WHERE ${place}${key}`;
   const select = `SELECT ${columns}${part} FROM ${name} WHERE ${place}`;
   return {
-    insert: `INSERT INTO ${name} (${written}${part}) VALUES (${written.map(() => '?')}${noPart}) USING TIMESTAMP ?${end}`,
+    insert:
+      table === 'message'
+        ? message
+        : `INSERT INTO ${name} (${written}${part}) VALUES (${written.map(() => '?')}${noPart}) USING TIMESTAMP ?`,
+    mark: `${update} ${MIN_TTL_S} SET version = 0 WHERE ${place}${key}${hasParts(table) ? " AND part = ''" : ''}`,
     delete: `DELETE FROM ${name} USING TIMESTAMP ? WHERE ${place}${key}`,
     select,
     all: `SELECT ${columns}${part} FROM ${name}`,
@@ -320,7 +407,7 @@ export const STORED = (Object.keys(TABLES) as Table[]).filter((table) => table !
 
 /** Statements that create the tables. They are safe to repeat. The journal comes last: if it exists, all others do. */
 export function definitions(keyspace: string): readonly string[] {
-  const make = (rest: string): string => `CREATE TABLE IF NOT EXISTS ${keyspace}.${rest}`;
+  const make = (definition: string): string => creation(keyspace, definition);
   const tables = STORED.filter((table) => table !== 'topic');
   return [
     ...tables.map((table) => make(definitionOf(table))),
@@ -330,14 +417,14 @@ export function definitions(keyspace: string): readonly string[] {
     make('meta (name text PRIMARY KEY, value text)'),
     make('active (shard int, topic text, tier bigint, PRIMARY KEY (shard, topic, tier))'),
     make(
-      'journal (server text, slot int, revision bigint, open boolean, id text, record text, PRIMARY KEY (server, slot))',
+      'journal (server text, slot int, revision bigint, open boolean, id text, number bigint, record text, PRIMARY KEY (server, slot))',
     ),
   ];
 }
 
 /** Statements that create a table, or add its missing columns. */
 export function additions(keyspace: string, table: Table, found: ReadonlySet<string>): readonly string[] {
-  if (found.size === 0) return [`CREATE TABLE IF NOT EXISTS ${keyspace}.${definitionOf(table)}`];
+  if (found.size === 0) return [creation(keyspace, definitionOf(table))];
   return Object.entries(columnsOf(table))
     .filter(([column]) => !found.has(cqlName(column)))
     .map(([column, type]) => {
@@ -345,6 +432,10 @@ export function additions(keyspace: string, table: Table, found: ReadonlySet<str
       return `ALTER TABLE ${keyspace}.${LAYOUT[table].name} ADD IF NOT EXISTS ${added}`;
     });
 }
+
+/** @param definition the name of the table, then its columns */
+const creation = (keyspace: string, definition: string): string =>
+  `CREATE TABLE IF NOT EXISTS ${keyspace}.${definition} ${optionsOf(definition.split(' ')[0]!)}`;
 
 function definitionOf(table: Table): string {
   const { name, partition, within, order } = LAYOUT[table];

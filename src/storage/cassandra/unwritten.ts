@@ -8,9 +8,9 @@
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import type { Table } from '../tables.ts';
+import type { LogRow, Table } from '../tables.ts';
 import { type Cells, partitionName, type Row, rowName } from './layout.ts';
-import { difference, keyOf, type Write } from './writes.ts';
+import { difference, keyOf, pointerOf, type Write } from './writes.ts';
 
 const ROW_BYTES = 300;
 const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];
@@ -48,8 +48,8 @@ export interface Partition {
   readonly name: string;
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
-  /** How often the partition was written. */
-  writes: number;
+  /** The write that is under way, and the states that it leaves in the tables. Null: there is none. */
+  writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
   /** When the oldest unwritten change became durable, by the monotonic clock. */
   dirtyAt: number;
 }
@@ -136,7 +136,7 @@ export class Unwritten {
       this.#weigh(entry, bytesOf(entry.written, after));
       return [entry, after] as const;
     });
-    const trims = ranges.flatMap(bySegment).map((range) => {
+    const trims = fromStart(ranges.flatMap(bySegment), changes).map((range) => {
       const partition = this.#partitionOf('task', { ...range, id: range.from });
       const trim: Trim = { range, time: null, missedBy: null };
       partition.trims.push(trim);
@@ -160,16 +160,16 @@ export class Unwritten {
     }
     const trims = commits.flatMap((commit) => commit.trims);
     const writes: Write[] = trims.map(([, { range }]) => ({ kind: 'trimmed', range, time: time - 1 }));
-    for (const [entry, after] of states) {
-      const { table, key, durable } = entry;
-      if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, durable, after), time });
-      else if (durable !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time: time - 1 });
-    }
+    for (const [entry, after] of states)
+      addWrites(writes, entry, entry.durable, after, after === null ? time - 1 : time);
     const moved = new Set<Partition>();
     for (const partitions of [this.#dirty, this.#writing]) {
       for (const [partition, first] of partitions) if (first <= overwritten) moved.add(partition);
     }
-    for (const partition of moved) writes.push(...unwrittenOf(partition).writes);
+    // A write that is under way may or may not arrive. So the record has that write, and the changes after it.
+    for (const partition of moved) {
+      for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
+    }
     return { upTo: commits.at(-1)?.nth ?? this.#durableNth, states, trims, moved, writes };
   }
 
@@ -222,13 +222,13 @@ export class Unwritten {
     return false;
   }
 
-  /** @returns a function that tells whether the tables have everything that is durable now */
-  mark(): () => boolean {
-    const wanted = new Map<Partition, number>();
-    // A partition may have changed again since its write began. So it must be written once more.
-    for (const partition of this.#writing.keys()) wanted.set(partition, partition.writes + 1);
-    for (const partition of this.#dirty.keys()) wanted.set(partition, (wanted.get(partition) ?? partition.writes) + 1);
-    return () => [...wanted].every(([partition, writes]) => partition.writes >= writes);
+  /** The number of the oldest record with a change that the tables lack. Infinity: they have all. */
+  get oldestRecord(): number {
+    let oldest = Number.POSITIVE_INFINITY;
+    for (const partitions of [this.#dirty, this.#writing]) {
+      for (const first of partitions.values()) oldest = Math.min(oldest, first);
+    }
+    return oldest;
   }
 
   get isEmpty(): boolean {
@@ -249,17 +249,15 @@ export class Unwritten {
   }
 
   /** @param write writes changes of one partition to the tables */
-  async write(
-    partition: Partition,
-    write: (writes: readonly Write[], states: readonly (readonly [Entry, Row | null])[]) => Promise<void>,
-  ): Promise<void> {
+  async write(partition: Partition, write: (writes: readonly Write[]) => Promise<void>): Promise<void> {
     this.#writing.set(partition, this.#dirty.get(partition)!);
     this.#dirty.delete(partition);
     const { writes, states, trims } = unwrittenOf(partition);
-    await write(writes, states);
+    partition.writing = { writes, states };
+    await write(writes);
     for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#readNth];
     for (const trim of trims) trim.missedBy = this.#readNth;
-    partition.writes++;
+    partition.writing = null;
     this.#writing.delete(partition);
     this.#lingering.push({ since: this.#readNth, partition });
     this.#letGo();
@@ -294,7 +292,7 @@ export class Unwritten {
     const name = partitionName(table, key);
     const known = this.#partitions.get(name);
     if (known !== undefined) return known;
-    const partition: Partition = { name, entries: new Map(), trims: [], writes: 0, dirtyAt: 0 };
+    const partition: Partition = { name, entries: new Map(), trims: [], writing: null, dirtyAt: 0 };
     this.#partitions.set(name, partition);
     return partition;
   }
@@ -344,20 +342,44 @@ function bytesOf(before: Row | null, after: Row | null): number {
   return bytes;
 }
 
-/** The changes that the tables lack in a partition, and the state of each row after them. */
-function unwrittenOf({ entries, trims }: Partition) {
+/** Adds the writes that bring a row, and its pointer, from one state to another. */
+function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row | null, time: number): void {
+  const { table, key } = entry;
+  if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
+  else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
+  const pointer = table === 'log' ? pointerOf(before as LogRow | null, after as LogRow | null, time) : null;
+  if (pointer !== null) writes.push(pointer);
+}
+
+/** The changes that the tables lack in a partition after the write under way, and the state of each row after them. */
+function unwrittenOf({ entries, trims, writing }: Partition) {
   const writes: Write[] = [];
-  const states: (readonly [Entry, Row | null])[] = [];
+  const states = new Map<Entry, Row | null>();
   const late = trims.filter(({ time, missedBy }) => time !== null && missedBy === null);
   for (const { range, time } of late) writes.push({ kind: 'trimmed', range, time: time! });
   for (const entry of entries.values()) {
-    const { table, key, durable, written, time } = entry;
-    if (durable === written) continue;
-    states.push([entry, durable]);
-    if (durable === null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
-    else writes.push({ kind: 'row', table, cells: cellsOf(entry, written, durable), time });
+    const before = writing?.states.has(entry) ? writing.states.get(entry)! : entry.written;
+    if (entry.durable === before) continue;
+    states.set(entry, entry.durable);
+    addWrites(writes, entry, before, entry.durable, entry.time);
   }
   return { writes, states, trims: late };
+}
+
+/**
+ * Extends each range to the start of its segment, if the commit says that the log has no rows there. Then the range
+ * replaces the earlier deletions, and the partition keeps one tombstone for each log.
+ */
+function fromStart(ranges: readonly TrimmedRange[], changes: readonly Change[]): readonly TrimmedRange[] {
+  if (ranges.length === 0) return ranges;
+  const trimmed = new Map<string, number>();
+  for (const { table, after } of changes) {
+    if (table === 'log' && after !== null) trimmed.set(`${after.tier}/${after.topic}`, after.trimmed);
+  }
+  return ranges.map((range) => {
+    const isFront = range.to <= (trimmed.get(`${range.tier}/${range.topic}`) ?? 0);
+    return isFront ? { ...range, from: range.from - (range.from % SEGMENT_SIZE) } : range;
+  });
 }
 
 export function isWithin({ tier, from, to }: TrimmedRange, { table, key }: Pick<Entry, 'table' | 'key'>): boolean {

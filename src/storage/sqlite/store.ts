@@ -233,6 +233,10 @@ export class SqliteStore implements ScannedStore, Writes {
     });
   }
 
+  reindex(): Promise<void> {
+    return this.#do(() => void this.#db.exec('REINDEX log_active'));
+  }
+
   logsOfTasks(): AsyncIterable<KeyOf<'log'>> {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);
   }

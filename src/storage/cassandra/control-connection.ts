@@ -1,0 +1,36 @@
+/**
+ * Works around a bug in cassandra-driver 4.10 that ends the process.
+ *
+ * If the control connection reconnects through the contact points, the driver registers its health listeners twice: in
+ * `_initializeConnection`, and again in `_refresh`. The next failure then starts two refreshes. Each sets `connection` and
+ * `host` to null while the other uses them. The TypeError is an unhandled rejection, because a timer started the refresh.
+ */
+import type { Client } from 'cassandra-driver';
+
+interface ControlConnection {
+  /** @param hosts present if a running refresh calls itself to try the next host */
+  _refresh(hosts?: unknown): Promise<void>;
+}
+
+const RETRY_MS = 500;
+
+/** Makes the refreshes of the control connection run one at a time, and repeats a refresh that throws. */
+export function serializeRefreshes(client: Client, failed: (error: unknown) => void): void {
+  const control = (client as unknown as { readonly controlConnection: ControlConnection }).controlConnection;
+  const refresh = control._refresh.bind(control);
+  let [isRunning, isWanted] = [false, false];
+  control._refresh = async (hosts) => {
+    if (hosts !== undefined) return refresh(hosts);
+    isWanted = true;
+    if (isRunning) return;
+    isRunning = true;
+    while (isWanted) {
+      isWanted = false;
+      await refresh().catch((error: unknown) => {
+        failed(error);
+        setTimeout(() => void control._refresh(), RETRY_MS).unref();
+      });
+    }
+    isRunning = false;
+  };
+}

@@ -1,0 +1,109 @@
+/** Reads and writes between the journal and the tables: races, tombstones, old records, and the end of a server. */
+import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { openQueue } from '../../../src/index.ts';
+import { readJournal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
+import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
+import { joinKeyspace, openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import type { Change } from '../../../src/storage/store.ts';
+import { delayed, message, put, task } from '../../storage/rows.ts';
+import { testDatabase } from '../../support/cassandra/database.ts';
+
+const database = await testDatabase();
+
+describe.skipIf(database === null)('the tables behind the journal', () => {
+  const address = database?.newAddress('replication=1') ?? '';
+  afterAll(() => database?.drop(address));
+
+  async function joined() {
+    const keyspace = await openKeyspace({ address });
+    const store = await joinKeyspace(keyspace);
+    onTestFinished(() => store.close().then(keyspace.close));
+    // A scan first waits until the tables have all rows.
+    return { keyspace, store, written: () => store.scan('apiKey', null, 1) };
+  }
+
+  it('return a row that leaves memory during the read', async () => {
+    const { keyspace, store, written } = await joined();
+    const find = keyspace.tables.find.bind(keyspace.tables);
+    const gates: (() => void)[] = [];
+    keyspace.tables.find = async (table, keys) => {
+      if (gates.length < 2) await new Promise<void>((resolve) => gates.push(resolve));
+      return find(table, keys);
+    };
+    const row = message('mknown');
+    await store.commit([put('message', null, row)], []);
+    const older = store.read('message', [message('mother')]);
+    await written();
+    const newer = store.read('message', [row, message('mnew')]);
+    gates[0]!();
+    await older;
+    gates[1]!();
+    expect(await newer).toEqual([row, null]);
+  });
+
+  it('are not written again from records that they already have', async () => {
+    const { keyspace, store, written } = await joined();
+    const replayed = async () => (await readJournal(keyspace.cluster, store.shardTable.name)).writes;
+    await store.commit([put('message', null, message('mold'))], []);
+    await written();
+    await store.commit([put('message', null, message('mnew'))], []);
+    expect(await replayed()).toMatchObject([{ cells: { key: 'mnew' } }]);
+    await written();
+    await store.commit([], []);
+    expect(await replayed()).toEqual([]);
+  });
+
+  it('have all rows when a store closes, also with writes under way, and no batch draws a warning', async () => {
+    const { keyspace, store } = await joined();
+    const { cluster } = keyspace;
+    const write = cluster.write.bind(cluster);
+    const warnings: string[] = [];
+    const client = await database!.connect();
+    onTestFinished(() => client.shutdown());
+    cluster.write = async (statements) => {
+      const batch = statements.map(({ query, params }) => ({ query, params: [...params] }));
+      warnings.push(...((await client.batch(batch, { prepare: true, logged: false })).info.warnings ?? []));
+      await write(statements);
+    };
+    const rows = Array.from({ length: 300 }, (_, nth) => task(`b/${nth}`, 0, { payload: `"${'é'.repeat(nth * 30)}"` }));
+    await store.commit(
+      rows.map((row) => put('task', null, row)),
+      [],
+    );
+    const scanning = store.scan('apiKey', null, 1);
+    await store.close();
+    await scanning;
+    expect(await readRevisions(cluster, [store.shardTable.name])).toEqual(new Map());
+    expect(await keyspace.tables.find('task', rows)).toHaveLength(rows.length);
+    expect(warnings).toEqual([]);
+  });
+
+  it('can be read after more deletions than Cassandra allows tombstones in a read', async () => {
+    const store = await openCassandraStore({ address });
+    const dueAt = Date.now() + 86_400_000;
+    const gone = (nth: number): Change => {
+      const before = { ...delayed('remind'), dueAt, uid: String(nth).padStart(26, '0') };
+      return { table: 'delayed', before, after: null };
+    };
+    for (let at = 0; at < 52_000; at += 2_000) {
+      await store.commit(
+        Array.from({ length: 2_000 }, (_, nth) => gone(at + nth)),
+        [],
+      );
+      await store.scan('apiKey', null, 1);
+    }
+    expect(await store.readRange('delayed', { topic: 'remind', dueAt: 0, uid: '' }, 500)).toEqual([]);
+    for await (const { topic } of store.logsOfTasks()) expect(topic).not.toBe('remind');
+    await store.close();
+
+    const queue = await openQueue({ store: address });
+    onTestFinished(() => queue.stop());
+    await queue.enqueue('remind', [
+      { payload: 'soon', delayMs: 500 },
+      { payload: 'last', runAt: dueAt + 1 },
+    ]);
+    expect(await queue.lease({ topics: ['remind'], waitMs: 20_000 })).toMatchObject([{ payload: 'soon' }]);
+    await queue.purge('remind');
+    await vi.waitFor(async () => expect((await queue.topic('remind')).counts.delayed).toBe(0));
+  }, 300_000);
+});
