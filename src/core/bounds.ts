@@ -27,6 +27,8 @@ export const LEASE_TASKS = 1_000;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
 export const PAGE_TASKS = 1_000;
+/** A redrive names at most this many of the dead letters that it has refused. */
+export const REFUSALS_SHOWN = 1_000;
 export const WAIT_MS = 60_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
@@ -105,7 +107,8 @@ export const SETTING_BOUNDS = {
   rateTasks: { min: 1, max: 1_000_000 },
   ratePerMs: { min: 1, max: DAY_MS },
   rateBurst: { min: 1, max: 1_000_000 },
-  blockedUntil: { min: 0, max: Number.MAX_SAFE_INTEGER },
+  // The dates of some languages end with the year 9999.
+  blockedUntil: { min: 0, max: Date.UTC(9999, 11, 31) },
   retentionMs: { min: SHORTEST_RETENTION_MS, max: LONGEST_MS },
   deadRetentionMs: { min: SHORTEST_RETENTION_MS, max: LONGEST_MS },
   dedupWindowMs: { min: 0, max: LONGEST_MS },

@@ -16,6 +16,7 @@ import type { Counters } from './counters.ts';
 import type { Folder } from './folders.ts';
 import type { HeldTable } from './held.ts';
 import { KeyLeases } from './key-leases.ts';
+import { Leases } from './leases.ts';
 import { Ring } from './ring.ts';
 import { type Follower, type State, taskIn } from './state.ts';
 import { isOpen, isSettled, isUntouched, type Log, type Topic, taskBytes } from './topics.ts';
@@ -83,6 +84,7 @@ export class Following implements Follower {
   readonly trimming: Trimming;
   readonly workers = new Workers();
   readonly keyLeases = new KeyLeases();
+  readonly leases = new Leases();
   /** By topic. */
   readonly runs = new Map<string, DelayedRun>();
   /** How often a lease has taken tasks from a log. */
@@ -198,6 +200,7 @@ export class Following implements Follower {
       log.open ??= new Set();
       log.open.add(row.id);
       this.keyLeases.count(row, 1);
+      this.leases.follow(log, null, row);
       if (row.status === 'ready' && row.dueAt === null) log.giveAgain(row);
       this.arm(log, row);
     }
@@ -214,6 +217,7 @@ export class Following implements Follower {
 
   /** Another server decides about the topic from now on. */
   end(topic: Topic): void {
+    this.leases.end(topic);
     this.ring.delete(topic);
     const counts = topic.counts();
     if (counts.leased > 0) this.keyLeases.forget(topic.name);
@@ -252,6 +256,7 @@ export class Following implements Follower {
       else if (before?.status === 'leased') log.settledAt = row.changedAt;
     }
     moveCursors(log, before, after);
+    this.leases.follow(log, before, after);
     this.trimming.mark(log, row.changedAt);
     this.#touch(topic);
     const isOver = after !== null && after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER);

@@ -15,28 +15,35 @@ interface Shared {
   next: Promise<unknown> | null;
 }
 
-/** Shares looks at very many topics. One look runs at a time, and callers with the same question share its result. */
+/**
+ * Shares looks at very many topics. Callers with the same question share a result. One look runs at a time for each tenant,
+ * so a tenant with many questions delays only its own answers.
+ */
 export class Looks {
   readonly #monotonic: () => number;
   readonly #shared = new LRUCache<string, Shared>({ max: SHARED });
-  #queue: Promise<unknown> = Promise.resolve();
+  /** The last look of each tenant that has one under way. */
+  readonly #queues = new Map<string, Promise<unknown>>();
 
   constructor(monotonic: () => number) {
     this.#monotonic = monotonic;
   }
 
-  async share<T>(what: string, look: () => Promise<T>): Promise<T> {
+  /** @param only the prefixes of the tenant; null: the caller sees all topics */
+  async share<T>(question: string, look: () => Promise<T>, only: readonly string[] | null = null): Promise<T> {
+    const tenant = JSON.stringify(only);
+    const what = `${tenant}${question}`;
     const shared = this.#shared.get(what) ?? { last: null, next: null };
     this.#shared.set(what, shared);
     const { last } = shared;
     const age = last === null ? Number.POSITIVE_INFINITY : this.#monotonic() - last.at;
     if (last !== null && age < SHARE_FACTOR * last.tookMs) return last.found as T;
-    shared.next ??= this.#look(shared, look);
+    shared.next ??= this.#look(shared, look, tenant);
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : shared.next) as Promise<T>;
   }
 
-  #look(shared: Shared, look: () => Promise<unknown>): Promise<unknown> {
-    const next = this.#queue.then(async () => {
+  #look(shared: Shared, look: () => Promise<unknown>, tenant: string): Promise<unknown> {
+    const next = (this.#queues.get(tenant) ?? Promise.resolve()).then(async () => {
       try {
         const startedAt = this.#monotonic();
         const found = await look();
@@ -47,7 +54,10 @@ export class Looks {
         shared.next = null;
       }
     });
-    this.#queue = next.catch(() => {});
+    const over: Promise<unknown> = next
+      .catch(() => {})
+      .then(() => this.#queues.get(tenant) === over && this.#queues.delete(tenant));
+    this.#queues.set(tenant, over);
     return next;
   }
 }

@@ -14,12 +14,10 @@ import type {
   EnqueueResult,
   LeasedTask,
   LeaseRequest,
-  ListRequest,
   Queue,
   QueueStatus,
   Readiness,
   ServerInfo,
-  TaskInfo,
   TaskInput,
 } from '../queue/api.ts';
 import { Keyring, type KeyStore } from '../queue/keys.ts';
@@ -35,13 +33,14 @@ import { configure } from './commands/configure.ts';
 import { delayedDue, tasksDue, trimDue, waitingDue } from './commands/due.ts';
 import { enqueue } from './commands/enqueue.ts';
 import { letters } from './commands/letters.ts';
+import { tasks } from './commands/list.ts';
 import { finishPurge, forgetBelow, purge } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule.ts';
 import { armSchedules, deleteSchedule, fire, schedule, schedules, setSchedule } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
 import { survey } from './commands/survey.ts';
-import { task, taskByMessageId, tasks } from './commands/task.ts';
+import { task, taskByMessageId } from './commands/task.ts';
 import { busiest, cursors, topic, topics } from './commands/topics.ts';
 import { leaseOrWait, untilReady } from './commands/wait.ts';
 import { why } from './commands/why.ts';
@@ -50,7 +49,7 @@ import { readLarge } from './content.ts';
 import { Engine, type Surroundings } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
 import { Signals } from './signals.ts';
-import { taskIdOf } from './task-id.ts';
+import { placeIdOf } from './task-id.ts';
 
 /** The delay before background work that has failed is tried again. */
 const AGAIN_MS = 500;
@@ -84,7 +83,7 @@ export class EngineQueue implements Queue {
       // A message id may be confidential, so the log names the task by its place.
       failed: (task, isLost) =>
         warn(
-          { topic: task.topic, id: taskIdOf({ ...task, messageId: null }), worker: task.worker, attempt: task.attempt },
+          { topic: task.topic, id: placeIdOf(task), worker: task.worker, attempt: task.attempt },
           isLost ? 'took back a task, because the lease of its worker ran out' : 'failed attempt, reported by a worker',
         ),
       changed: (topic) => {
@@ -217,28 +216,13 @@ export class EngineQueue implements Queue {
     this.#run(async () => {
       const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
       const [uid, look] = [String(id).slice(0, 26), () => task(this.#engine, name, id)];
-      return this.#whole(await this.#signals.until(uid, ms, signal, look, ({ settledAt }) => settledAt !== null));
+      return this.#signals.until(uid, ms, signal, look, ({ settledAt }) => settledAt !== null);
     });
 
-  taskByMessageId: Queue['taskByMessageId'] = (name, messageId) =>
-    this.#run(async () => this.#whole(await taskByMessageId(this.#engine, name, messageId)));
-
-  tasks(name: string, request: ListRequest = {}) {
-    return this.#run(async () => {
-      const page = await tasks(this.#engine, name, request);
-      return { ...page, tasks: await readLarge(this.#engine.store, page.tasks) };
-    });
-  }
-
-  cancel: Queue['cancel'] = (name, id, reason) =>
-    this.#run(async () => this.#whole(await cancel(this.#engine, name, id, reason)));
-  reschedule: Queue['reschedule'] = (name, id, change) =>
-    this.#run(async () => this.#whole(await reschedule(this.#engine, name, id, change)));
-
-  /** A task with its payload and result, also if they stand apart. */
-  async #whole(task: TaskInfo): Promise<TaskInfo> {
-    return (await readLarge(this.#engine.store, [task]))[0]!;
-  }
+  taskByMessageId: Queue['taskByMessageId'] = (name, id) => this.#run(() => taskByMessageId(this.#engine, name, id));
+  tasks: Queue['tasks'] = (name, request = {}) => this.#run(() => tasks(this.#engine, name, request));
+  cancel: Queue['cancel'] = (name, id, reason) => this.#run(() => cancel(this.#engine, name, id, reason));
+  reschedule: Queue['reschedule'] = (name, id, change) => this.#run(() => reschedule(this.#engine, name, id, change));
 
   // ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -277,6 +261,7 @@ export class EngineQueue implements Queue {
   drained: Queue['drained'] = (name, { timeoutMs, signal } = {}) =>
     this.#run(() => {
       const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+      checkTopics(name);
       const isDrained = async (): Promise<boolean> => {
         if (!isPrefix(name)) return this.#engine.execute(() => this.#engine.state.topic(name).unsettled === 0);
         const { ready, delayed, leased } = (await topic(this.#engine, name)).counts;

@@ -1,4 +1,5 @@
 /** Finds the topics with the most tasks, the longest waits or the most failures, among all or below a prefix. */
+import { minimalPrefixes, narrowPrefix } from '../core/api-key.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { SURVEY_ORDERS, type SurveyOrder, type TopicCounts, type TopicFolder } from '../queue/api.ts';
 import { Best } from './best.ts';
@@ -20,13 +21,15 @@ export interface Ranking {
 
 /** @param only the topics that the caller may see begin with one of these; null: all */
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
-  engine.looks.share(JSON.stringify([prefix, only]), () => rankAll(engine, prefix, only));
+  engine.looks.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
 async function rankAll(
   { survey, env, following }: Engine,
   prefix: string,
   only: readonly string[] | null,
 ): Promise<Ranking> {
+  // Short looks would otherwise follow each other without a turn of the event loop.
+  await survey.pause();
   const first = SURVEY_ORDERS.map((order) => ({ order, rankOf: RANKS[order], best: new Best<Topic>(RANKED) }));
   const folders = new Best<TopicFolder>(FOLDERS);
   const sum = emptyFolder('');
@@ -37,9 +40,8 @@ async function rankAll(
   const areWorkersThere = following.workers.inOrder(env.now());
   /** Other topics only wait for their turn. */
   const isStuck = (topic: Topic): boolean => topic.gate(env).allowed === 0 || !areWorkersThere(topic.name);
-  await survey.each((topic) => {
+  const visit = (topic: Topic): void => {
     const { name } = topic;
-    if (only !== null && !only.some((one) => name.startsWith(one))) return;
     look(topic, seen);
     if (seen.readySince < since) since = seen.readySince;
     addTo(sum, seen);
@@ -52,7 +54,10 @@ async function rankAll(
       folder = emptyFolder(name.slice(0, name.indexOf('/', prefix.length) + 1));
     }
     if (folder.prefix !== '') addTo(folder, seen);
-  }, prefix);
+  };
+  // A tenant's look does not pass the topics of other tenants.
+  for (const begin of only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix)))
+    await survey.each(visit, begin);
   if (folder.topics > 0) folders.add(folder, folder.topics);
   if (prefix === '' && only === null) survey.noteReadySince(since);
   const { topics: count, counts } = sum;

@@ -23,6 +23,8 @@ export class Survey {
   readonly #env: Turns;
   /** Since when the ready task has waited that waits longest, as of the last look; null: none is ready. */
   #readySince: number | null = null;
+  /** The pause that ends last. */
+  #lastPause: Promise<unknown> = Promise.resolve();
 
   constructor(state: State, following: Following, env: Turns) {
     this.#state = state;
@@ -60,7 +62,6 @@ export class Survey {
 
   /** Looks at the topics whose names begin with a text, in the order of their names. */
   async each(look: (topic: Topic) => void, begin = ''): Promise<void> {
-    const { soon, monotonic } = this.#env;
     for (let [from, slice] = [begin, SLICE.min]; ; ) {
       let looked = 0;
       for (const topic of this.#state.topics.from(from)) {
@@ -72,10 +73,24 @@ export class Survey {
         if (this.#state.isActive(topic)) look(topic);
       }
       if (looked <= slice) return;
+      slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause()) * TOPICS_PER_BUSY_MS)));
+    }
+  }
+
+  /**
+   * Waits between two steps of a long read. Each turn of the event loop ends one pause, so many long reads together delay
+   * other calls no more than one does.
+   * @returns how long the last turn took, in milliseconds
+   */
+  pause(): Promise<number> {
+    const { soon, monotonic } = this.#env;
+    const pause = this.#lastPause.then(async () => {
       const pausedAt = monotonic();
       await new Promise<void>((goOn) => soon(goOn));
-      slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((monotonic() - pausedAt) * TOPICS_PER_BUSY_MS)));
-    }
+      return monotonic() - pausedAt;
+    });
+    this.#lastPause = pause;
+    return pause;
   }
 
   /** The first topics behind a name that begin with a text. */

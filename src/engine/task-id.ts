@@ -21,7 +21,10 @@ export function parsePlace(text: string): Place | null {
  * `UID.PLACE` with the place in which it was enqueued.
  */
 export const taskIdOf = (task: AnyTask): string =>
-  task.messageId !== null ? idWithMessage(task.uid, task.messageId) : (task.taskId ?? `${task.uid}.${placeOf(task)}`);
+  task.messageId !== null ? idWithMessage(task.uid, task.messageId) : placeIdOf(task);
+
+/** An id that finds the task too, and does not reveal its message id. */
+export const placeIdOf = (task: AnyTask): string => task.taskId ?? `${task.uid}.${placeOf(task)}`;
 
 export const idWithMessage = (uid: string, messageId: string): string =>
   `${uid}~${Buffer.from(messageId, 'utf8').toString('base64url')}`;

@@ -4,18 +4,23 @@ import { DEAD_TIER } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { dedupWindowOf, messageIdKey, uidKey } from '../core/message.ts';
 import { tierOf } from '../core/priority.ts';
+import type { TaskState } from '../queue/api.ts';
 import type { DelayedRow, KeyOf, MessageRow, Task, TaskRow, TaskStatus } from '../storage/tables.ts';
 import { changed, type State, successor } from './state.ts';
-import { type AnyTask, parsePlace, parseTaskId, placeOf, taskIdOf } from './task-id.ts';
+import { type AnyTask, parsePlace, parseTaskId, placeIdOf, placeOf } from './task-id.ts';
 import type { Log, Topic } from './topics.ts';
 
 /** Long work changes this many tasks in one decision. Other calls go on in between. */
 export const STEP = 200;
 
-/** The keys of the tasks that a log may have open or waiting now, in steps. */
-export function* stepsOf({ topic, tier, completion, nextId }: Log): Generator<readonly KeyOf<'task'>[]> {
-  for (let at = completion; at < nextId; at += STEP) {
-    yield Array.from({ length: Math.min(STEP, nextId - at) }, (_, nth) => ({ topic: topic.name, tier, id: at + nth }));
+/** The keys of the tasks of a log that may be unsettled now, in steps. It skips the settled tasks between the cursors. */
+export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
+  const { topic, tier, scan, nextId } = log;
+  const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
+  const open = [...(log.open ?? [])];
+  for (let at = 0; at < open.length; at += STEP) yield open.slice(at, at + STEP).map(keyOf);
+  for (let at = scan; at < nextId; at += STEP) {
+    yield Array.from({ length: Math.min(STEP, nextId - at) }, (_, nth) => keyOf(at + nth));
   }
 }
 
@@ -91,14 +96,14 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  const taskId = task.messageId === null ? taskIdOf(task) : null;
+  // The server's log names a failed task by its place, even if it has a message id. That name must find the task too.
+  const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
+  const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
   const placed = place(state, topic, content, to);
-  const pointer = pointerOf(state, task);
-  if (pointer === null && task.messageId === null) {
-    const row = { topic: task.topic, key: uidKey(task.uid), uid: task.uid, place: placeOf(placed) };
-    state.put('message', null, { ...row, version: 1, settledAt: null, keepUntil: null, generation: 0 });
-  } else if (pointer !== null) state.put('message', pointer, changed(pointer, { place: placeOf(placed) }));
+  const pointers = pointersOf(state, task);
+  for (const pointer of pointers) state.put('message', pointer, changed(pointer, { place: placeOf(placed) }));
+  if (taskId !== null && task.taskId === null && !pointers.some(isByUid)) pointByUid(state, placed, null);
   if (isDelayed(task)) state.put('delayed', task, null);
   else {
     const ended = changed<TaskRow>(task, {
@@ -144,7 +149,7 @@ export function end(
   ended.dueAt = null;
   ended.changedAt = now;
   ended.keepUntil = now + retentionMs;
-  settlePointer(state, ended, now);
+  settlePointers(state, ended, now);
   state.put('task', row, ended);
   return ended;
 }
@@ -156,7 +161,7 @@ export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
 export function bury(state: State, task: TaskRow, patch: Partial<Content>, now: number, byHolder = false): void {
   const keepUntil = now + state.topic(task.topic).settings.deadRetentionMs;
   const dead = move(state, task, { tier: DEAD_TIER }, { ...patch, keepUntil }, now, byHolder);
-  settlePointer(state, dead, now);
+  settlePointers(state, dead, now);
 }
 
 /** The tier in which the topic puts a task of this priority. With buckets, the tiers take turns. */
@@ -167,21 +172,39 @@ export const tierIn = (topic: Topic, priority: number): number =>
     topic.settings.buckets === null ? 0 : topic.logs.reduce((sum, { nextId }) => sum + nextId, 0),
   );
 
-/** The row by which a task is found. Null: it has none, or it was settled before another task took its message id. */
-export function pointerOf(state: State, { topic, uid, messageId, taskId }: AnyTask): MessageRow | null {
-  if (messageId === null && taskId === null) return null;
+/**
+ * The rows by which a task is found. The row of its message id leads to it until another task takes that id. The row of its
+ * uid leads to it from then on, or since it left the place that one of its ids names.
+ */
+export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
+  if (messageId === null && taskId === null) return [];
   const row = messageId === null ? null : state.get('message', { topic, key: messageIdKey(messageId) });
-  return row?.uid === uid ? row : state.get('message', { topic, key: uidKey(uid) });
+  const own = row?.uid === uid ? [row] : [];
+  if (own.length > 0 && taskId === null) return own;
+  return [...own, ...state.all('message', [{ topic, key: uidKey(uid) }])];
 }
 
-function settlePointer(state: State, task: AnyTask, now: number): void {
-  const pointer = pointerOf(state, task);
-  if (pointer === null) return;
+export const isByUid = ({ key, uid }: MessageRow): boolean => key === uidKey(uid);
+
+/** Adds the row that finds a task by its uid. */
+export function pointByUid(state: State, task: AnyTask, settledAt: number | null): void {
+  const { topic, uid } = task;
+  const keepUntil = settledAt === null ? null : task.keepUntil;
+  const row = { topic, key: uidKey(uid), uid, place: placeOf(task), version: 1, settledAt, keepUntil, generation: 0 };
+  state.put('message', null, row);
+}
+
+function settlePointers(state: State, task: AnyTask, now: number): void {
   const { settings } = state.topic(task.topic);
-  const windowMs = pointer.key === uidKey(task.uid) ? 0 : dedupWindowOf(task.messageId!, settings);
-  const keepUntil =
-    windowMs === null ? null : Math.max(now + Math.max(windowMs, settings.retentionMs), task.keepUntil ?? 0);
-  state.put('message', pointer, changed(pointer, { settledAt: now, keepUntil }));
+  // A dead letter that expires is kept for the retention after that.
+  const foundUntil = task.keepUntil! + (task.status === 'ready' ? settings.retentionMs : 0);
+  for (const pointer of pointersOf(state, task)) {
+    // The dedup window of a dead letter began when the task died. Its end does not start another one.
+    const settledAt = pointer.settledAt ?? now;
+    const windowMs = isByUid(pointer) ? 0 : dedupWindowOf(task.messageId!, settings);
+    const keepUntil = windowMs === null ? null : Math.max(settledAt + windowMs, foundUntil);
+    state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
+  }
 }
 
 /** The task of this id where it stands now. @throws QueueError `task-not-found` */
@@ -214,6 +237,15 @@ function at(
       ? state.get('task', { topic: name, ...place })
       : state.get('delayed', { topic: name, dueAt: place.dueAt, uid });
   return row?.uid === uid ? row : null;
+}
+
+/** The state that callers see. A purge or a time to live ends a task before the engine has changed its row. */
+export function stateOf(topic: Topic, task: AnyTask, now: number): TaskState {
+  if (task.status !== 'ready') return task.status === 'moved' ? 'ready' : task.status;
+  if (task.era < topic.era) return 'cancelled';
+  if (!isDelayed(task) && task.tier === DEAD_TIER) return 'dead';
+  if (task.expiresAt !== null && task.expiresAt <= now) return 'expired';
+  return task.dueAt !== null ? 'delayed' : 'ready';
 }
 
 /** Whether the retention of a task is over. */

@@ -283,8 +283,9 @@ export class Topic {
 
   private limitState(clock: Clock): LimitState {
     if (this.#limits !== null) return this.#limits;
+    // A stored time lies in the future if the clock was ahead then. The event itself is in the past.
     const last = (times: readonly (number | null)[]): number =>
-      Math.max(...times.map((at) => (at === null ? Number.NEGATIVE_INFINITY : at - clock.now() + clock.monotonic())));
+      Math.min(0, Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)) - clock.now()) + clock.monotonic();
     const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));
     const lastSettledAt = last(this.logs.map(({ settledAt }) => settledAt));
     // How full the bucket of the rate was is not known. It was not below empty, so this never gives too much.
@@ -309,5 +310,7 @@ export const isOpen = (row: TaskRow): boolean =>
 /** Bytes that a task takes of its topic's quota. */
 export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' | 'history'>): number {
   const { payload, metadata, messageId, history } = task;
-  return 120 + contentBytes(payload) + (metadata?.length ?? 0) + (messageId?.length ?? 0) + (history?.length ?? 0);
+  return 120 + contentBytes(payload) + textBytes(metadata) + textBytes(messageId) + textBytes(history);
 }
+
+const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));

@@ -37,7 +37,8 @@ export interface TaskInput {
   readonly maxAttempts?: number;
   /**
    * What happens when the message id is known. `keep`, the default, leaves its task as it is. `again` makes a new task if
-   * the old one is settled. `replace` changes payload and priority if the task still waits; the answer says whether it did.
+   * the old one is settled. `replace` changes payload, metadata, priority and `ttlMs` if the task still waits; the answer says
+   * whether it did.
    */
   readonly onDuplicate?: OnDuplicate;
 }
@@ -428,7 +429,7 @@ export interface RedriveRequest {
 
 export interface RedriveResult {
   readonly redriven: number;
-  /** Tasks that stay where they are: another task has taken over their message id, or they are no dead letters. */
+  /** The first 1,000 tasks that stay: another task has their message id, their `ttlMs` is over, or they are not dead. */
   readonly refused: readonly { readonly id: string; readonly code: string; readonly detail: string }[];
 }
 

@@ -110,7 +110,9 @@ export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Pa
     next[name] = RULES[name as keyof typeof RULES](value, `/${name}`);
   }
   const result = { ...settings, ...(next as Partial<TopicSettings>) };
-  if (result.bands && result.buckets) {
+  // Settings of a prefix can come to disagree with those of a topic. That must not prevent other changes, such as a pause.
+  const sets = (...names: readonly (keyof TopicSettings)[]): boolean => names.some((name) => next[name] !== undefined);
+  if (sets('bands', 'buckets') && result.bands && result.buckets) {
     throw invalid(
       '/buckets',
       result.buckets,
@@ -118,7 +120,7 @@ export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Pa
       '{"bands": null, "buckets": 4}',
     );
   }
-  if (result.ordered && result.buckets) {
+  if (sets('ordered', 'buckets') && result.ordered && result.buckets) {
     throw invalid(
       '/buckets',
       result.buckets,
@@ -126,7 +128,7 @@ export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Pa
       '{"ordered": false, "buckets": 4}',
     );
   }
-  if (result.maxBackoffMs < result.backoffMs) {
+  if (sets('backoffMs', 'maxBackoffMs') && result.maxBackoffMs < result.backoffMs) {
     throw invalid(
       '/maxBackoffMs',
       result.maxBackoffMs,

@@ -145,14 +145,15 @@ function eventLoopYielder(): () => Promise<void> | null {
 
 /**
  * A clock that follows the machine's clock, but never goes back. It accepts a jump only after ten seconds. So a clock that is
- * wrong for a moment ends no lease.
+ * wrong for a moment ends no lease. If the machine's clock is set back, this one runs at half speed until they agree. If it
+ * stood still instead, no lease would run out and no retry would be due meanwhile.
  *
  * @param wall the machine's clock, in milliseconds since 1970
  * @param monotonic milliseconds since an arbitrary moment
  */
 export function steadyClock(wall: () => number, monotonic: () => number): () => number {
   let offset = wall() - monotonic();
-  let last = 0;
+  let [last, lastElapsed] = [0, monotonic()];
   let jumpSeenAt: number | null = null;
   return () => {
     const elapsed = monotonic();
@@ -166,7 +167,8 @@ export function steadyClock(wall: () => number, monotonic: () => number): () => 
       offset += drift;
       jumpSeenAt = null;
     }
-    last = Math.max(last, Math.floor(elapsed + offset));
-    return last;
+    last = Math.max(last + (elapsed - lastElapsed) / 2, elapsed + offset);
+    lastElapsed = elapsed;
+    return Math.floor(last);
   };
 }

@@ -54,9 +54,7 @@ export function checkTask(
   if (fault) throw invalid(`${path}/priority`, priority, fault, String(defaultPriority(settings)));
   const dueAt = checkDue(input, now, path);
   const ttlMs = optionalInteger(input.ttlMs, `${path}/ttlMs`, 1, DELAY_MS.max);
-  if (ttlMs !== null && dueAt !== null && dueAt >= now + ttlMs) {
-    throw invalid(`${path}/ttlMs`, ttlMs, `longer than the delay (${dueAt - now} ms)`, String(dueAt - now + 60_000));
-  }
+  if (ttlMs !== null && dueAt !== null && dueAt >= now + ttlMs) throw ttlTooShort(path, ttlMs, dueAt - now);
   return {
     payload: encodePayload(input.payload, `${path}/payload`, maxBytes),
     metadata: encodeMetadata(input.metadata, `${path}/metadata`),
@@ -68,6 +66,10 @@ export function checkTask(
     onDuplicate: checkOnDuplicate(input.onDuplicate, `${path}/onDuplicate`),
   };
 }
+
+/** The task would expire before it is due. */
+export const ttlTooShort = (path: string, ttlMs: number, delayMs: number): QueueError =>
+  invalid(`${path}/ttlMs`, ttlMs, `longer than the delay (${delayMs} ms)`, String(delayMs + 60_000));
 
 /** When a task is due, from `delayMs` or `runAt`. Null: neither is set. */
 export function checkDue(

@@ -51,7 +51,7 @@ export interface Task extends Versioned {
   readonly keepUntil: number | null;
   /** Why the task ended or moved. */
   readonly reason: string | null;
-  /** The id that callers know, if the task was first enqueued in another log. */
+  /** The id that names an earlier place of the task, if callers or the server's log may know it. */
   readonly taskId: string | null;
   /** A JSON object of strings. */
   readonly metadata: string | null;
@@ -146,13 +146,13 @@ export interface ContentRow extends Versioned {
   readonly value: Content;
 }
 
-/** The reference to a large value: `#` and its length. JSON text never begins with `#`. */
-export const apart = (length: number): string => `#${length}`;
+/** The reference to a large value: `#` and its size in bytes. JSON text never begins with `#`. */
+export const apart = (value: Content): string => `#${contentBytes(value)}`;
 export const isApart = (content: Content | null): boolean => typeof content === 'string' && content.startsWith('#');
 
-/** The size of a value, also if there is only a reference to it. */
+/** The size of a value in bytes, also if there is only a reference to it. Text counts as UTF-8. */
 export const contentBytes = (content: Content | null): number =>
-  content === null ? 0 : isApart(content) ? Number((content as string).slice(1)) : content.length;
+  content === null ? 0 : isApart(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);
 
 /** A topic that has its own settings, or was purged. */
 export interface TopicRow extends Versioned {

@@ -49,6 +49,19 @@ describe('the steady clock', () => {
     expect(now()).toBeGreaterThanOrEqual(1_000_000);
   });
 
+  it('goes on at half speed after the machine’s clock was set back, until they agree', () => {
+    const now = clock();
+    now();
+    at.wall -= 3_600_000;
+    now();
+    pass(11_000);
+    const before = now();
+    pass(60_000);
+    expect(now()).toBe(before + 30_000);
+    pass(7_200_000);
+    expect(now()).toBe(at.wall);
+  });
+
   it('believes a jump only once it has lasted', () => {
     const now = clock();
     now();

@@ -4,8 +4,8 @@ import { checkTopic } from '../../core/names.ts';
 import type { TaskInfo } from '../../queue/api.ts';
 import { checkReason } from '../../queue/validate.ts';
 import type { Engine } from '../engine.ts';
-import { end, find } from '../tasks.ts';
-import { describe, stateOf } from './task.ts';
+import { end, find, stateOf } from '../tasks.ts';
+import { describe } from './task.ts';
 
 /** @throws QueueError `task-not-found`, `task-settled` */
 export function cancel(engine: Engine, name: string, id: string, why: unknown): Promise<TaskInfo> {
@@ -18,6 +18,6 @@ export function cancel(engine: Engine, name: string, id: string, why: unknown): 
     const shown = stateOf(topic, task, now);
     if (shown === 'leased') topic.countSettlement(env);
     else if (shown !== 'ready' && shown !== 'delayed' && shown !== 'dead') throw new QueueError('task-settled');
-    return describe(topic, end(state, task, 'cancelled', { reason, leaseId: null }, now), now);
+    return describe(state, end(state, task, 'cancelled', { reason, leaseId: null }, now), now);
   });
 }

@@ -1,20 +1,20 @@
 /** Puts tasks into a topic. */
 import { ENQUEUE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey, uidKey } from '../../core/message.ts';
+import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../queue/api.ts';
-import { type CheckedTask, checkCount, checkTask } from '../../queue/validate.ts';
+import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../queue/validate.ts';
 import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state.ts';
-import { idWithMessage, placeOf, taskIdOf } from '../task-id.ts';
-import { follow, isDelayed, move, place, tierIn } from '../tasks.ts';
+import { type AnyTask, idWithMessage, placeOf, taskIdOf } from '../task-id.ts';
+import { end, expire, follow, isDelayed, isForgotten, move, place, pointByUid, stateOf, tierIn } from '../tasks.ts';
 import { type Topic, taskBytes } from '../topics.ts';
 
 const IDS_AHEAD = 32;
@@ -45,14 +45,15 @@ export async function enqueue(
     isStoreFull ??= engine.store.isFull();
     return forAll(tasks, (task, nth): EnqueueResult => {
       if (task instanceof QueueError) return refusal(task);
-      const owner =
-        task.messageId === null ? null : state.get('message', { topic: name, key: messageIdKey(task.messageId) });
+      const owner = ownerOf(engine, topic, task, now);
       if (owner !== null && ownsId(owner, task, topic, now)) {
         const { uid, settledAt } = owner;
         const known = { id: idWithMessage(uid, task.messageId!), deduplicated: true, settled: settledAt !== null };
-        return task.onDuplicate === 'replace'
-          ? { ...known, replaced: replace(engine, topic, owner, task, now) }
-          : known;
+        if (task.onDuplicate !== 'replace') return known;
+        const waiting = settledAt === null ? follow(state, topic, owner.key, uid) : null;
+        if (waiting?.status !== 'ready') return { ...known, replaced: false };
+        const fault = replace(engine, waiting, task, nth, isStoreFull!, now);
+        return fault === null ? { ...known, replaced: true } : refusal(fault);
       }
       const full = isStoreFull ? new QueueError('store-full') : fullness(topic, task);
       if (full !== null) return refusal(full);
@@ -137,8 +138,7 @@ function put(
     },
     dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt },
   );
-  // A purge has freed the id of a task that is not settled yet. From now on, that task is found by its uid.
-  if (owner?.settledAt === null) state.put('message', null, { ...owner, key: uidKey(owner.uid), version: 1 });
+  if (owner !== null) keepFindable(engine, topic, owner, now);
   if (messageId !== null) {
     state.put('message', owner, {
       topic: topic.name,
@@ -152,6 +152,26 @@ function put(
     });
   }
   return taskIdOf(placed);
+}
+
+/** The row of the task's message id. Null: the id is unknown. */
+function ownerOf({ state }: Engine, topic: Topic, { messageId, onDuplicate }: CheckedTask, now: number) {
+  if (messageId === null) return null;
+  const key = { topic: topic.name, key: messageIdKey(messageId) };
+  const row = state.get('message', key);
+  if (row?.settledAt !== null || onDuplicate === 'keep') return row;
+  // `again` and `replace` must not take a task for waiting that has expired or was purged, but whose row is not ended yet.
+  const task = follow(state, topic, row.key, row.uid);
+  const shown = task?.status === 'ready' ? stateOf(topic, task, now) : null;
+  if (shown === 'expired') expire(state, task!, now);
+  else if (shown === 'cancelled') end(state, task!, 'cancelled', { reason: 'purged' }, now);
+  return state.get('message', key);
+}
+
+/** Another task takes the message id. From now on, the earlier task is found by its uid for as long as it is kept. */
+function keepFindable({ state }: Engine, topic: Topic, owner: MessageRow, now: number): void {
+  const task = follow(state, topic, owner.key, owner.uid);
+  if (task !== null && task.taskId === null && !isForgotten(task, now)) pointByUid(state, task, owner.settledAt);
 }
 
 /** Whether the task that has the message id keeps it. */
@@ -168,19 +188,34 @@ function ownsId(
   return onDuplicate !== 'again' && (windowMs === null || now < settledAt + windowMs);
 }
 
-/** Gives a task that still waits another payload and priority. @returns whether it still waited */
-function replace(engine: Engine, topic: Topic, owner: MessageRow, task: CheckedTask, now: number): boolean {
-  const { state } = engine;
-  const known = follow(state, topic, owner.key, owner.uid);
-  const waits = known?.status === 'ready' && owner.settledAt === null && (known.expiresAt ?? now + 1) > now;
-  if (!waits) return false;
-  const { metadata, priority } = task;
+/**
+ * Gives a waiting task another payload, metadata, priority and time to live. It keeps its delay if the caller sets none.
+ * @returns why the task stays as it is; null: it was replaced
+ */
+function replace(
+  engine: Engine,
+  known: AnyTask,
+  task: CheckedTask,
+  nth: number,
+  isStoreFull: boolean,
+  now: number,
+): QueueError | null {
+  const topic = engine.state.topic(known.topic);
+  const { metadata, priority, expiresAt } = task;
+  const dueAt = task.dueAt ?? (isDelayed(known) ? known.dueAt : null);
+  if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
+    return ttlTooShort(`/tasks/${nth}`, expiresAt - now, dueAt - now);
+  const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
+  if (after > before) {
+    const others = { tasks: 0, bytes: topic.waitingBytes - before };
+    const full = isStoreFull ? new QueueError('store-full') : refusalOf(topic.settings, others, after);
+    if (full !== null) return full;
+  }
   const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
   const payload = replaceContent(engine, key, known.payload, task.payload);
-  const dueAt = task.dueAt ?? (isDelayed(known) ? known.dueAt : null);
   const to = dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt };
-  move(state, known, to, { payload, metadata, priority }, now);
-  return true;
+  move(engine.state, known, to, { payload, metadata, priority, expiresAt }, now);
+  return null;
 }
 
 function fullness(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {

@@ -5,6 +5,7 @@ import type { LetterGroup, LetterSurvey } from '../../queue/api.ts';
 import type { Engine } from '../engine.ts';
 import { rankingBelow } from '../rankings.ts';
 import { taskIdOf } from '../task-id.ts';
+import { STEP } from '../tasks.ts';
 import type { Topic } from '../topics.ts';
 
 /** Letters that one look reads: of all topics, and of one. */
@@ -15,29 +16,33 @@ const TOPICS_OF_GROUP = 10;
 
 export async function letters(engine: Engine, prefix: string, only: readonly string[] | null): Promise<LetterSurvey> {
   const { counts, first } = await rankingBelow(engine, prefix, only);
-  return engine.looks.share(JSON.stringify(['letters', prefix, only]), async () => {
+  const look = async (): Promise<LetterSurvey> => {
     const surveys: LetterSurvey[] = [];
     for (const topic of first.dead) {
       if (surveys.reduce((sum, { read }) => sum + read, 0) < READ) surveys.push(await lettersOf(engine, topic));
     }
     return { ...joinLetters(surveys), dead: counts.dead };
-  });
+  };
+  return engine.looks.share(`letters of ${prefix}`, look, only);
 }
 
 /** Groups the newest dead letters of a topic that has some. */
-async function lettersOf({ store }: Engine, topic: Topic): Promise<LetterSurvey> {
+async function lettersOf({ store, survey }: Engine, topic: Topic): Promise<LetterSurvey> {
   const { completion, nextId, ready } = topic.log(DEAD_TIER);
-  const id = Math.max(completion, nextId - READ_OF_TOPIC);
-  const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, nextId - id);
-  const dead = rows.filter(({ status, era }) => status === 'ready' && era >= topic.era);
   const groups = new Map<string, LetterGroup>();
-  for (const row of dead) {
-    const reason = reasonKind(row.reason);
-    const count = (groups.get(reason)?.count ?? 0) + 1;
-    const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt };
-    groups.set(reason, { reason, count, topicCount: 1, topics: [{ topic: topic.name, count }], last });
+  let read = 0;
+  for (let id = Math.max(completion, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
+    await survey.pause();
+    const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, Math.min(STEP, nextId - id));
+    for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era && row.id < id + STEP)) {
+      const reason = reasonKind(row.reason);
+      const count = (groups.get(reason)?.count ?? 0) + 1;
+      const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt };
+      groups.set(reason, { reason, count, topicCount: 1, topics: [{ topic: topic.name, count }], last });
+      read++;
+    }
   }
-  return { dead: ready, read: dead.length, groups: [...groups.values()] };
+  return { dead: ready, read, groups: [...groups.values()] };
 }
 
 /** Joins the surveys of different topics. */

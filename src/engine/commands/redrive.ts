@@ -1,5 +1,5 @@
 /** Puts dead letters back into their topic, in steps, so that leases go on in between. */
-import { DEAD_TIER, ENQUEUE_TASKS } from '../../core/bounds.ts';
+import { DEAD_TIER, ENQUEUE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -9,87 +9,96 @@ import { checkCount } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { FRONT_TIER } from '../order.ts';
-import { changed, forAll } from '../state.ts';
-import { taskIdOf } from '../task-id.ts';
-import { find, isDelayed, move, pointerOf, stepsOf, tierIn } from '../tasks.ts';
+import { changed, forAll, type State } from '../state.ts';
+import { type AnyTask, taskIdOf } from '../task-id.ts';
+import { find, isByUid, isForgotten, move, pointersOf, STEP, stateOf, stepsOf, tierIn } from '../tasks.ts';
 
 const REDRIVE_MOST = 1_000_000;
 
 type Refusal = RedriveResult['refused'][number];
+type Letter = AnyTask | Refusal;
+
+/** The result so far. */
+interface Tally {
+  redriven: number;
+  readonly refused: Refusal[];
+}
 
 export async function redrive(engine: Engine, name: string, request: RedriveRequest): Promise<RedriveResult> {
   const { ids, reason } = request;
   const isBelow = isPrefix(checkTopics(name));
   if (isBelow && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
   const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_MOST) ?? REDRIVE_MOST;
+  const tally: Tally = { redriven: 0, refused: [] };
   if (ids !== undefined) {
     checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');
-    return resultOf(await redriveTasks(engine, name, ids.slice(0, limit)));
+    for (let at = 0; at < ids.length && tally.redriven < limit; at += STEP) {
+      await step(engine, tally, limit, () => forAll(ids.slice(at, at + STEP), (id) => letterOf(engine, name, id)));
+    }
+    return tally;
   }
-  const refusals: (Refusal | null)[] = [];
+  const { state, env } = engine;
+  const isAsked = (task: TaskRow): boolean =>
+    stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
+    !isForgotten(task, env.now()) &&
+    (reason === undefined || reasonKind(task.reason) === reason);
   for (const topic of isBelow ? await engine.survey.below(name, (topic) => topic.counts().dead > 0) : [name]) {
-    if (refusals.length >= limit) break;
-    // There may be more of them than a call can have arguments.
-    for (const one of await redriveTopic(engine, topic, reason, limit - refusals.length)) refusals.push(one);
+    for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
+      await step(engine, tally, limit, () => state.all('task', places).filter(isAsked));
+      if (tally.redriven === limit) return tally;
+    }
   }
-  return resultOf(refusals);
+  return tally;
 }
 
-const redriveTasks = (engine: Engine, name: string, ids: readonly string[]): Promise<(Refusal | null)[]> =>
-  engine.execute(() =>
-    forAll(ids, (id): Refusal | null => {
-      const { state, env } = engine;
-      try {
-        const task = find(state, state.topic(name), id, env.now());
-        if (isDelayed(task) || task.tier !== DEAD_TIER || task.status !== 'ready') {
-          throw new QueueError('invalid-input', 'the task is not dead');
-        }
-        return bringBack(engine, task);
-      } catch (error) {
-        if (!(error instanceof QueueError)) throw error;
-        return { id, code: error.code, detail: error.detail };
-      }
-    }),
-  );
-
-/** @param reason only tasks that died for it; undefined: all */
-async function redriveTopic(
-  engine: Engine,
-  name: string,
-  reason: string | undefined,
-  limit: number,
-): Promise<readonly (Refusal | null)[]> {
-  const { state } = engine;
-  const log = await engine.execute(() => state.topic(name).log(DEAD_TIER));
-  const refusals: (Refusal | null)[] = [];
-  for (const places of stepsOf(log)) {
-    if (refusals.length >= limit) break;
-    const some = await engine.execute(() => {
-      const dead = state
-        .all('task', places)
-        .filter((task) => task.status === 'ready' && (reason === undefined || reasonKind(task.reason) === reason));
-      return forAll(dead.slice(0, limit - refusals.length), (task) => bringBack(engine, task));
-    });
-    refusals.push(...some);
-  }
-  return refusals;
+/**
+ * Redrives some letters in one decision. Refused letters do not count for the limit, or they would hide those behind them.
+ * @param letters finds each dead letter, or says why there is none
+ */
+async function step(engine: Engine, tally: Tally, limit: number, letters: () => readonly Letter[]): Promise<void> {
+  const { state, env } = engine;
+  const { redriven, refused } = await engine.execute(() => {
+    const now = env.now();
+    const checked = forAll(letters(), (one) => ('code' in one ? one : (refusalToRedrive(state, one, now) ?? one)));
+    const [tasks, refused] = [new Map<string, AnyTask>(), [] as Refusal[]];
+    for (const one of checked) {
+      if (tally.redriven + tasks.size === limit) break;
+      if ('code' in one) refused.push(one);
+      else tasks.set(one.uid, one);
+    }
+    forAll([...tasks.values()], (task) => bringBack(state, task, now));
+    return { redriven: tasks.size, refused };
+  });
+  tally.redriven += redriven;
+  tally.refused.push(...refused.slice(0, REFUSALS_SHOWN - tally.refused.length));
 }
 
-const resultOf = (refusals: readonly (Refusal | null)[]): RedriveResult => {
-  const refused = refusals.filter((refusal) => refusal !== null);
-  return { redriven: refusals.length - refused.length, refused };
-};
-
-/** @returns why the task stays where it is; null: it is back */
-function bringBack({ state, env }: Engine, task: TaskRow): Refusal | null {
-  const topic = state.topic(task.topic);
-  const pointer = pointerOf(state, task);
-  if (pointer === null) {
-    const detail = 'another task owns its message id by now';
-    return { id: taskIdOf(task), code: 'task-replaced', detail };
+function letterOf({ state, env }: Engine, name: string, id: string): Letter {
+  try {
+    const topic = state.topic(name);
+    const task = find(state, topic, id, env.now());
+    if (stateOf(topic, task, env.now()) !== 'dead') throw new QueueError('invalid-input', 'the task is not dead');
+    return task;
+  } catch (error) {
+    if (!(error instanceof QueueError)) throw error;
+    return { id, code: error.code, detail: error.detail };
   }
-  state.put('message', pointer, changed(pointer, { settledAt: null, keepUntil: null }));
-  const tier = topic.settings.ordered ? FRONT_TIER : tierIn(topic, task.priority);
-  move(state, task, { tier }, { attempt: 0 }, env.now());
+}
+
+/** Why a dead letter cannot go back to work. Null: it can. */
+export function refusalToRedrive(state: State, task: AnyTask, now: number): Refusal | null {
+  const id = taskIdOf(task);
+  if (task.messageId !== null && pointersOf(state, task).every(isByUid))
+    return { id, code: 'task-replaced', detail: 'another task has taken its message id; cancel this dead letter' };
+  if (task.expiresAt !== null && task.expiresAt <= now)
+    return { id, code: 'task-settled', detail: 'its ttlMs is over; enqueue it anew, and cancel this dead letter' };
   return null;
+}
+
+function bringBack(state: State, task: AnyTask, now: number): void {
+  const topic = state.topic(task.topic);
+  for (const pointer of pointersOf(state, task))
+    state.put('message', pointer, changed(pointer, { settledAt: null, keepUntil: null }));
+  const tier = topic.settings.ordered ? FRONT_TIER : tierIn(topic, task.priority);
+  move(state, task, { tier }, { attempt: 0 }, now);
 }

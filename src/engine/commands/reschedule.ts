@@ -2,11 +2,12 @@
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopic } from '../../core/names.ts';
 import { priorityFault } from '../../core/priority.ts';
+import { time } from '../../core/text.ts';
 import type { Queue, TaskInfo } from '../../queue/api.ts';
 import { checkDue } from '../../queue/validate.ts';
 import type { Engine } from '../engine.ts';
-import { find, move, tierIn } from '../tasks.ts';
-import { describe, stateOf } from './task.ts';
+import { find, move, stateOf, tierIn } from '../tasks.ts';
+import { describe } from './task.ts';
 
 /** @throws QueueError `task-not-found`, `task-settled`, `task-leased`, `invalid-input` */
 export function reschedule(
@@ -32,9 +33,14 @@ export function reschedule(
     const shown = stateOf(topic, task, now);
     if (shown === 'leased') throw new QueueError('task-leased');
     if (shown !== 'ready' && shown !== 'delayed') throw new QueueError('task-settled');
+    if (due !== null && task.expiresAt !== null && due >= task.expiresAt) {
+      const field = change.delayMs === undefined ? 'runAt' : 'delayMs';
+      const rule = `a time before the task expires (${time(task.expiresAt)}, by its ttlMs)`;
+      throw invalid(`/${field}`, change[field], rule, '0');
+    }
     const dueAt = due ?? task.dueAt;
     const patch = { priority: priority ?? task.priority };
     const to = dueAt !== null && dueAt > now ? { dueAt } : { tier: tierIn(topic, patch.priority) };
-    return describe(topic, move(state, task, to, patch, now), now);
+    return describe(state, move(state, task, to, patch, now), now);
   });
 }

@@ -31,6 +31,8 @@ import { enqueue } from './enqueue.ts';
 
 /** Firings that are told of in advance. */
 const NEXT = 3;
+/** A list reads this many schedules in one step. Each row has a payload. */
+const ROWS_PER_READ = 50;
 
 export async function setSchedule(
   engine: Engine,
@@ -77,7 +79,14 @@ export async function schedules(
   const limit = optionalInteger(request.limit, '/limit', 1, SCHEDULE_PAGE) ?? 100;
   const after = request.after === undefined ? null : { name: checkScheduleName(request.after, '/after') };
   await engine.execute(() => null);
-  const page = (await engine.store.readPage('schedule', 0, after, limit)).map(summaryOf);
+  const page: ScheduleSummary[] = [];
+  for (let isMore = true; isMore && page.length < limit; ) {
+    if (page.length > 0) await engine.survey.pause();
+    const count = Math.min(ROWS_PER_READ, limit - page.length);
+    const rows = await engine.store.readPage('schedule', 0, page.at(-1) ?? after, count);
+    page.push(...rows.map(summaryOf));
+    isMore = rows.length === count;
+  }
   return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
 }
 
@@ -165,7 +174,9 @@ function stateUnder(
     };
   }
   const keepsTimes = row.pattern === pattern && row.timeZone === timeZone && !row.paused;
-  const firedUpTo = keepsTimes ? row.firedUpTo : Math.max(row.firedUpTo, now);
+  // A paused schedule may still have a time from a clock that was ahead.
+  const last = isAhead(row, now) ? now : row.firedUpTo;
+  const firedUpTo = keepsTimes ? last : Math.max(last, now);
   const nextAt = paused ? null : timetable.next(firedUpTo);
   return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, refusal: null };
 }

@@ -8,6 +8,7 @@ import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, To
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { prefixesOf } from '../folders.ts';
+import { first } from '../leases.ts';
 import { taskIdOf } from '../task-id.ts';
 import type { Log, Topic } from '../topics.ts';
 
@@ -15,6 +16,8 @@ import type { Log, Topic } from '../topics.ts';
 const BUSIEST = 20;
 /** Open tasks of a priority that are named. */
 const OPEN_SHOWN = 100;
+/** Tasks become open in the order of their ids, unless a change was rolled back. So the lowest ids are among these. */
+const OPEN_SORTED = 10_000;
 
 /** @throws QueueError `topic-not-found` where nothing was ever put or set */
 export const topic = async (engine: Engine, name: string): Promise<TopicInfo> =>
@@ -33,14 +36,16 @@ export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
   const { folders } = state;
   const keys = folders.in(name).filter((key) => engine.holds('folder', key));
   // Of a folder that is not in memory, all tasks are settled.
-  const away = keys.filter((key) => folders.find(key) === undefined);
+  const resident = keys.map((key) => folders.find(key));
+  const away = keys.filter((_, nth) => resident[nth] === undefined);
   const rows = await store.read('folder', away);
   return engine.execute(() => {
     const sum = { ready: 0, delayed: 0, leased: 0, dead: 0 };
     const generation = prefixesOf(name).reduce((sum, one) => sum + folders.generationOf(one), 0);
     let done = 0;
-    for (const key of keys) {
-      const folder = folders.find(key);
+    for (const [nth, key] of keys.entries()) {
+      // A folder that was evicted during the read still has its last counts.
+      const folder = folders.find(key) ?? resident[nth];
       const row = rows[away.indexOf(key)];
       done += folder?.done ?? (row?.generation === generation ? row.done : 0);
       for (const where of COUNTS) sum[where] += folder?.[where] ?? 0;
@@ -123,7 +128,7 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
       ready === 0 || log.tier === DEAD_TIER || oldest === null ? null : Math.max(0, now - oldest.changedAt),
     segments: engine.following.trimming.segmentsOf(log),
     heldBy: holder === null ? null : { entry: completion, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
-    open: [...(log.open ?? [])].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
+    open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
   };
 }
 

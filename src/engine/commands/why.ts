@@ -7,11 +7,13 @@ import { duration } from '../../core/text.ts';
 import type { Explanation, Obstacle, TaskInfo } from '../../queue/api.ts';
 import { DELAYED_TIER, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { first } from '../leases.ts';
 import { byOrder, waitsFor } from '../order.ts';
 import { type AnyTask, taskIdOf } from '../task-id.ts';
-import { find, isDelayed } from '../tasks.ts';
+import { find, isDelayed, STEP } from '../tasks.ts';
 import type { Topic } from '../topics.ts';
-import { describe } from './task.ts';
+import { refusalToRedrive } from './redrive.ts';
+import { outlineOf } from './task.ts';
 import { areWorkersThere, known } from './topics.ts';
 
 const LEASES_SHOWN = 10;
@@ -20,7 +22,7 @@ const LEASES_SHOWN = 10;
 export const why = (engine: Engine, name: string, id: string | undefined): Promise<Explanation> =>
   engine.execute(() => {
     const topic = known(engine, name);
-    const gate = gateOf(engine, topic, () => openTasks(engine, topic));
+    const gate = gateOf(engine, topic, true);
     const hasWorkers = areWorkersThere(engine, topic);
     if (id === undefined) {
       const obstacles = [...gate, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
@@ -28,27 +30,29 @@ export const why = (engine: Engine, name: string, id: string | undefined): Promi
     }
     const now = engine.env.now();
     const task = find(engine.state, topic, id, now);
-    const info = describe(topic, task, now);
-    const obstacles = info.state === 'ready' ? [...gate, ...behind(topic, task)] : [ofState(topic, info)];
+    const info = outlineOf(topic, task, now);
+    const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
+    const obstacles =
+      info.state === 'ready' ? [...gate, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
     const servable = obstacles.length === 0;
     return { topic: name, task: { id: info.id, state: info.state }, servable, obstacles, hasWorkers };
   });
 
-/** @param open the tasks that were handed out and are not settled. Without them, the obstacles name none */
-export function gateOf(engine: Engine, topic: Topic, open: () => Iterable<TaskRow> = () => []): readonly Obstacle[] {
+/** @param namesTasks whether the obstacles name the tasks that are in the way. Only a decision can load these */
+export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readonly Obstacle[] {
   const { env } = engine;
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
     ...ofLimit(topic, engine.state.folders.sourcesOf(topic.name), limit),
     // A conversion between the clocks can be wrong by a millisecond.
     until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
-    leases: limit === 'maxInFlight' ? leasesOf(open()) : [],
+    leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
   }));
-  return [...limits, ...inOrder(topic, open)];
+  return [...limits, ...inOrder(engine, topic, namesTasks)];
 }
 
 /** What an ordered topic waits for before it gives its next task. */
-function inOrder(topic: Topic, open: () => Iterable<TaskRow>): readonly Obstacle[] {
+function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Obstacle[] {
   const name = shellWord(topic.name);
   const what = waitsFor(topic);
   if (what === null) return [];
@@ -57,13 +61,13 @@ function inOrder(topic: Topic, open: () => Iterable<TaskRow>): readonly Obstacle
   ];
   if (what === 'worker') {
     const remedy = 'It goes on when that task is settled, or its lease runs out.';
-    return obstacle('a worker has the task before', remedy, { leases: leasesOf(open()) });
+    return obstacle('a worker has the task before', remedy, { leases: namesTasks ? leasesOf(engine, topic) : [] });
   }
   if (what === 'dead letter') {
     const remedy = `Send it back to work with: ebbmark redrive ${name}; or cancel it; or: ebbmark set ${name} stopAtDead=false`;
     return obstacle('a dead letter stops it', remedy);
   }
-  const waiting = [...open()].find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
+  const waiting = namesTasks ? firstRetry(engine, topic) : undefined;
   const remedy = runNow(topic.name, waiting === undefined ? 'ID' : taskIdOf(waiting));
   return obstacle('a task that failed waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
 }
@@ -71,19 +75,17 @@ function inOrder(topic: Topic, open: () => Iterable<TaskRow>): readonly Obstacle
 const runNow = (topic: string, id: string): string =>
   `Wait until then, or: ebbmark reschedule ${shellWord(topic)} ${shellWord(id)} --delay 0s`;
 
-/** Tasks that were handed out and are not settled. */
-function* openTasks({ state }: Engine, { name, logs }: Topic): Generator<TaskRow> {
-  for (const { tier, open } of logs) for (const id of open ?? []) yield state.get('task', { topic: name, tier, id })!;
+/** A task that waits for its next attempt. In an ordered topic, it is among the first open tasks. */
+function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefined {
+  const { tier, open } = logs.find((log) => log.tier < TIERS && log.delayed > 0)!;
+  const places = [...first(open ?? [], STEP)].map((id) => ({ topic: name, tier, id }));
+  return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 
-function leasesOf(open: Iterable<TaskRow>): Obstacle['leases'] {
-  const leases: { id: string; worker: string | null; until: number }[] = [];
-  for (const row of open) {
-    if (row.status === 'leased') leases.push({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! });
-    if (leases.length === LEASES_SHOWN) break;
-  }
-  return leases;
-}
+const leasesOf = ({ state, following }: Engine, topic: Topic): Obstacle['leases'] =>
+  state
+    .all('task', [...first(following.leases.of(topic), LEASES_SHOWN)])
+    .map((row) => ({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! }));
 
 function nothingReady(topic: Topic): Obstacle {
   const { delayed, leased, dead } = topic.counts();
@@ -163,8 +165,8 @@ function ofLimit(
   }
 }
 
-/** Why a task that is not ready is not handed out. */
-function ofState({ name }: Topic, task: TaskInfo): Obstacle {
+/** Why a task that is not ready is not handed out. @param refusal why a redrive would refuse it */
+function ofState({ name }: Topic, task: TaskInfo, refusal: string | null): Obstacle {
   const { id, state, attempt, maxAttempts, dueAt, leaseUntil } = task;
   const reason = task.reason === null ? '' : ` (${task.reason})`;
   const obstacle = (code: Obstacle['code'], detail: string, remedy: string, until: number | null = null): Obstacle => ({
@@ -181,7 +183,12 @@ function ofState({ name }: Topic, task: TaskInfo): Obstacle {
   }
   if (state === 'dead') {
     const detail = `It is a dead letter after ${attempt} of ${maxAttempts} attempts${reason}.`;
-    return obstacle('dead', detail, `ebbmark redrive ${shellWord(name)} --id ${shellWord(id)}`);
+    const cancel = `It cannot be redriven: ${refusal} with: ebbmark cancel ${shellWord(name)} ${shellWord(id)}`;
+    return obstacle(
+      'dead',
+      detail,
+      refusal !== null ? cancel : `ebbmark redrive ${shellWord(name)} --id ${shellWord(id)}`,
+    );
   }
   return obstacle('settled', `It is ${state}${reason}, for good.`, 'Enqueue it anew.');
 }

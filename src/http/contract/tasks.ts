@@ -91,7 +91,7 @@ export const TaskInput = Strict(
     onDuplicate: Type.Optional(
       OneOf(ON_DUPLICATE, {
         description:
-          'What happens if the topic already has a task with this `messageId`. `keep` leaves it as it is. `again` adds a new task if the old one is settled. `replace` gives the old one this payload and priority, if it still waits. Default: `keep`.',
+          'What happens if the topic already has a task with this `messageId`. `keep` leaves it as it is. `again` adds a new task if the old one is settled. `replace` gives the old one this payload, metadata, priority and `ttlMs`, if it still waits. Default: `keep`.',
       }),
     ),
   },

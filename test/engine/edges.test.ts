@@ -1,0 +1,127 @@
+/** Features in combination, and calls whose cost the caller must not choose. */
+import { expect, test, vi } from 'vitest';
+import { State } from '../../src/engine/state.ts';
+import { Server } from './support/server.ts';
+
+const DAY_MS = 86_400_000;
+const LARGE = 'x'.repeat(5_000);
+
+async function started(startsAt?: number) {
+  const server = new Server(startsAt);
+  const queue = await server.start();
+  const kill = async () => queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId, dead: true }] });
+  return { server, queue, kill };
+}
+
+test('a cursor beyond the end of a log is clamped, and one of another log is refused', async () => {
+  const { queue } = await started();
+  await queue.enqueue('a', { payload: 1 });
+  const list = (after: string) => queue.tasks('a', { order: 'newest', after });
+  expect((await list('4-999999999999999')).tasks).toHaveLength(1);
+  await expect(list(`4-1.${'0'.repeat(27)}`)).rejects.toMatchObject({ code: 'invalid-input' });
+});
+
+test('a replacement brings its own time to live, and no delay goes beyond that', async () => {
+  const { server, queue } = await started();
+  const task = { payload: 2, messageId: 'm', onDuplicate: 'replace' } as const;
+  const { id } = await queue.enqueue('a', { ...task, payload: 1, ttlMs: 1_000 });
+  await queue.enqueue('a', { ...task, delayMs: 1_500, ttlMs: 600_000 });
+  await expect(queue.enqueue('a', { ...task, ttlMs: 1_000 })).rejects.toMatchObject({ code: 'invalid-input' });
+  await expect(queue.reschedule('a', id!, { delayMs: DAY_MS })).rejects.toMatchObject({ code: 'invalid-input' });
+  await server.pass(2_000);
+  expect(await queue.lease()).toMatchObject([{ payload: 2 }]);
+});
+
+test('a dead letter whose time to live is over stays, and does not use up the limit of a redrive', async () => {
+  const { server, queue, kill } = await started();
+  await queue.enqueue('a', [{ payload: 1, ttlMs: 500 }, { payload: 2 }]);
+  await kill();
+  await kill();
+  await server.pass(700);
+  expect(await queue.redrive('a', { limit: 1 })).toMatchObject({ redriven: 1, refused: [{ code: 'task-settled' }] });
+  expect(queue.status().dead).toBe(1);
+});
+
+test('ids find their task after its message id was used again, also the id in the log', async () => {
+  const { server, queue, kill } = await started();
+  const enqueue = async () => (await queue.enqueue('a', { payload: 1, messageId: 'm', onDuplicate: 'again' })).id!;
+  const dead = await enqueue();
+  await kill();
+  await server.pass(2 * 3_600_000);
+  const done = await enqueue();
+  await queue.settle({ ack: [{ leaseId: (await queue.lease())[0]!.leaseId, result: 42 }] });
+  await enqueue();
+  expect(await queue.task('a', done)).toMatchObject({ result: 42 });
+  expect(await queue.task('a', `${dead.slice(0, 26)}.5.0`)).toMatchObject({ id: dead, state: 'dead' });
+  expect((await queue.why('a', dead)).obstacles[0]!.remedy).toContain('ebbmark cancel');
+  expect(await queue.cancel('a', dead)).toMatchObject({ state: 'cancelled' });
+});
+
+test('a dead letter that expires does not take its message id again', async () => {
+  const { server, queue, kill } = await started();
+  await queue.configure('a', { dedupWindowMs: 200_000, deadRetentionMs: 300_000 });
+  await queue.enqueue('a', { payload: 1, messageId: 'm' });
+  await kill();
+  await server.pass(301_000);
+  expect(await queue.enqueue('a', { payload: 1, messageId: 'm' })).toMatchObject({ deduplicated: false });
+});
+
+test('after a restart, why and the list of workers name a lease without reading all retries', async () => {
+  const { server, queue } = await started();
+  await queue.enqueue('a', Array(500).fill({ payload: 1 }));
+  const leased = await queue.lease({ max: 500, worker: 'w' });
+  await queue.settle({ nack: leased.slice(0, -1).map(({ leaseId }) => ({ leaseId, delayMs: 600_000 })) });
+  await queue.configure('a', { maxInFlight: 1 });
+  await server.start();
+  const { id } = leased.at(-1)!;
+  expect((await server.queue.workers()).leases).toMatchObject([{ id, worker: 'w' }]);
+  const decisions = vi.spyOn(State.prototype, 'attempt');
+  expect((await server.queue.why('a')).obstacles[0]!.leases).toMatchObject([{ id }]);
+  expect(decisions.mock.calls.length).toBeLessThan(5);
+  decisions.mockRestore();
+});
+
+test('limits and a paused schedule go on after the clock was corrected', async () => {
+  const { server, queue } = await started();
+  const schedule = { topic: 'b', pattern: '* * * * *', payload: 1 };
+  await queue.setSchedule('s', { ...schedule, paused: true });
+  await queue.configure('a', { minIntervalMs: 1_000, cooldownMs: 1_000, rate: { tasks: 1, perMs: 1_000, burst: 1 } });
+  await queue.enqueue('a', [{ payload: 1 }, { payload: 2 }]);
+  await queue.settle({ ack: [{ leaseId: (await queue.lease())[0]!.leaseId }] });
+  const corrected = new Server(server.clock.now - DAY_MS, server.tables);
+  await (await corrected.start()).setSchedule('s', schedule);
+  await corrected.pass(60_000);
+  expect((await corrected.queue.lease({ max: 2 })).map(({ topic }) => topic).sort()).toEqual(['a', 'b']);
+});
+
+test('the quota counts bytes of UTF-8, also those of a replacement', async () => {
+  const { queue } = await started();
+  await queue.configure('a', { maxWaitingBytes: 20_000 });
+  await queue.enqueue('a', [{ payload: '漢'.repeat(5_000) }, { payload: 0, messageId: 'm' }]);
+  const larger = queue.enqueue('a', { payload: LARGE, messageId: 'm', onDuplicate: 'replace' });
+  await expect(larger).rejects.toMatchObject({ code: 'topic-full' });
+});
+
+test('a read beside a replacement gets the payload that belongs to its version of the task', async () => {
+  const { queue } = await started();
+  const replace = (payload: string, priority: number) =>
+    queue.enqueue('a', { payload, priority, messageId: 'm', onDuplicate: 'replace' });
+  await replace(LARGE, 1);
+  const [task, page] = await Promise.all([queue.taskByMessageId('a', 'm'), queue.tasks('a'), replace('short', 2)]);
+  for (const { payload, priority } of [task, ...page.tasks]) expect(payload).toBe(priority === 1 ? LARGE : 'short');
+});
+
+test('a search looks into large payloads', async () => {
+  const { queue } = await started();
+  await queue.enqueue('a', [{ payload: `${LARGE}needle` }, { payload: LARGE }]);
+  expect((await queue.tasks('a', { contains: 'needle', preview: true })).tasks).toHaveLength(1);
+});
+
+test('settings that disagree with a prefix do not prevent a pause, and blockedUntil is a date', async () => {
+  const { queue } = await started();
+  await queue.configure('a/1', { maxBackoffMs: 2_000, buckets: 2 });
+  await queue.configure('a/*', { backoffMs: 5_000, ordered: true });
+  expect((await queue.pause('a/1')).settings.paused).toBe(true);
+  const blocked = queue.configure('b', { blockedUntil: Number.MAX_SAFE_INTEGER });
+  await expect(blocked).rejects.toMatchObject({ code: 'invalid-input' });
+});
