@@ -4,6 +4,9 @@ import { SCHEDULE_PATTERN_CHARACTERS } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
 import type { Timetable } from '../core/schedule.ts';
 
+/** A date falls on the same weekday again within 40 years, even February 29. */
+const HORIZON_YEARS = 40;
+
 /** Parsed patterns. Schedules with the same pattern share one. */
 const timetables = new LRUCache<string, Timetable>({ max: 1_000 });
 
@@ -40,11 +43,25 @@ function parse(pattern: unknown, timezone: string): Timetable {
   }
   // The parser also accepts a date.
   if (cron.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  if (cron.nextRun() === null) throw notAPattern(pattern, 'there is no such day');
+  if (!firesSoon(pattern, timezone)) throw notAPattern(pattern, `there is no such day within ${HORIZON_YEARS} years`);
   return {
     next: (after) => cron.nextRun(new Date(after))?.getTime() ?? null,
     previous: (before) => cron.previousRuns(1, new Date(before))[0]?.getTime() ?? null,
   };
+}
+
+/**
+ * Whether a valid pattern fires within the horizon. The library alone would search up to the year 3000, and try each second
+ * that summer time skips. So this tries one second of each minute, in few years.
+ */
+function firesSoon(pattern: string, timezone: string): boolean {
+  const fields = pattern.trim().split(/\s+/);
+  // A nickname, such as `@daily`.
+  if (fields.length === 1) return true;
+  const second = fields.length === 6 && /[*/?]/.test(fields[0]!) ? '*/60' : '0';
+  const year = new Date().getUTCFullYear();
+  const probe = [second, ...fields.slice(-5), `${year - 1}-${year + HORIZON_YEARS}`].join(' ');
+  return new Cron(probe, { timezone, mode: '7-part', fixedTimeRule: 'no-wildcard', paused: true }).nextRun() !== null;
 }
 
 const notAPattern = (pattern: unknown, why: string) =>

@@ -94,6 +94,12 @@ test('limits and a paused schedule go on after the clock was corrected', async (
   expect((await corrected.queue.lease({ max: 2 })).map(({ topic }) => topic).sort()).toEqual(['a', 'b']);
 });
 
+test('a pattern that names only times which summer time skips is refused', async () => {
+  const { queue } = await started();
+  const schedule = { topic: 'a', pattern: '* * 2 25-31 3 +0', timeZone: 'Europe/Berlin', payload: 1 };
+  await expect(queue.setSchedule('s', schedule)).rejects.toMatchObject({ code: 'invalid-input' });
+});
+
 test('the quota counts bytes of UTF-8, also those of a replacement', async () => {
   const { queue } = await started();
   await queue.configure('a', { maxWaitingBytes: 20_000 });
