@@ -208,7 +208,8 @@ export class Following implements Follower {
     for (const where of ['ready', 'delayed', 'leased', 'dead'] as const) sum(topic, where, counts[where]);
     for (const log of topic.logs) {
       if (log.completion > log.trimmed) this.trimming.mark(log, this.#env.now());
-      if (log.wakeAt === null) continue;
+      // The alarm of a log without tasks would load its topic again after each eviction.
+      if (log.wakeAt === null || log.ready + log.delayed === 0) continue;
       if (log.tier === DELAYED_TIER) this.alarms.delayed.set(topic.name, nextTick(log.wakeAt));
       else this.alarms.waiting.set(topic.name, log.wakeAt);
     }
