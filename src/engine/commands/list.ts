@@ -10,7 +10,7 @@ import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPage } from '../../queue/api.ts';
 import { invalidCursor } from '../../queue/validate.ts';
-import type { Store } from '../../storage/store.ts';
+import { delayedPage, type Store } from '../../storage/store.ts';
 import { contentBytes, DELAYED_TIER, isApart, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state.ts';
@@ -184,8 +184,8 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
       const [dueAt, uid = ''] = at.split('.');
       const first = log.wakeAt ?? 0;
       const from = Number(dueAt) < first ? { topic, dueAt: first, uid: '' } : { topic, dueAt: Number(dueAt), uid };
-      const rows = await store.readRange('delayed', from, count);
-      return { rows, next: rows.length < count ? null : behind(rows.at(-1)!) };
+      const { rows, next } = await delayedPage(store, from, count);
+      return { rows, next: next && `${next.dueAt}.${next.uid}` };
     };
     return { first: '0', read, behind };
   }

@@ -103,6 +103,10 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
       { payload: 'last', runAt: dueAt + 1 },
     ]);
     expect(await queue.lease({ topics: ['remind'], waitMs: 20_000 })).toMatchObject([{ payload: 'soon' }]);
+    // One page of a list does not pass all deleted tasks.
+    const page = await queue.tasks('remind', { state: 'delayed' });
+    expect(page).toEqual({ tasks: [], after: expect.any(String) });
+    expect(await queue.tasks('remind', { state: 'delayed', after: page.after! })).not.toEqual(page);
     await queue.purge('remind');
     await vi.waitFor(async () => expect((await queue.topic('remind')).counts.delayed).toBe(0));
   }, 300_000);
