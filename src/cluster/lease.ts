@@ -2,10 +2,15 @@
  * Leases tasks from all servers that may have some. Each call begins with a different server, so that the work is taken
  * evenly. If no server has a task, the call waits at all of them. The first server with a task says so, and the call leases
  * there.
+ *
+ * A server that fails or hangs costs no task of another server: the call answers with the tasks that it has.
  */
 import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
 import type { LeasedTask, LeaseRequest } from '../queue/api.ts';
-import { type Environment, pause, whenOver } from '../queue/environment.ts';
+import { type Environment, pause, whenOver, within } from '../queue/environment.ts';
+import { checkLease } from '../queue/validate.ts';
+import { PATIENCE_MS } from './peers.ts';
+import { retryMs } from './retry.ts';
 
 /** Another server that may have tasks. */
 export interface Source {
@@ -28,12 +33,29 @@ export interface LeaseHere {
   /** Waits no longer once it is interrupted, and then answers with what it has. */
   lease(request: LeaseRequest, interrupt?: AbortSignal): Promise<readonly LeasedTask[]>;
   ready(request: LeaseRequest): Promise<readonly number[]>;
+  /** Releases leases at their holders, in the background. */
+  release(leaseIds: readonly string[]): void;
 }
 
 /** A question stays open for so long. */
 const WAIT_MS = 20_000;
-/** After a failure a server is asked again. */
+/** The least time between two questions to a server. */
 const AGAIN_MS = 250;
+/** A call that has tasks spends at most this share of their lease on asking further servers. */
+const ASKING_SHARE = 0.25;
+/** The name of this server as a source. */
+const HERE = '';
+
+type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
+
+/** One pass of a call over its sources. */
+interface Round {
+  readonly tasks: LeasedTask[];
+  /** The errors of sources, by their names. */
+  readonly errors: Map<string, unknown>;
+  /** When the call must answer, by the monotonic clock. Null: it has no tasks yet. */
+  answerBy: number | null;
+}
 
 /** Calls that wait at one server for the same topics and priorities. They share one question. */
 interface Question {
@@ -42,7 +64,7 @@ interface Question {
 }
 
 export class Leasing {
-  readonly #env: Pick<Environment, 'monotonic' | 'timer'>;
+  readonly #env: Env;
   readonly #here: LeaseHere;
   readonly #sourcesOf: (topics: readonly string[] | undefined) => Sources;
   readonly #questions = new Map<string, Question>();
@@ -51,11 +73,7 @@ export class Leasing {
   #turn = 0;
 
   /** @param sourcesOf finds the servers that hold these topics; without topics: all holders */
-  constructor(
-    env: Pick<Environment, 'monotonic' | 'timer'>,
-    here: LeaseHere,
-    sourcesOf: (topics: readonly string[] | undefined) => Sources,
-  ) {
+  constructor(env: Env, here: LeaseHere, sourcesOf: (topics: readonly string[] | undefined) => Sources) {
     this.#env = env;
     this.#here = here;
     this.#sourcesOf = sourcesOf;
@@ -66,15 +84,22 @@ export class Leasing {
   }
 
   async lease(request: LeaseRequest, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
+    checkLease(request);
     const { signal, waitMs = 0, ...atOnce } = request;
     const deadline = this.#env.monotonic() + waitMs;
     for (;;) {
-      const sources = this.#sourcesOf(request.topics);
-      const found = sources.others.length > 0 ? await this.#take(sources, atOnce) : [];
+      const { isHere, others } = this.#sourcesOf(request.topics);
+      const round: Round = { tasks: [], errors: new Map(), answerBy: null };
+      if (others.length > 0) await this.#take(round, { isHere, others }, atOnce);
+      const { tasks: found, errors } = round;
+      if (found.length > 0 || signal?.aborted || isStopped()) return found;
+      const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
+      if (errors.size > 0 && !healthy.isHere && healthy.others.length === 0) throw [...errors.values()][0];
       const leftMs = Math.max(0, Math.ceil(deadline - this.#env.monotonic()));
-      const isOver = found.length > 0 || (leftMs === 0 && sources.others.length > 0);
-      if (isOver || signal?.aborted || isStopped()) return found;
-      const tasks = await this.#wait(sources, { ...atOnce, waitMs: leftMs }, signal);
+      if (leftMs === 0 && others.length > 0) return [];
+      // The next round asks the failed sources again.
+      const ms = errors.size > 0 ? Math.min(leftMs, PATIENCE_MS) : leftMs;
+      const tasks = await this.#wait(healthy, { ...atOnce, waitMs: ms }, signal);
       if (tasks.length > 0 || leftMs === 0) return tasks;
     }
   }
@@ -84,34 +109,55 @@ export class Leasing {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  async #take({ isHere, others }: Sources, request: LeaseRequest): Promise<readonly LeasedTask[]> {
+  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest): Promise<void> {
     const { ready } = this.#here;
-    const here: Source = { name: '', lease: (request) => this.#here.lease(request), readyNow: ready, ready };
+    const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
+    const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
-    if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(sources, request);
-    const { max = 1 } = request;
-    const tasks: LeasedTask[] = [];
-    const first = this.#turn++ % Math.max(1, sources.length);
-    for (let nth = 0; nth < sources.length && tasks.length < max; nth++) {
-      const source = sources[(first + nth) % sources.length]!;
-      tasks.push(...(await source.lease({ ...request, max: max - tasks.length })));
+    if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, sources, request);
+    const first = this.#turn++;
+    for (let nth = 0; nth < sources.length; nth++) {
+      if (await this.#takeFrom(round, sources[(first + nth) % sources.length]!, request)) return;
     }
-    return tasks;
   }
 
   /** The highest priority of all servers comes first. */
-  async #takeByTier(sources: readonly Source[], request: LeaseRequest): Promise<readonly LeasedTask[]> {
-    const { max = 1, maxPerTopic = max } = request;
+  async #takeByTier(round: Round, sources: readonly Source[], request: LeaseRequest): Promise<void> {
     const ready = await Promise.all(sources.map((source) => source.readyNow(request)));
-    const tasks: LeasedTask[] = [];
+    const givers = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       for (const [nth, source] of sources.entries()) {
-        if (tasks.length >= max || !ready[nth]![tier]) continue;
-        const found = await source.lease({ ...request, priorities: [tier], max: max - tasks.length, maxPerTopic });
-        tasks.push(...found);
+        if (!ready[nth]![tier] || round.errors.has(source.name)) continue;
+        // A server counts the tasks of a topic for each call. A second call could exceed the limit.
+        if (request.maxPerTopic !== undefined && givers.has(source)) return;
+        const before = round.tasks.length;
+        if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
+        if (round.tasks.length > before) givers.add(source);
       }
     }
-    return tasks;
+  }
+
+  /** Adds the tasks or the error of one source to a round. @returns whether the round is over */
+  async #takeFrom(round: Round, source: Source, request: LeaseRequest): Promise<boolean> {
+    const env = this.#env;
+    const { max = 1 } = request;
+    const leasing = source.lease({ ...request, max: max - round.tasks.length }).catch((error: unknown) => {
+      round.errors.set(source.name, error);
+      return [];
+    });
+    const tasks = await (round.answerBy === null
+      ? leasing
+      : within(env, round.answerBy - env.monotonic(), leasing, null));
+    if (tasks === null) {
+      void leasing.then((late) => this.#here.release(late.map(({ leaseId }) => leaseId)));
+      return true;
+    }
+    if (tasks.length === 0) return false;
+    round.tasks.push(...tasks);
+    const leaseMs = Math.min(...tasks.map(({ leaseUntil }) => leaseUntil)) - env.now();
+    const answerBy = env.monotonic() + Math.min(PATIENCE_MS, leaseMs * ASKING_SHARE);
+    round.answerBy = Math.min(round.answerBy ?? answerBy, answerBy);
+    return round.tasks.length >= max || round.answerBy <= env.monotonic();
   }
 
   /** Leases what comes up here, until another server has something, or the time is over. */
@@ -161,18 +207,22 @@ export class Leasing {
   /** Wakes as many calls as there are tasks, and asks again for the others. */
   async #answer(key: string, question: Question, source: Source, request: LeaseRequest): Promise<void> {
     const { wakes, ending } = question;
-    while (this.#questions.get(key) === question) {
+    for (let failures = 0; this.#questions.get(key) === question; ) {
+      const askedAt = this.#env.monotonic();
       try {
         const counts = await source.ready({ ...request, max: LEASE_TASKS, waitMs: WAIT_MS, signal: ending.signal });
+        failures = 0;
         const ready = counts.reduce((sum, count) => sum + count, 0);
         for (const wake of [...wakes].slice(0, ready)) {
           wakes.delete(wake);
           wake();
         }
+        if (this.#questions.get(key) !== question) return;
         if (wakes.size === 0) this.#questions.delete(key);
-        else if (ready > 0) await pause(this.#env, AGAIN_MS);
+        else if (ready > 0 || this.#env.monotonic() - askedAt < AGAIN_MS) await pause(this.#env, AGAIN_MS);
       } catch {
-        await pause(this.#env, AGAIN_MS);
+        // The pings of `links.ts` log a peer that stays away.
+        if (!ending.signal.aborted) await pause(this.#env, retryMs(this.#env, ++failures));
       }
     }
   }

@@ -3,8 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
-import { PEER_PATH, type PeerAnswers } from '../core/wire.ts';
-import { CONTENT_TYPE } from './wire.ts';
+import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
 
 /** @returns the address, and what stops to listen */
 export async function listenForPeers(
@@ -39,7 +38,7 @@ async function answer(queue: PeerAnswers, request: IncomingMessage, response: Se
     const answer = await queue.answer(request.url.slice(PEER_PATH.length + 1), body, ending.signal);
     unsent = answer.unsent;
     if (response.destroyed) unsent();
-    else response.writeHead(200, { 'content-type': CONTENT_TYPE }).end(answer.body);
+    else response.writeHead(200, { 'content-type': PEER_CONTENT_TYPE }).end(answer.body);
   } catch (error) {
     const known = error instanceof QueueError ? error : new QueueError('internal', undefined, [], error);
     const { code, detail, issues } = known;

@@ -4,19 +4,21 @@ import type { TlsSource } from '../core/tls.ts';
 import { reasonOf } from '../engine/errors.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import type { Queue, Readiness } from '../queue/api.ts';
-import { type Environment, pause } from '../queue/environment.ts';
-import type { QueueLogger } from '../queue/logger.ts';
+import { type Environment, pause, within } from '../queue/environment.ts';
+import { type QueueLogger, throttledWarnings } from '../queue/logger.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
 import { Members } from './members.ts';
 import { Peers } from './peers.ts';
+import { retryMs } from './retry.ts';
 
-const AGAIN_MS = 500;
 const OPEN_AGAIN_MS = 1_000;
 /** A start waits this long until all topics have a holder. After that, calls wait for it. */
 const START_MS = 10_000;
+/** A server is not ready if its store takes longer to answer. */
+const READY_MS = 3_000;
 
 /** The parts that this server has from one join until it loses its shards. */
 export interface Session {
@@ -29,6 +31,8 @@ export interface Session {
 export class Membership {
   readonly env: Environment;
   readonly peers: Peers;
+  /** Logs a warning that may come with each call. */
+  readonly warn: QueueLogger['warn'];
   /** Null: the database was not reached yet. */
   session: Session | null = null;
   isStopped = false;
@@ -37,13 +41,14 @@ export class Membership {
   readonly #changed: () => void;
   #unreached = '';
   #address: string | null = null;
-  #wasReady = false;
+  #isRejoining = false;
 
   /** @param changed is called when shards have changed hands */
   constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Queue, changed: () => void) {
     // One clock for all servers: the database's.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
-    this.peers = new Peers(tls, log);
+    this.peers = new Peers(env, tls, log);
+    this.warn = throttledWarnings(log, env.monotonic);
     this.#log = log;
     this.#everywhere = everywhere;
     this.#changed = changed;
@@ -75,13 +80,15 @@ export class Membership {
   async #untilComplete(ms: number): Promise<void> {
     const deadline = this.env.monotonic() + ms;
     const { members } = this.joined;
-    while (!members.isComplete && this.env.monotonic() < deadline) await members.look();
+    while (!members.isComplete && this.env.monotonic() < deadline) {
+      await within(this.env, deadline - this.env.monotonic(), members.look(), undefined);
+    }
   }
 
   /** Tries until the database answers. An operator may mend the cause of any error meanwhile. */
   async #reach(open: () => Promise<Keyspace>): Promise<void> {
-    while (!this.isStopped) {
-      await pause(this.env, OPEN_AGAIN_MS);
+    for (let failures = 1; !this.isStopped; failures++) {
+      await pause(this.env, retryMs(this.env, failures));
       try {
         await this.#begin(open);
         return;
@@ -113,7 +120,10 @@ export class Membership {
   async #join(keyspace: Keyspace): Promise<void> {
     const store = await joinKeyspace(keyspace);
     const surroundings = { ...this.env, soon: setImmediate, everywhere: this.#everywhere };
-    const queue = await EngineQueue.start(store, surroundings, this.#log);
+    const queue = await EngineQueue.start(store, surroundings, this.#log).catch((error: unknown) => {
+      store.close().catch(() => {});
+      throw error;
+    });
     const members = new Members({
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
       enter: (shards) => queue.enter(shards),
@@ -129,6 +139,7 @@ export class Membership {
       throw error;
     }
     this.session = { keyspace, store, queue, members };
+    this.#isRejoining = false;
     if (this.#address !== null) await members.reachableAt(this.#address);
     if (this.isStopped) await this.#leave();
   }
@@ -137,16 +148,17 @@ export class Membership {
   async #renew(members: Members): Promise<void> {
     const { keyspace, queue, members: present } = this.joined;
     if (members !== present || this.isStopped) return;
+    this.#isRejoining = true;
     members.stop();
     this.#log.warn({}, 'other servers presumed this one dead and took its topics; joining again');
     queue.stop().catch(() => {});
-    while (!this.isStopped) {
+    for (let failures = 1; !this.isStopped; failures++) {
       try {
         await this.#join(keyspace);
         return;
       } catch (error) {
         this.#log.warn({ err: error }, 'failed to join the other servers; will retry');
-        await pause(this.env, AGAIN_MS);
+        await pause(this.env, retryMs(this.env, failures));
       }
     }
   }
@@ -164,13 +176,15 @@ export class Membership {
   }
 
   async readiness(): Promise<Readiness> {
-    if (this.isStopped) return { ready: false, reasons: ['the server is shutting down'] };
-    if (this.session === null) return { ready: false, reasons: [this.#unreached] };
-    const readiness = await this.session.queue.readiness();
-    if (!readiness.ready) return readiness;
-    this.#wasReady ||= this.session.members.isComplete;
-    // Later on, calls wait for a topic that has no holder.
-    return this.#wasReady ? readiness : { ready: false, reasons: ['some topics have no server yet'] };
+    const not = (reason: string): Readiness => ({ ready: false, reasons: [reason] });
+    if (this.isStopped) return not('the server is shutting down');
+    if (this.session === null) return not(this.#unreached);
+    if (this.#isRejoining) return not('other servers presumed this one dead; it is joining again');
+    const { queue, members } = this.session;
+    const late = not(`the store does not answer: no answer within ${READY_MS} ms`);
+    const readiness = await within(this.env, READY_MS, queue.readiness(), late);
+    const { trouble } = members;
+    return readiness.ready && trouble !== null ? not(trouble) : readiness;
   }
 
   async stop(): Promise<void> {

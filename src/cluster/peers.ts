@@ -2,10 +2,14 @@
 import { Agent, buildConnector } from 'undici';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
-import { PEER_PATH } from '../core/wire.ts';
+import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
+import { type Environment, whenOver } from '../queue/environment.ts';
 import type { QueueLogger } from '../queue/logger.ts';
 import type { Server } from '../storage/cassandra/shards.ts';
-import { CONTENT_TYPE, fromWire, toWire } from './wire.ts';
+import { fromWire, toWire } from './wire.ts';
+
+/** The time-out of a call that a peer has to answer at once. */
+export const PATIENCE_MS = 2_000;
 
 /** Another server gave no answer. */
 export class PeerUnreachableError extends Error {
@@ -23,6 +27,7 @@ export class PeerUnreachableError extends Error {
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
 
 export class Peers {
+  readonly #env: Pick<Environment, 'timer'>;
   readonly #tls: TlsSource;
   /** The connections to each server, by its name. */
   readonly #agents = new Map<string, Agent>();
@@ -33,32 +38,54 @@ export class Peers {
   readonly #admittedBy = new Set<string>();
 
   /** @param tls the certificate of this server, and the authorities that it trusts */
-  constructor(tls: TlsSource, log: QueueLogger) {
+  constructor(env: Pick<Environment, 'timer'>, tls: TlsSource, log: QueueLogger) {
+    this.#env = env;
     this.#tls = tls;
     this.#log = log;
   }
 
-  /** @throws QueueError what the other server threw; PeerUnreachableError */
-  async call(peer: Peer, method: string, args: readonly unknown[], signal?: AbortSignal): Promise<unknown> {
+  /**
+   * @param timeoutMs for the whole call, from connecting to the last byte of the answer
+   * @throws QueueError what the other server threw; PeerUnreachableError
+   */
+  async call(
+    peer: Peer,
+    method: string,
+    args: readonly unknown[],
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<unknown> {
     const { name, address, secret } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
-    let response: { readonly status: number; readonly body: Uint8Array };
-    try {
+    const sent = toWire(args);
+    const ending = new AbortController();
+    // Undici does not abort a request while it connects.
+    const ended = new Promise<never>((_, reject) =>
+      ending.signal.addEventListener('abort', () => reject(ending.signal.reason)),
+    );
+    const cancel = whenOver(this.#env, timeoutMs, signal, () => ending.abort());
+    const exchange = async () => {
       const { origin, pathname } = new URL(address);
       const { statusCode, body } = await this.#agentOf(name).request({
         origin,
         path: `${pathname.replace(/\/$/, '')}${PEER_PATH}/${method}`,
         method: 'POST',
-        headers: { 'content-type': CONTENT_TYPE, authorization: `Bearer ${secret}` },
-        body: toWire(args),
-        signal: signal ?? null,
+        headers: { 'content-type': PEER_CONTENT_TYPE, authorization: `Bearer ${secret}` },
+        body: sent,
+        signal: ending.signal,
       });
-      response = { status: statusCode, body: await body.bytes() };
+      return { status: statusCode, body: await body.bytes() };
+    };
+    let response: Awaited<ReturnType<typeof exchange>>;
+    try {
+      response = await Promise.race([exchange(), ended]);
       this.#admittedBy.add(address);
     } catch (error) {
-      const code = (error as NodeJS.ErrnoException).code ?? '';
+      const code = String((error as NodeJS.ErrnoException).code ?? '');
       this.#tell(address, code);
       throw new PeerUnreachableError(`${address} gave no answer`, !NEVER_SENT.test(code), error);
+    } finally {
+      cancel();
     }
     const { status, body } = response;
     if (status === 200) return fromWire(body);
@@ -72,7 +99,7 @@ export class Peers {
     throw new QueueError(code as ErrorCode, detail, errors);
   }
 
-  /** Ends all calls of a server that is presumed dead. A process that stands still gives no answer, and no error. */
+  /** Ends all calls to a server that is presumed dead, or cut off. A process that stands still gives no answer, and no error. */
   giveUp(name: string): void {
     this.#agents
       .get(name)
@@ -88,7 +115,7 @@ export class Peers {
   #agentOf(name: string): Agent {
     const known = this.#agents.get(name);
     if (known !== undefined) return known;
-    // A long poll is silent for as long as it lasts.
+    // Each call has its own time-out.
     const agent = new Agent({ connect: connectorOf(this.#tls), headersTimeout: 0, bodyTimeout: 0 });
     this.#agents.set(name, agent);
     return agent;

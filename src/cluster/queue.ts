@@ -2,13 +2,16 @@
  * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its holder. This file says
  * which holders answer each call. `router.ts` reaches them, and `join.ts` puts their answers together.
  */
+import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message.ts';
 import { isPrefix } from '../core/names.ts';
+import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { joinLetters } from '../engine/commands/letters.ts';
+import { checkShape } from '../engine/commands/settle.ts';
 import { Counters } from '../engine/counters.ts';
 import type { Surroundings } from '../engine/engine.ts';
 import type {
@@ -29,12 +32,13 @@ import type {
   TopicPage,
 } from '../queue/api.ts';
 import type { Environment } from '../queue/environment.ts';
-import { Keyring, type KeyStore } from '../queue/keys.ts';
+import { Keyring } from '../queue/keys.ts';
 import type { QueueLogger } from '../queue/logger.ts';
 import { Measures } from '../queue/measures.ts';
 import { traceLease } from '../queue/spans.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinRedrives, joinSurveys, joinWorkers, sumOf } from './join.ts';
+import { sharedKeys } from './keys.ts';
 import { Leasing } from './lease.ts';
 import { Membership } from './membership.ts';
 import { Router } from './router.ts';
@@ -55,20 +59,16 @@ export class SharedQueue implements Queue {
 
   private constructor(env: Environment, log: QueueLogger, tls: TlsSource) {
     this.#self = new Membership(env, log, tls, this, () => this.#leasing.changed());
-    this.peers = this.#router = new Router(this.#self, () => this.status());
+    this.peers = this.#router = new Router(this.#self, () => this.status(), this.#release);
     this.#startedAt = env.now();
     const here = {
       lease: (request: LeaseRequest, interrupt?: AbortSignal) =>
         this.#router.unlessMoved(() => this.#self.joined.queue.leaseUntil(request, interrupt)),
       ready: (request: LeaseRequest) => this.#self.joined.queue.ready(request),
+      release: this.#release,
     };
-    this.#leasing = new Leasing(env, here, (topics) => this.#router.sourcesOf(topics));
-    const keyStore: KeyStore = {
-      readKeys: () => this.#router.of(null, 'readKeys', []),
-      readKeysVersion: () => this.#router.of(null, 'readKeysVersion', []),
-      changeKeys: (change) => this.#router.of(null, 'changeKeys', [change]),
-    };
-    this.keys = new Keyring(keyStore, this.#self.env);
+    this.#leasing = new Leasing(this.#self.env, here, (topics) => this.#router.sourcesOf(topics));
+    this.keys = new Keyring(sharedKeys(this.#self, this.#router), this.#self.env);
   }
 
   /** Starts a queue on a keyspace, which it closes when it stops. @throws the errors of `open` */
@@ -101,7 +101,16 @@ export class SharedQueue implements Queue {
     return tasks;
   }
 
-  settle(request: SettleRequest): Promise<SettleResult> {
+  /** Releases leases that no worker has received. `settle` waits for their holders, also through a take-over. */
+  readonly #release = (leaseIds: readonly string[]): void => {
+    if (leaseIds.length === 0) return;
+    this.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }).catch((error: unknown) =>
+      this.#self.warn({ err: error }, 'failed to release undelivered tasks; they return when their leases end'),
+    );
+  };
+
+  async settle(request: SettleRequest): Promise<SettleResult> {
+    checkShape(request);
     return this.#router.untilHeld('settle', [request], ({ members }) => {
       const parts = this.#partsOf(request);
       if (parts.size > 1) return this.#settleEach(request, parts);
@@ -120,10 +129,9 @@ export class SharedQueue implements Queue {
         : (members.holderOf(shardOf(token.place.topic, store.shards))?.name ?? 'nobody');
     };
     const parts = new Map<string, Record<string, unknown[]>>();
-    for (const [kind, items] of Object.entries(request ?? {})) {
-      if (!Array.isArray(items)) return new Map();
-      for (const item of items) {
-        const holder = holderOf(item?.leaseId);
+    for (const [kind, items] of Object.entries(request)) {
+      for (const item of items ?? []) {
+        const holder = holderOf(item.leaseId);
         const part = parts.get(holder) ?? {};
         parts.set(holder, part);
         part[kind] ??= [];
@@ -134,13 +142,18 @@ export class SharedQueue implements Queue {
   }
 
   async #settleEach(request: SettleRequest, parts: ReadonlyMap<string, SettleRequest>): Promise<SettleResult> {
-    const answers = await Promise.all([...parts.values()].map((part) => this.settle(part)));
+    const outcomes = await Promise.allSettled([...parts.values()].map((part) => this.settle(part)));
+    const answers = outcomes.map((outcome) => {
+      if (outcome.status === 'fulfilled') return outcome.value;
+      const detail = 'A server has not confirmed its part of the settlements. It is safe to repeat the call.';
+      throw new QueueError('outcome-unknown', detail, [], outcome.reason);
+    });
     const inOrder = (kind: keyof SettleResult): readonly SettleItem[] => {
       const found = new Map<string, SettleItem[]>();
       for (const item of answers.flatMap((answer) => answer[kind])) {
         found.set(item.leaseId, [...(found.get(item.leaseId) ?? []), item]);
       }
-      return (request[kind] ?? []).map(({ leaseId }) => found.get(leaseId)!.shift()!);
+      return (request[kind] ?? []).map(({ leaseId }) => found.get(String(leaseId))!.shift()!);
     };
     return {
       ...{ ack: inOrder('ack'), nack: inOrder('nack'), extend: inOrder('extend') },
@@ -197,15 +210,13 @@ export class SharedQueue implements Queue {
 
   async redrive(topic: string, request: RedriveRequest = {}): Promise<RedriveResult> {
     if (!isPrefix(topic)) return this.#router.of(topic, 'redrive', [topic, request]);
-    if (request.limit === undefined) return joinRedrives(await this.#router.each('redrive', [topic, request]));
+    const { limit } = request;
     // One server after the other: together they must not go beyond the limit.
-    const results: RedriveResult[] = [];
-    for (const { name } of this.#self.joined.members.holders) {
-      const { redriven } = joinRedrives(results);
-      if (redriven >= request.limit) break;
-      const args: [string, RedriveRequest] = [topic, { ...request, limit: request.limit - redriven }];
-      results.push(await this.#router.untilHeld('redrive', args, () => this.#router.named(name, 'redrive', args)));
-    }
+    const results = await this.#router.inTurn('redrive', (results): [string, RedriveRequest] | null => {
+      if (limit === undefined || results.length === 0) return [topic, request];
+      const left = limit - joinRedrives(results).redriven;
+      return left > 0 ? [topic, { ...request, limit: left }] : null;
+    });
     return joinRedrives(results);
   }
 
@@ -241,26 +252,28 @@ export class SharedQueue implements Queue {
 
   cursors: Queue['cursors'] = (topic) => this.#router.of(topic, 'cursors', [topic]);
   why: Queue['why'] = (topic, id) => this.#router.of(topic, 'why', id === undefined ? [topic] : [topic, id]);
-  drained: Queue['drained'] = (topic, options = {}) =>
-    isPrefix(topic) ? this.#drainedBelow(topic, options) : this.#router.of(topic, 'drained', [topic, options]);
 
-  async #drainedBelow(prefix: string, options: DrainedOptions): Promise<boolean> {
-    const { timeoutMs, signal } = options;
-    const deadline = this.#self.env.monotonic() + (timeoutMs ?? Number.POSITIVE_INFINITY);
-    for (let lastDone: number | null = null; ; ) {
-      const { counts, done } = await this.topic(prefix);
-      const isEmpty = counts.ready + counts.delayed + counts.leased === 0;
-      // A task can end at one server and have a successor at another, while the counts come in. Then `done` rises.
-      if (isEmpty && done === lastDone) return true;
-      lastDone = isEmpty ? done! : null;
-      if (isEmpty) continue;
-      const leftMs = Math.max(0, Math.ceil(deadline - this.#self.env.monotonic()));
-      if (leftMs === 0 || signal?.aborted || this.#self.isStopped) return false;
-      await this.#router.each('drained', [
-        prefix,
-        timeoutMs === undefined ? options : { ...options, timeoutMs: leftMs },
-      ]);
+  async drained(topic: string, { timeoutMs, signal }: DrainedOptions = {}): Promise<boolean> {
+    const { env } = this.#self;
+    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+    const deadline = env.monotonic() + (ms ?? Number.POSITIVE_INFINITY);
+    const isOver = (): boolean => env.monotonic() >= deadline || signal?.aborted || this.#self.isStopped;
+    for (;;) {
+      // A call to a peer has a time-out, so a long wait consists of several calls.
+      const leftMs = Math.min(WAIT_MS, Math.max(0, Math.ceil(deadline - env.monotonic())));
+      const wait = { timeoutMs: leftMs, ...(signal === undefined ? {} : { signal }) };
+      const isDrained = isPrefix(topic)
+        ? (await this.#router.each('drained', [topic, wait])).every(Boolean) && (await this.#staysDrained(topic))
+        : await this.#router.of(topic, 'drained', [topic, wait]);
+      if (isDrained || isOver()) return isDrained;
     }
+  }
+
+  /** A task can end at one server and have a successor at another, while the counts come in. Then `done` rises. */
+  async #staysDrained(prefix: string): Promise<boolean> {
+    const [first, second] = [await this.topic(prefix), await this.topic(prefix)];
+    const isEmpty = ({ counts }: TopicInfo): boolean => counts.ready + counts.delayed + counts.leased === 0;
+    return isEmpty(first) && isEmpty(second) && first.done === second.done;
   }
 
   // ── schedules ───────────────────────────────────────────────────────────────────────────────────────────────────

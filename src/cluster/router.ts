@@ -2,21 +2,30 @@
  * Takes a call to the server that holds its topic, and answers such calls of peers. If the holder has died, the call waits
  * for the next one.
  */
+import { createHash, timingSafeEqual } from 'node:crypto';
+import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { EngineQueue } from '../engine/queue.ts';
-import type { EnqueueOptions, LeasedTask, LeaseRequest, Queue, TaskInput } from '../queue/api.ts';
+import type { EnqueueOptions, LeasedTask, LeaseRequest, Queue, RedriveRequest, TaskInput } from '../queue/api.ts';
+import { pause, within } from '../queue/environment.ts';
 import { measured } from '../queue/measures.ts';
+import { Handouts } from './handouts.ts';
 import type { Sources } from './lease.ts';
 import type { Membership, Session } from './membership.ts';
-import { type Peer, PeerUnreachableError } from './peers.ts';
+import { PATIENCE_MS, type Peer, PeerUnreachableError } from './peers.ts';
+import { retryMs } from './retry.ts';
 import { fromWire, toWire } from './wire.ts';
 
 /** A call waits this long until its topic has a holder that answers. */
 const HOLDER_MS = 30_000;
-/** A server that has to answer at once may take so long. */
-const PATIENCE_MS = 2_000;
+/** The time-out of a call to a peer. The peer itself gives up on a commit after 20 seconds. */
+const ANSWER_MS = 30_000;
+/** The time-out of a call that works through many tasks. A cut link or a dead peer ends it earlier. */
+const BULK_MS = 3_600_000;
+/** How often a server tries to tell a peer that it has abandoned a lease call. */
+const ABANDON_ATTEMPTS = 8;
 
 /** Calls that a server answers for other servers, about its own topics. */
 type Calls = EngineQueue & EngineQueue['keyStore'];
@@ -27,21 +36,22 @@ type Method = {
 const OF_KEYS: ReadonlySet<string> = new Set(['readKeys', 'readKeysVersion', 'changeKeys'] satisfies Method[]);
 const METHODS: ReadonlySet<string> = new Set([
   ...OF_KEYS,
-  ...(['enqueue', 'lease', 'ready', 'settle', 'task', 'taskByMessageId', 'tasks', 'cancel'] satisfies Method[]),
+  ...(['enqueue', 'ready', 'settle', 'task', 'taskByMessageId', 'tasks', 'cancel'] satisfies Method[]),
   ...(['reschedule', 'topic', 'configure', 'prefix', 'learn', 'purge', 'redrive', 'topics'] satisfies Method[]),
   ...(['survey', 'letters', 'workers', 'endLeases', 'cursors', 'why', 'drained'] satisfies Method[]),
   ...(['setSchedule', 'schedule', 'schedules', 'deleteSchedule'] satisfies Method[]),
 ]);
 /** Calls that end when their caller has gone. */
-const WITH_SIGNAL: ReadonlySet<string> = new Set(['lease', 'ready', 'task', 'drained'] satisfies Method[]);
+const WITH_SIGNAL: ReadonlySet<string> = new Set(['ready', 'task', 'drained'] satisfies Method[]);
+const BULK: ReadonlySet<string> = new Set(['purge', 'redrive'] satisfies Method[]);
 /** If it is not known whether one of these was carried out, a second call could fail, or do it twice. */
 const ONCE: ReadonlySet<string> = new Set(['cancel', 'deleteSchedule'] satisfies Method[]);
 
 type Answer<M extends Method> = Awaited<ReturnType<Calls[M]>>;
 /** The answer of one server for all topics that it holds. */
 interface Share<A> {
-  /** How many shards those are. Together they have to be all. */
-  readonly shards: number;
+  /** The shards of those topics. Each shard must be in exactly one answer. Empty: shards changed hands during the call. */
+  readonly shards: readonly number[];
   readonly answer: A;
 }
 
@@ -49,32 +59,70 @@ export class Router implements PeerAnswers {
   readonly present: string[] = [];
   readonly #self: Membership;
   readonly #status: Queue['status'];
+  readonly #handouts: Handouts;
 
-  constructor(self: Membership, status: Queue['status']) {
+  /** @param release releases leases at their holders, in the background */
+  constructor(self: Membership, status: Queue['status'], release: (leaseIds: readonly string[]) => void) {
     this.#self = self;
     this.#status = status;
+    this.#handouts = new Handouts(release);
   }
 
   /** Calls the holder of a topic. Null: the holder of schedules, keys, and settings of prefixes. */
   async of<M extends Method>(topic: string | null, method: M, args: Parameters<Calls[M]>): Promise<Answer<M>> {
     const shard = topic === null ? 0 : shardOf(String(topic), this.#self.joined.keyspace.shards);
-    return this.untilHeld(method, args, ({ store, members }) => {
-      if (store.holds(shard)) return this.#here(method, args) as Promise<Answer<M>>;
-      const holder = members.holderOf(shard);
-      const isOther = holder !== null && holder.name !== members.name;
-      return isOther ? (this.#at(holder, method, args) as Promise<Answer<M>>) : null;
-    });
+    return this.untilHeld(method, args, () => this.once(shard, method, args));
+  }
+
+  /** Calls the holder of a shard, and does not repeat the call. Null: the shard has no holder now. */
+  once<M extends Method>(shard: number, method: M, args: Parameters<Calls[M]>): Promise<Answer<M>> | null {
+    const { store, members } = this.#self.joined;
+    if (store.holds(shard)) return this.#here(method, args) as Promise<Answer<M>>;
+    const holder = members.holderOf(shard);
+    const isOther = holder !== null && holder.name !== members.name;
+    return isOther ? (this.#at(holder, method, args) as Promise<Answer<M>>) : null;
   }
 
   /** Calls all servers that hold topics. */
   async each<M extends Method>(method: M, args: Parameters<Calls[M]>): Promise<readonly Answer<M>[]> {
-    return this.untilHeld(method, args, async ({ members, keyspace }) => {
-      const ask = (holder: Peer) =>
-        holder.name === members.name ? this.#share(method, args) : this.#at(holder, method, args, true);
-      const all = (await Promise.all(members.holders.map(ask))) as readonly Share<Answer<M>>[];
-      if (all.reduce((sum, { shards }) => sum + shards, 0) !== keyspace.shards) throw new QueueError('not-holder');
+    return this.untilHeld(method, args, async ({ members }) => {
+      const all = await Promise.all(members.holders.map((holder) => this.#shareOf(holder, method, args)));
+      this.#mustBeAll(all);
       return all.map(({ answer }) => answer);
     });
+  }
+
+  /**
+   * Calls the servers that hold topics, one after the other. If topics change hands, it calls them again, and keeps the answers.
+   * @param next the arguments of the next call. Null: no more calls are needed
+   */
+  async inTurn<M extends Method>(
+    method: M,
+    next: (answers: readonly Answer<M>[]) => Parameters<Calls[M]> | null,
+  ): Promise<readonly Answer<M>[]> {
+    const answers: Answer<M>[] = [];
+    return this.untilHeld(method, next(answers) ?? [], async ({ members }) => {
+      const shares: Share<Answer<M>>[] = [];
+      for (const holder of members.holders) {
+        const args = next(answers);
+        if (args === null) return answers;
+        shares.push(await this.#shareOf(holder, method, args));
+        answers.push(shares.at(-1)!.answer);
+      }
+      this.#mustBeAll(shares);
+      return answers;
+    });
+  }
+
+  #shareOf<M extends Method>(holder: Peer, method: M, args: Parameters<Calls[M]>): Promise<Share<Answer<M>>> {
+    const isHere = holder.name === this.#self.joined.members.name;
+    return (isHere ? this.#share(method, args) : this.#at(holder, method, args, true)) as Promise<Share<Answer<M>>>;
+  }
+
+  #mustBeAll(shares: readonly Share<unknown>[]): void {
+    const shards = shares.flatMap((share) => share.shards);
+    const all = this.#self.joined.keyspace.shards;
+    if (shards.length !== all || new Set(shards).size !== all) throw new QueueError('not-holder');
   }
 
   /** Answers for all shards that this server holds. */
@@ -84,8 +132,7 @@ export class Router implements PeerAnswers {
     const before = this.#self.held().join();
     const answer = await this.#here(method, args);
     const held = this.#self.held();
-    if (held.join() !== before) throw new QueueError('not-holder');
-    return { shards: held.length, answer };
+    return { shards: held.join() === before ? held : [], answer };
   }
 
   /** Makes a call again while topics change hands. @param attempt null: not all of its topics have a holder */
@@ -94,8 +141,8 @@ export class Router implements PeerAnswers {
     args: readonly unknown[],
     attempt: (session: Session) => Promise<T> | null,
   ): Promise<T> {
-    const deadline = this.#self.env.monotonic() + HOLDER_MS;
-    for (;;) {
+    const { env } = this.#self;
+    for (let deadline: number | null = null; ; ) {
       try {
         const answer = attempt(this.#self.joined);
         if (answer !== null) return await answer;
@@ -103,8 +150,11 @@ export class Router implements PeerAnswers {
         this.#mustBeMoved(error, method, args);
       }
       if (this.#self.isStopped) throw new QueueError('shutting-down');
-      if (this.#self.env.monotonic() >= deadline) throw new QueueError('not-holder');
-      await this.#self.joined.members.look();
+      // It counts from the first failure, because a call may have waited for a task before.
+      deadline ??= env.monotonic() + HOLDER_MS;
+      const { members } = this.#self.joined;
+      if (env.monotonic() >= deadline) throw new QueueError('not-holder', members.trouble ?? undefined);
+      await within(env, PATIENCE_MS, members.look(), undefined);
     }
   }
 
@@ -134,20 +184,38 @@ export class Router implements PeerAnswers {
 
   /** @param isShare asks for all that the server holds */
   #at(peer: Peer, method: Method, args: readonly unknown[], isShare = false): Promise<unknown> {
-    const { signal, ...rest } = WITH_SIGNAL.has(method) ? (args.at(-1) as { readonly signal?: AbortSignal }) : {};
-    const sent = signal === undefined ? args : [...args.slice(0, -1), rest];
+    const timeoutMs = BULK.has(method) ? BULK_MS : ANSWER_MS + (WITH_SIGNAL.has(method) ? WAIT_MS : 0);
+    const send = (args: readonly unknown[], signal?: AbortSignal) =>
+      this.#call(peer, isShare ? 'share' : method, isShare ? [method, ...args] : args, timeoutMs, signal, method);
+    if (!WITH_SIGNAL.has(method)) return send(args);
+    const { signal, ...options } = args.at(-1) as { readonly signal?: AbortSignal };
+    if (!signal?.aborted) return send([...args.slice(0, -1), options], signal);
+    // As at the holder itself, an aborted wait answers with the present state.
+    return send([...args.slice(0, -1), { ...options, [method === 'drained' ? 'timeoutMs' : 'waitMs']: 0 }]);
+  }
+
+  /** @param label names the call in the metrics */
+  async #call(
+    peer: Peer,
+    method: string,
+    args: readonly unknown[],
+    timeoutMs: number,
+    signal?: AbortSignal,
+    label = method,
+  ): Promise<unknown> {
+    const { members, queue } = this.#self.joined;
+    if (members.links.isCut(peer.name)) throw new PeerUnreachableError(`${peer.address} is cut off`, false);
     return measured(
-      this.#self.joined.queue.measures().peerCall(method),
+      queue.measures().peerCall(label),
       this.#self.env.monotonic,
-      () => this.#self.peers.call(peer, isShare ? 'share' : method, isShare ? [method, ...sent] : sent, signal),
+      () => this.#self.peers.call(peer, method, args, timeoutMs, signal),
       (error) => error instanceof PeerUnreachableError,
     );
   }
 
   /** @returns null if the server gives no answer */
   askSoon<A>(server: Peer, method: string, args: readonly unknown[]): Promise<A | null> {
-    const answer = this.#self.peers.call(server, method, args, AbortSignal.timeout(PATIENCE_MS)) as Promise<A>;
-    return answer.catch(() => null);
+    return (this.#self.peers.call(server, method, args, PATIENCE_MS) as Promise<A>).catch(() => null);
   }
 
   // ── leases ─────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -164,24 +232,43 @@ export class Router implements PeerAnswers {
       isHere: holders.size > others.length || others.length === 0,
       others: others.map((holder) => ({
         name: holder.name,
-        lease: (request) => this.unlessMoved(() => this.#atOnce(holder, 'lease', request)),
-        readyNow: (request) => this.#atOnce(holder, 'ready', request).catch(() => []),
+        lease: (request) => this.unlessMoved(() => this.#leaseAt(holder, request)),
+        readyNow: (request) => this.#atOnce(holder, 'ready', [request]).catch(() => []),
         ready: (request) => this.#at(holder, 'ready', [request]) as Promise<number[]>,
       })),
     };
   }
 
   /** Asks another server for tasks that are ready now. A server that does not answer soon must not hold up workers. */
-  async #atOnce<M extends 'lease' | 'ready'>(holder: Peer, method: M, request: LeaseRequest): Promise<Answer<M>> {
-    const patience = new AbortController();
-    const cancel = this.#self.env.timer(PATIENCE_MS, () => {
-      this.#self.joined.members.silent(holder.name);
-      patience.abort();
-    });
+  async #atOnce<M extends 'lease' | 'ready'>(holder: Peer, method: M, args: readonly unknown[]): Promise<Answer<M>> {
     try {
-      return (await this.#at(holder, method, [{ ...request, signal: patience.signal }])) as Answer<M>;
-    } finally {
-      cancel();
+      return (await this.#call(holder, method, args, PATIENCE_MS)) as Answer<M>;
+    } catch (error) {
+      if (error instanceof PeerUnreachableError) this.#self.joined.members.silent(holder.name);
+      throw error;
+    }
+  }
+
+  async #leaseAt(holder: Peer, request: LeaseRequest): Promise<readonly LeasedTask[]> {
+    const callId = this.#self.env.token();
+    try {
+      return await this.#atOnce(holder, 'lease', [callId, request]);
+    } catch (error) {
+      if (error instanceof PeerUnreachableError && error.wasSent) void this.#abandon(holder, callId);
+      throw error;
+    }
+  }
+
+  /** Tells a peer that its answer to a lease call has not arrived (`handouts.ts`). */
+  async #abandon(holder: Peer, callId: string): Promise<void> {
+    const { env, warn } = this.#self;
+    for (let attempt = 1; (await this.askSoon(holder, 'abandon', [callId])) === null; attempt++) {
+      if (this.#self.isStopped || !this.#self.joined.members.servers.some(({ name }) => name === holder.name)) return;
+      if (attempt === ABANDON_ATTEMPTS) {
+        warn({ address: holder.address }, 'failed to abandon a lease call; its tasks return when their leases end');
+        return;
+      }
+      await pause(env, retryMs(env, attempt));
     }
   }
 
@@ -191,23 +278,24 @@ export class Router implements PeerAnswers {
       return await lease();
     } catch (error) {
       this.#mustBeMoved(error, 'lease', []);
-      if (!this.#self.isStopped) await this.#self.joined.members.look();
+      if (!this.#self.isStopped) await within(this.#self.env, PATIENCE_MS, this.#self.joined.members.look(), undefined);
       return [];
     }
   }
 
   // ── answers to peers ───────────────────────────────────────────────────────────────────────────────────────────────
 
-  knows = (secret: string): boolean => secret === this.#self.session?.members.secret;
+  knows = (secret: string): boolean => {
+    const own = this.#self.session?.members.secret;
+    return own !== undefined && timingSafeEqual(sha256(secret), sha256(own));
+  };
 
   async answer(method: string, body: Uint8Array, signal: AbortSignal): ReturnType<PeerAnswers['answer']> {
-    const { queue, members } = this.#self.joined;
+    const { members } = this.#self.joined;
     const args = fromWire(body) as readonly unknown[];
     const value = await this.#answer(method, args, signal);
     const unsent = (): void => {
-      if (method !== 'lease') return;
-      const release = (value as readonly LeasedTask[]).map(({ leaseId }) => ({ leaseId }));
-      queue.settle({ release }).catch(() => {});
+      if (method === 'lease') this.#handouts.abandon(args[0] as string);
     };
     if (method === 'look') void members.look();
     return { body: toWire(value), unsent };
@@ -215,10 +303,18 @@ export class Router implements PeerAnswers {
 
   async #answer(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
     if (method === 'ping' || method === 'look') return null;
+    if (method === 'lease') {
+      const [callId, request] = args as readonly [string, LeaseRequest];
+      return this.#handouts.add(callId, await this.#self.joined.queue.lease({ ...request, signal }));
+    }
+    if (method === 'abandon') {
+      this.#handouts.abandon(args[0] as string);
+      return true;
+    }
     if (method === 'status') return this.#status();
     if (method === 'isPresent') return this.present.includes(args[0] as string);
     if (method === 'greet') {
-      await this.#self.peers.call(args[0] as Peer, 'ping', [], signal).catch((error: unknown) => {
+      await this.#self.peers.call(args[0] as Peer, 'ping', [], PATIENCE_MS, signal).catch((error: unknown) => {
         throw new QueueError('invalid-input', `this server cannot reach it: ${(error as Error).message}`);
       });
       return null;
@@ -231,9 +327,16 @@ export class Router implements PeerAnswers {
   }
 }
 
+const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest();
+
 /** Whether a call may be made again though it may have been carried out. */
 function isRepeatable(method: Method, [, input, options]: readonly unknown[]): boolean {
+  if (method === 'redrive')
+    return (input as RedriveRequest).limit === undefined && (input as RedriveRequest).ids === undefined;
   if (method !== 'enqueue') return !ONCE.has(method);
+  const tasks = [input].flat() as readonly (TaskInput | null)[];
+  // A worker may have completed the first task meanwhile. Then the repetition would make a second one.
+  if (tasks.some((task) => task?.onDuplicate === 'again')) return false;
   if ((options as EnqueueOptions | undefined)?.idempotencyKey !== undefined) return true;
-  return [input].flat().every((task) => (task as TaskInput | null)?.messageId !== undefined);
+  return tasks.every((task) => task?.messageId !== undefined);
 }

@@ -1,26 +1,89 @@
-/** Encodes calls between servers. The format is MessagePack, because payloads may be bytes. */
-import { decode, Encoder, ExtensionCodec } from '@msgpack/msgpack';
+/**
+ * Encodes calls between servers. The format is JSON, like the stored form of a payload, so a peer changes no string or number.
+ *
+ * Values that JSON cannot hold travel in a list beside it. These are bytes, and invalid input such as NaN or a Map. The holder
+ * must refuse invalid input with the same error as for its own callers.
+ */
 
-export const CONTENT_TYPE = 'application/msgpack';
-/** Payloads may nest as deep as this, and stand some levels deep in a call. */
-const MAX_DEPTH = 200;
+/** Where a value belongs, its kind, and its text. */
+type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
 
-/** Objects that say how they look as JSON, as a Date does, go along as that. */
-const extensionCodec = new ExtensionCodec();
-extensionCodec.register({
-  // In the place of times, which the payload of a task has as text everywhere else.
-  type: -1,
-  encode: (value) => {
-    const hasOwnForm = typeof (value as { toJSON?: unknown })?.toJSON === 'function' && !ArrayBuffer.isView(value);
-    return hasOwnForm ? Buffer.from(JSON.stringify(value)) : null;
+/** Makes a value of each kind from its text. The content of a refused value does not matter. */
+const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
+  Uint8Array: (text) => new Uint8Array(Buffer.from(text, 'base64')),
+  Undefined: () => undefined,
+  Number,
+  BigInt,
+  Symbol,
+  Date: (text) => new Date(Number(text)),
+  Function: () => () => {},
+  Map: () => new Map(),
+  Set: () => new Set(),
+  Promise: () => Promise.resolve(),
+  ArrayBuffer: () => new ArrayBuffer(0),
+  SharedArrayBuffer: () => new SharedArrayBuffer(0),
+  DataView: () => new DataView(new ArrayBuffer(0)),
+  Cycle: () => {
+    const cycle: unknown[] = [];
+    cycle.push(cycle);
+    return cycle;
   },
-  decode: (bytes) => JSON.parse(Buffer.from(bytes).toString()),
-});
+};
 
-const encoder = new Encoder({ extensionCodec, maxDepth: MAX_DEPTH, ignoreUndefined: true });
+export function toWire(value: unknown): Uint8Array {
+  const extras: Extra[] = [];
+  const path: (string | number)[] = [];
+  const ancestors = new Set<unknown>();
+  /** Replaces extras with null. It copies only the arrays and objects that contain one. */
+  const strip = (value: unknown): unknown => {
+    if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
+      return value;
+    const kind = ancestors.has(value) ? 'Cycle' : kindOf(value);
+    if (Object.hasOwn(KINDS, kind)) {
+      extras.push([[...path], kind, textOf(value, kind)]);
+      return null;
+    }
+    const parent = value as Record<string | number, unknown>;
+    if (typeof parent.toJSON === 'function') return value;
+    const isArray = Array.isArray(value);
+    let copy: typeof parent | null = null;
+    ancestors.add(value);
+    for (const key of isArray ? value.keys() : Object.keys(parent)) {
+      const child = parent[key];
+      if (child === undefined && !isArray) continue;
+      path.push(key);
+      const stripped = strip(child);
+      path.pop();
+      if (stripped === child) continue;
+      copy ??= (isArray ? [...value] : { ...parent }) as typeof parent;
+      copy[key] = stripped;
+    }
+    ancestors.delete(value);
+    return copy ?? value;
+  };
+  return Buffer.from(JSON.stringify([strip([value]), extras]));
+}
 
-export const toWire = (value: unknown): Uint8Array => encoder.encode(value);
+export function fromWire(bytes: Uint8Array): unknown {
+  const [root, extras] = JSON.parse(bufferOf(bytes).toString()) as [unknown[], readonly Extra[]];
+  for (const [path, kind, text] of extras) {
+    let parent = root as unknown as Record<string | number, unknown>;
+    for (const key of path.slice(0, -1)) parent = parent[key] as typeof parent;
+    parent[path.at(-1)!] = KINDS[kind]!(text);
+  }
+  return root[0];
+}
 
-export const fromWire = (bytes: Uint8Array): unknown =>
-  // Bytes in it are to be plain ones, whatever these are.
-  decode(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length), { extensionCodec });
+function kindOf(value: unknown): string {
+  if (typeof value === 'function') return 'Function';
+  const kind = Object.prototype.toString.call(value).slice('[object '.length, -1);
+  return ArrayBuffer.isView(value) && kind !== 'Uint8Array' ? 'DataView' : kind;
+}
+
+function textOf(value: unknown, kind: string): string {
+  if (kind === 'Uint8Array') return bufferOf(value as Uint8Array).toString('base64');
+  if (kind === 'Date') return String(Number(value));
+  return kind === 'Number' || kind === 'BigInt' ? String(value) : '';
+}
+
+const bufferOf = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);

@@ -42,6 +42,7 @@ export const settlementsWith = <S extends object>(convert: (item: object) => obj
 
 /** The path at which a server answers its peers, the other servers of the same store. */
 export const PEER_PATH = '/internal/peers';
+export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
 
 /** Answers calls of peers. */
 export interface PeerAnswers {

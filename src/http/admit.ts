@@ -13,6 +13,8 @@ import { problemHeaders, problemOf } from './problem.ts';
 const MAX_HEADERS = 100;
 /** Unanswered requests on one connection. Node goes on reading while the first one waits. */
 const MAX_PIPELINED = 64;
+/** A peer writes an admitted body anew, and it may grow: `1e20` becomes 21 digits. */
+const PEER_GROWTH = 5;
 /** While this many requests on all connections wait behind others, a connection may have only a few. Each takes memory. */
 const CROWDED = { all: 1_024, each: 4 };
 
@@ -71,7 +73,8 @@ export function admitRequests(app: App, surroundings: Surroundings, maxBodyBytes
       return;
     }
     const account = access === 'servers' ? budgets.accounts.peers : caller.account;
-    const admission = new Admission(surroundings, account, budget, reply.raw, maxBodyBytes);
+    const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
+    const admission = new Admission(surroundings, account, budget, reply.raw, bodyBytes);
     request.admission = admission;
     const goOn = (): void => {
       try {

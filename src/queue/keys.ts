@@ -241,7 +241,9 @@ export class Keyring implements KeyCalls {
       return this.#known!;
     }
     try {
-      await within(this.#env, STORE_TIMEOUT_MS, refreshing, undefined);
+      // A shared read may have begun long ago, for example before a pause of the process.
+      const fresh = refreshing.then(() => (this.#age() < STALE_MS ? undefined : this.#refresh()));
+      await within(this.#env, STORE_TIMEOUT_MS, fresh, undefined);
     } catch (error) {
       if (!isOutOfReach(error) || this.#age() >= OUTAGE_MS) throw error;
     }

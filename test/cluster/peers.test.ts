@@ -1,11 +1,16 @@
 /** Calls between servers over TLS, through real sockets, each showing a certificate to the other. */
+import { once } from 'node:events';
+import { type AddressInfo, createServer as listen } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import { Peers, PeerUnreachableError } from '../../src/cluster/peers.ts';
 import { fromWire, toWire } from '../../src/cluster/wire.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import type { TlsCredentials } from '../../src/core/tls.ts';
 import { createServer } from '../../src/http/server.ts';
+import { systemEnvironment } from '../../src/queue/environment.ts';
+import { silentLogger } from '../../src/queue/logger.ts';
 import { makeAuthority } from '../support/authority.ts';
+import { manualEnvironment } from '../support/manual-environment.ts';
 import { testQueue } from '../support/queue.ts';
 
 test('a certificate that is not right is told of once, and what is renewed is used with the next connection', async () => {
@@ -28,9 +33,9 @@ test('a certificate that is not right is told of once, and what is renewed is us
   const told: unknown[] = [];
   const tell = (fields: object, message: string) => void told.push([fields, message]);
   let tls: TlsCredentials = {};
-  const calls = new Peers(() => tls, { info: tell, warn: tell, error: tell });
+  const calls = new Peers(systemEnvironment(), () => tls, { info: tell, warn: tell, error: tell });
   onTestFinished(() => calls.close());
-  const call = () => calls.call(peer, 'look', [1]);
+  const call = () => calls.call(peer, 'look', [1], 30_000);
 
   for (let nth = 0; nth < 3; nth++) await expect(call()).rejects.toThrow(PeerUnreachableError);
   const message = 'failed to call a peer; check the certificates of both servers';
@@ -42,7 +47,26 @@ test('a certificate that is not right is told of once, and what is renewed is us
   tls = { ca: authority.ca, ...own };
   await expect(call()).resolves.toEqual(['look', [1]]);
 
-  await expect(calls.call(peer, 'refuse', [])).rejects.toMatchObject({ code: 'topic-not-found', detail: 'none' });
-  const stranger = calls.call({ ...peer, secret: 'guess' }, 'look', []);
+  await expect(calls.call(peer, 'refuse', [], 30_000)).rejects.toMatchObject({
+    code: 'topic-not-found',
+    detail: 'none',
+  });
+  const stranger = calls.call({ ...peer, secret: 'guess' }, 'look', [], 30_000);
   await expect(stranger).rejects.toMatchObject({ name: 'PeerUnreachableError', wasSent: false });
+});
+
+test('a call to a peer that never answers ends at its time-out, with an unknown outcome', async () => {
+  const silent = listen().listen(0, '127.0.0.1');
+  await once(silent, 'listening');
+  const env = manualEnvironment();
+  const calls = new Peers(env, {}, silentLogger);
+  onTestFinished(async () => {
+    await calls.close();
+    silent.close();
+  });
+  const address = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+  const ended = calls.call({ name: 'frozen', address, secret: '' }, 'ping', [], 2_000).catch((error: unknown) => error);
+  await once(silent, 'connection');
+  await env.advance(2_000);
+  expect(await ended).toMatchObject({ name: 'PeerUnreachableError', wasSent: true });
 });

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import { fromWire, toWire } from '../../src/cluster/wire.ts';
+import { jsonText } from '../../src/core/json.ts';
 
 it('keeps what calls between servers carry', () => {
   const bytes = new Uint8Array([0, 1, 255]);
@@ -7,6 +8,50 @@ it('keeps what calls between servers carry', () => {
   expect(fromWire(toWire(call))).toEqual(call);
 });
 
-it('writes what has a text of its own as JSON does', () => {
-  expect(fromWire(toWire({ at: new Date(0), left: undefined }))).toEqual({ at: '1970-01-01T00:00:00.000Z' });
+const passed = (value: unknown): unknown => fromWire(toWire(value));
+
+it.each([
+  ['a byte order mark', `\uFEFF${'id;name\n'.repeat(50)}`],
+  ['half an emoji', `${'x'.repeat(300)}\ud83d`],
+  ['numbers', [1e21, 2 ** 53, -(2 ** 53), 0.1, 1e-7]],
+  ['odd keys', JSON.parse('{"__proto__": {"a": 1}, "toJSON": 1, "": null}')],
+  ['a date and a URL', { at: new Date(0), url: new URL('https://example.org/'), left: undefined }],
+  ['deep nesting', JSON.parse(`${'{"a":'.repeat(300)}1${'}'.repeat(300)}`)],
+])('a payload with %s is stored as the same text', (_what, payload) => {
+  expect(jsonText(passed(payload), '')).toBe(jsonText(payload, ''));
+});
+
+const cycle: unknown[] = [];
+cycle.push(cycle);
+
+const INVALID = {
+  NaN: Number.NaN,
+  BigInt: 1n,
+  Map: new Map(),
+  Date: new Date(Number.NaN),
+  function: () => 1,
+  bytes: new Uint8Array(1),
+  floats: new Float32Array(1),
+  cycle,
+};
+
+it.each(Object.keys(INVALID) as (keyof typeof INVALID)[])(
+  'a payload with an invalid value is refused with the same error: %s',
+  (name) => {
+    const payload = { value: INVALID[name] };
+    const errorOf = (value: unknown): unknown => {
+      try {
+        return jsonText(value, '/payload');
+      } catch (error) {
+        return error;
+      }
+    };
+    expect(errorOf(payload)).toMatchObject({ code: 'invalid-input' });
+    expect(errorOf(passed(payload))).toEqual(errorOf(payload));
+  },
+);
+
+it('small numbers take no more room than in JSON', () => {
+  const payload = new Array(10_000).fill(0.5);
+  expect(toWire(payload).length).toBeLessThan(JSON.stringify(payload).length + 10);
 });

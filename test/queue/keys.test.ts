@@ -323,3 +323,23 @@ describe('trouble with the store', () => {
     expect(await keys.check(key)).not.toBeNull();
   });
 });
+
+it('a read that began before a revocation does not keep the key valid', async () => {
+  const { env, server } = newWorld();
+  const [one, other] = [server(), server()];
+  const { id, key } = await one.keys.createKey(INPUT);
+  await other.keys.check(key);
+  await env.advance(2_000);
+  let arrive = (): void => {};
+  other.way.carrier = (run) => {
+    const answer = run();
+    return new Promise((resolve) => (arrive = () => resolve(answer)));
+  };
+  await other.keys.check(key);
+  other.way.carrier = directly;
+  await one.keys.revokeKey(id);
+  await env.advance(6_000);
+  const checked = other.keys.check(key);
+  arrive();
+  expect(await checked).toBeNull();
+});

@@ -256,7 +256,7 @@ const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
 };
 const LISTS: ReadonlySet<string> = new Set(Object.keys(FIELDS));
 
-function checkShape(request: SettleRequest): void {
+export function checkShape(request: SettleRequest): void {
   if (typeof request !== 'object' || request === null) throw invalid('', request, 'an object of lists', '{"ack": []}');
   checkFields(request, '', 'a settle request', LISTS, '{"ack": []}');
   let items = 0;

@@ -1,12 +1,12 @@
 import { QueueError } from '../../core/errors.ts';
-import { PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
+import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, Surroundings } from '../app.ts';
 import { readsBytes } from '../body.ts';
 
 /** Calls from other servers on the same keyspace. */
 export function clusterRoute(app: App, { waits, isStopping }: Surroundings, peers: PeerAnswers): void {
   app.register(async (scope) => {
-    readsBytes(scope, 'application/msgpack');
+    readsBytes(scope, PEER_CONTENT_TYPE);
     scope.post(
       `${PEER_PATH}/:method`,
       {
@@ -26,7 +26,7 @@ export function clusterRoute(app: App, { waits, isStopping }: Surroundings, peer
           peers.answer(method, request.body as Uint8Array, signal),
         );
         waits.whenUnsent(reply.raw, unsent);
-        return reply.type('application/msgpack').send(Buffer.from(body.buffer, body.byteOffset, body.length));
+        return reply.type(PEER_CONTENT_TYPE).send(Buffer.from(body.buffer, body.byteOffset, body.length));
       },
     );
   });

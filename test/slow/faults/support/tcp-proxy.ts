@@ -3,17 +3,16 @@ import { once } from 'node:events';
 import net from 'node:net';
 
 export class TcpProxy {
-  readonly #target: { readonly host: string; readonly port: number };
+  /** `host:port` of the node. New connections go there. */
+  target: string;
   readonly #pairs = new Set<{ readonly client: net.Socket; readonly node: net.Socket }>();
   #server: net.Server | null = null;
   #holding = false;
   /** How much later answers come, in milliseconds; in their order. */
   delayMs = 0;
 
-  /** @param target `host:port` of the node */
   constructor(target: string) {
-    const at = target.lastIndexOf(':');
-    this.#target = { host: target.slice(0, at), port: Number(target.slice(at + 1)) };
+    this.target = target;
   }
 
   /** @param port 0 takes a free one. @returns the port */
@@ -54,7 +53,8 @@ export class TcpProxy {
   }
 
   #connect(client: net.Socket): void {
-    const node = net.connect(this.#target);
+    const at = this.target.lastIndexOf(':');
+    const node = net.connect(Number(this.target.slice(at + 1)), this.target.slice(0, at));
     const pair = { client, node };
     this.#pairs.add(pair);
     client.on('data', (chunk) => node.write(chunk));

@@ -1,0 +1,41 @@
+/**
+ * A handout is the list of leases that this server gave to one lease call of a peer. The answer may be lost on its way. Then the
+ * peer abandons the call, and this server releases the leases. Otherwise each task would lose an attempt that no worker saw.
+ */
+import { LRUCache } from 'lru-cache';
+import type { LeasedTask } from '../queue/api.ts';
+
+/** The server remembers this many of the latest leases. An older one that is abandoned runs out. */
+const LEASES = 50_000;
+const ABANDONED: readonly string[] = [];
+
+export class Handouts {
+  /** Lease ids, by the id of their call. */
+  readonly #calls = new LRUCache<string, readonly string[]>({
+    maxSize: LEASES,
+    sizeCalculation: (leaseIds) => leaseIds.length + 1,
+  });
+  readonly #release: (leaseIds: readonly string[]) => void;
+
+  constructor(release: (leaseIds: readonly string[]) => void) {
+    this.#release = release;
+  }
+
+  /** @returns the tasks, or none if the peer has abandoned the call already */
+  add(callId: string, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
+    if (tasks.length === 0) return tasks;
+    const leaseIds = tasks.map(({ leaseId }) => leaseId);
+    if (this.#calls.get(callId) === ABANDONED) {
+      this.#release(leaseIds);
+      return [];
+    }
+    this.#calls.set(callId, leaseIds);
+    return tasks;
+  }
+
+  abandon(callId: string): void {
+    const leaseIds = this.#calls.get(callId) ?? [];
+    this.#calls.set(callId, ABANDONED);
+    if (leaseIds.length > 0) this.#release(leaseIds);
+  }
+}

@@ -1,0 +1,51 @@
+/**
+ * The API keys of a keyspace, as each server reads and changes them. The holder of shard 0 has the latest keys. If it does not
+ * answer soon, the server reads the tables. A revocation is confirmed only when the tables have it. So a server that reaches
+ * the database learns of each revocation, also without its peers.
+ */
+import { QueueError } from '../core/errors.ts';
+import { KEYS_VERSION, keysIn } from '../engine/api-keys.ts';
+import { forCallers } from '../engine/errors.ts';
+import { pause, within } from '../queue/environment.ts';
+import type { KeyStore } from '../queue/keys.ts';
+import type { Membership } from './membership.ts';
+import type { Router } from './router.ts';
+
+/** A refresh makes up to two reads, and the keyring waits two seconds for both. */
+const HOLDER_MS = 400;
+/** The tables get a change after about a second. */
+const WRITTEN_MS = 15_000;
+const POLL_MS = 100;
+
+export function sharedKeys(self: Membership, router: Router): KeyStore {
+  const { env } = self;
+  const storedVersion = async (): Promise<number> => {
+    const [row] = await self.joined.keyspace.tables.find('apiKey', [KEYS_VERSION]);
+    return (row as { readonly version: number } | undefined)?.version ?? 0;
+  };
+  const read = async <T>(fromHolder: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {
+    const answer = fromHolder?.catch(() => null);
+    const found = answer === undefined ? null : await within(env, HOLDER_MS, answer, null);
+    return found ?? fromTables().catch((error: unknown) => Promise.reject(forCallers(error)));
+  };
+  const untilWritten = async (version: number): Promise<void> => {
+    const deadline = env.monotonic() + WRITTEN_MS;
+    while ((await storedVersion().catch(() => 0)) < version) {
+      if (env.monotonic() >= deadline || self.isStopped) throw new QueueError('outcome-unknown');
+      await pause(env, POLL_MS);
+    }
+  };
+  return {
+    readKeysVersion: async () => read(router.once(0, 'readKeysVersion', []), storedVersion),
+    readKeys: async () =>
+      read(router.once(0, 'readKeys', []), async () => ({
+        version: await storedVersion(),
+        keys: await keysIn(self.joined.store),
+      })),
+    changeKeys: async (change) => {
+      const isChanged = await router.of(null, 'changeKeys', [change]);
+      if (isChanged && change.put.revokedAt !== null) await untilWritten(change.expect + 1);
+      return isChanged;
+    },
+  };
+}

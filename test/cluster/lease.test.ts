@@ -1,0 +1,99 @@
+/** A lease call over several servers. Each server is a real queue. */
+import { expect, test } from 'vitest';
+import { Handouts } from '../../src/cluster/handouts.ts';
+import { Leasing, type Source } from '../../src/cluster/lease.ts';
+import { deferred } from '../../src/engine/deferred.ts';
+import type { EngineQueue } from '../../src/engine/queue.ts';
+import type { LeaseRequest } from '../../src/queue/api.ts';
+import { testQueue } from '../support/queue.ts';
+
+/** @param arrival delays the answers of the peer */
+async function twoServers(arrival?: Promise<void>) {
+  const [{ queue, env }, second] = [await testQueue(), await testQueue()];
+  const [here, peer] = [queue as EngineQueue, second.queue as EngineQueue];
+  const [leased, released] = [deferred<void>(), deferred<unknown>()];
+  const release = (leaseIds: readonly string[]): void =>
+    released.resolve(peer.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }));
+  const source: Source = {
+    name: 'peer',
+    lease: async (request) => {
+      const tasks = await peer.lease(request);
+      leased.resolve();
+      await arrival;
+      return tasks;
+    },
+    readyNow: (request) => peer.ready(request),
+    ready: (request) => peer.ready(request),
+  };
+  const leasing = new Leasing(
+    env,
+    {
+      lease: (request, interrupt) => here.leaseUntil(request, interrupt),
+      ready: (request) => here.ready(request),
+      release,
+    },
+    () => ({ isHere: true, others: [source] }),
+  );
+  const lease = (request: LeaseRequest) => leasing.lease(request, () => false);
+  return { env, here, peer, lease, release, leased: leased.promise, released: released.promise };
+}
+
+test('a server that fails costs no task of another one, whichever is asked first', async () => {
+  const { here, peer, lease } = await twoServers();
+  await peer.stop();
+  for (const payload of [1, 2]) {
+    await here.enqueue('t', { payload });
+    expect(await lease({ max: 10 })).toMatchObject([{ payload, attempt: 1 }]);
+  }
+  await here.stop();
+  await expect(lease({})).rejects.toMatchObject({ code: 'shutting-down' });
+});
+
+test('a call with tasks answers early in their lease, and releases the tasks that arrive later', async () => {
+  const arrival = deferred<void>();
+  const { env, here, peer, lease, leased, released } = await twoServers(arrival.promise);
+  await here.enqueue('a', { payload: 'here' });
+  await peer.enqueue('b', { payload: 'late' });
+  const answer = lease({ max: 10, leaseMs: 2_000 });
+  await leased;
+  await env.advance(500);
+  expect(await answer).toMatchObject([{ payload: 'here' }]);
+  arrival.resolve();
+  await released;
+  expect(await peer.lease()).toMatchObject([{ payload: 'late', attempt: 1 }]);
+});
+
+test('leases by priority keep the limits for each topic', async () => {
+  const { peer, lease } = await twoServers();
+  await peer.configure('ordered', { ordered: true });
+  for (const topic of ['ordered', 'plain']) {
+    await peer.enqueue(
+      topic,
+      [9, 9, 5, 5].map((priority) => ({ payload: 1, priority })),
+    );
+  }
+  expect(await lease({ topics: ['ordered'], order: 'priority', max: 10 })).toHaveLength(1);
+  expect(await lease({ topics: ['plain'], order: 'priority', max: 10, maxPerTopic: 2 })).toHaveLength(2);
+});
+
+test.each([{ max: 0 }, { waitMs: 1e9 }, { order: 'priority', max: -1 }] as const)(
+  '%o is refused as by a single server',
+  async (request) => {
+    const { lease } = await twoServers();
+    await expect(lease(request)).rejects.toMatchObject({ code: 'invalid-input' });
+  },
+);
+
+test.each(['before', 'after'])(
+  'a call that is abandoned %s its tasks are leased costs them no attempt',
+  async (when) => {
+    const { peer, release, released } = await twoServers();
+    const handouts = new Handouts(release);
+    await peer.enqueue('t', { payload: 1 });
+    if (when === 'before') handouts.abandon('call');
+    expect(handouts.add('call', await peer.lease())).toHaveLength(when === 'before' ? 0 : 1);
+    handouts.abandon('call');
+    await released;
+    expect(await peer.lease()).toMatchObject([{ attempt: 1 }]);
+  },
+);

@@ -1,0 +1,119 @@
+/** Two servers that both reach Cassandra. Each reaches the other through a proxy, which can hold back answers. */
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { HttpQueue } from '../../../src/client/http-queue.ts';
+import { openQueue } from '../../../src/index.ts';
+import { openKeys } from '../../../src/open.ts';
+import { testDatabase } from '../../support/cassandra/database.ts';
+import { Probes } from '../faults/support/probes.ts';
+import {
+  kill,
+  type ServerProcess,
+  shardsOf,
+  startServer,
+  until,
+  untilEven,
+  untilReady,
+} from '../faults/support/servers.ts';
+import { TcpProxy } from '../faults/support/tcp-proxy.ts';
+
+const database = await testDatabase();
+const SOON_MS = 60_000;
+
+interface Proxied extends ServerProcess {
+  readonly proxy: TcpProxy;
+}
+
+describe.skipIf(database === null)('two servers behind proxies', () => {
+  const address = database?.newAddress('replication=1') ?? '';
+  const servers: Proxied[] = [];
+  const topicOf = (server: Proxied, prefix: string): string =>
+    new Probes(prefix, shardsOf(server).slice(0, 1)).topics[0]!;
+
+  beforeAll(async () => {
+    const { keys, close } = await openKeys({ store: address });
+    const { key } = await keys.createKey({ name: 'tests', roles: ['admin', 'produce', 'consume'] });
+    await close();
+    for (const _ of [1, 2]) {
+      const proxy = new TcpProxy('127.0.0.1:1');
+      const proxyPort = await proxy.listen();
+      const args = ['--advertise', `http://127.0.0.1:${proxyPort}`, '--require-keys', 'on'];
+      const server = await startServer(address, { args });
+      proxy.target = new URL(server.url).host;
+      servers.push({ ...server, queue: new HttpQueue(server.url, { key }), proxy });
+      await untilReady(server);
+    }
+    await untilEven(servers);
+  });
+  afterAll(async () => {
+    await Promise.all(servers.flatMap((server) => [kill(server), server.proxy.close()]));
+    await database!.drop(address);
+  });
+
+  it('pass payloads on unchanged, and accept the same sizes', async () => {
+    const [holder, other] = servers as [Proxied, Proxied];
+    const topic = topicOf(holder, 'same-');
+    const payloads = [`\uFEFF${'a;b\n'.repeat(99)}`, `${'x'.repeat(300)}\ud83d`, new Uint8Array([0, 255])];
+    await other.queue.enqueue(
+      topic,
+      payloads.map((payload) => ({ payload })),
+    );
+    const tasks = await other.queue.lease({ topics: [topic], max: 3, waitMs: SOON_MS, leaseMs: 3_600_000 });
+    expect(tasks.map(({ payload }) => payload)).toEqual(payloads);
+    const floats = new Array(7).fill({ payload: new Array(140_000).fill(0.5) });
+    expect((await other.queue.enqueue(topic, floats)).filter(({ id }) => id !== null)).toHaveLength(7);
+  });
+
+  it('release the tasks of a lease call whose answer was lost between them', async () => {
+    const [holder, other] = servers as [Proxied, Proxied];
+    const topic = topicOf(holder, 'lost-');
+    await holder.queue.enqueue(topic, [{ payload: 1, maxAttempts: 1 }]);
+    const request = { topics: [topic], leaseMs: 3_600_000 };
+    const leased = async (count: number) => expect((await holder.queue.topic(topic)).counts.leased).toBe(count);
+    holder.proxy.hold();
+    expect(await other.queue.lease(request)).toEqual([]);
+    holder.proxy.cut();
+    await until(SOON_MS, () => leased(0));
+    expect(await other.queue.lease({ ...request, waitMs: SOON_MS })).toMatchObject([{ attempt: 1 }]);
+    await untilEven(servers);
+  });
+
+  it('notice a cut: a revoked key ends, one server serves all topics, and the other is not ready', async () => {
+    const [zero, other] = (shardsOf(servers[0]!).includes(0) ? servers : servers.toReversed()) as [Proxied, Proxied];
+    const { id, key } = await zero.queue.createKey({ name: 'revoked', roles: ['produce'] });
+    const topic = topicOf(other, 'key-');
+    const use = () => new HttpQueue(other.url, { key }).enqueue(topic, [{ payload: 1 }]);
+    await until(SOON_MS, use);
+    const probes = new Probes('cut-');
+    await probes.put(zero.queue);
+
+    for (const { proxy } of servers) proxy.hold();
+    await zero.queue.revokeKey(id);
+    await until(SOON_MS, () => expect(use()).rejects.toMatchObject({ code: 'unauthenticated' }));
+    const { value: heir } = await until(SOON_MS, async () => {
+      const heir = servers.find((server) => shardsOf(server).length === 32);
+      expect(await heir?.readiness()).toMatchObject({ ready: true });
+      return heir!;
+    });
+    const cutOff = servers.find((server) => server !== heir)!;
+    expect(await cutOff.readiness()).toEqual({
+      ready: false,
+      reasons: [expect.stringContaining('cannot reach other servers')],
+    });
+    await cutOff.until(/failed to reach a peer/);
+    expect((await probes.serve(heir.queue, SOON_MS)).settled).toBe(32);
+
+    for (const { proxy } of servers) proxy.cut();
+    await untilEven(servers);
+    for (const server of servers) await untilReady(server);
+  });
+
+  it('are replaced while they are frozen, and the replacement is ready only when it serves', async () => {
+    await servers[0]!.queue.enqueue('frozen', [{ payload: 1 }]);
+    for (const { child } of servers) child.kill('SIGSTOP');
+    const replacement = await openQueue({ store: address });
+    onTestFinished(() => replacement.stop());
+    await until(SOON_MS, async () => expect(await replacement.readiness()).toMatchObject({ ready: true }));
+    expect(replacement.status().shards.held).toBe(32);
+    expect(await replacement.lease({ topics: ['frozen'] })).toHaveLength(1);
+  });
+});
