@@ -5,7 +5,7 @@ import { defineConfig } from 'vitest/config';
 // Slow files run one after the other and after all fast ones, so that their timing isn't disturbed. Forks, not
 // threads: better-sqlite3 is native code, and a test that takes its process down should take no other along.
 /** Several Cassandra nodes and servers at once, nodes that are killed and paused: `npm run test:all -- cluster`. */
-export const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
+const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
 
 const BUILT = ['test/support/build.ts'];
 /** These install and start servers that speak S3 and SQS. */

@@ -15,6 +15,6 @@ test('other output has no counts', () => {
   expect(countsIn('checked 3 files, 2 passed review\n')).toBeNull();
 });
 
-test('CI has time for all suites: thirty minutes, of which npm takes three to install', () => {
-  expect(SUITES.reduce((sum, { minutes }) => sum + minutes, 0)).toBeLessThanOrEqual(27);
+test('CI has time for all suites: forty minutes, of which npm takes three to install', () => {
+  expect(SUITES.reduce((sum, { minutes }) => sum + minutes, 0)).toBeLessThanOrEqual(37);
 });

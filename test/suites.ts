@@ -19,17 +19,46 @@ interface Suite {
   readonly full?: string;
 }
 
-/** To add a suite, add a line. A command that exits with 77 counts as skipped. */
+/** The slow tests of CI. They are in one run of vitest, so that they share a Cassandra node. */
+const SLOW_IN_CI = [
+  ...[
+    'storage',
+    'engine',
+    'servers',
+    'peers',
+    'active-logs',
+    'audit',
+    'take-over',
+    'large',
+    'schedules',
+    'dashboard',
+  ].map((name) => `test/slow/cassandra/${name}.test.ts`),
+  'test/slow/faults/sqlite.test.ts',
+];
+
+/** The mutants of CI: some for each part of the engine. */
+const MUTANTS_IN_CI = [
+  ...['answer-before-commit', 'refusal-not-undone', 'read-replaces-memory', 'purged-is-leased', 'gate-ignored'],
+  ...['nobody-is-woken', 'any-lease-settles', 'one-attempt-more', 'id-free-at-once', 'firing-without-id'],
+  ...['delayed-too-early', 'completion-passes-leases', 'trimmed-too-early', 'out-of-order'],
+];
+
+/** CI runs the same tests each time: lists and seeds are fixed. To add a suite, add a line. A command that exits with 77 counts as skipped. */
 export const SUITES: readonly Suite[] = [
   { name: 'check', minutes: 1, short: 'npm run check' },
   { name: 'fast', minutes: 7, short: 'vitest run --project fast --project aws --project dashboard' },
-  { name: 'slow', minutes: 5, short: 'tsx test/slow/some.ts 3', full: 'vitest run --project slow' },
+  {
+    name: 'slow',
+    minutes: 9,
+    short: `vitest run --project slow ${SLOW_IN_CI.join(' ')}`,
+    full: 'vitest run --project slow',
+  },
   { name: 'cluster', minutes: 0, short: null, full: 'vitest run --project cluster' },
   { name: 'package', minutes: 3, short: 'vitest run --project package' },
   {
     name: 'simulator',
-    minutes: 1,
-    short: 'npm run sim -- --seeds 1000000 --seconds 50',
+    minutes: 2,
+    short: 'npm run sim -- --seeds 1000',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
   {
@@ -38,7 +67,12 @@ export const SUITES: readonly Suite[] = [
     short: null,
     full: 'npm run sim:ingest -- --mutants && npm run sim:ingest',
   },
-  { name: 'mutants', minutes: 3, short: 'npm run sim:mutants -- --sample 16', full: 'npm run sim:mutants' },
+  {
+    name: 'mutants',
+    minutes: 3,
+    short: `npm run sim:mutants -- --only ${MUTANTS_IN_CI.join(',')}`,
+    full: 'npm run sim:mutants',
+  },
   {
     name: 'fuzzing',
     minutes: 2,
@@ -82,7 +116,7 @@ interface Ended {
 }
 
 /** What a command that runs tests has shown. */
-export function countsOf({ code, output }: Ended): Counts {
+function countsOf({ code, output }: Ended): Counts {
   if (code === SKIPPED) return { passed: 0, failed: 0, skipped: 1 };
   const counts = countsIn(output);
   if (code === 0) return counts ?? { passed: 1, failed: 0, skipped: 0 };
@@ -90,7 +124,7 @@ export function countsOf({ code, output }: Ended): Counts {
   return { passed: 0, skipped: 0, ...counts, failed: Math.max(1, counts?.failed ?? 0) };
 }
 
-export function add(total: Counts, counts: Counts): void {
+function add(total: Counts, counts: Counts): void {
   for (const key of ['passed', 'failed', 'skipped'] as const) total[key] += counts[key];
 }
 
@@ -158,7 +192,7 @@ async function main(): Promise<void> {
   if (total.failed > 0 || total.passed === 0) process.exitCode = 1;
 }
 
-export const sentence = ({ passed, failed, skipped }: Counts): string =>
+const sentence = ({ passed, failed, skipped }: Counts): string =>
   `${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`;
 
 if (process.argv[1] === import.meta.filename) await main();

@@ -13,7 +13,6 @@ const HELP = `Applies small wrong changes to copies of the code, one each, and r
 
   npm run sim:mutants                        all of them
   npm run sim:mutants -- --only NAME,NAME    these
-  npm run sim:mutants -- --sample N          N of them, others each day
   npm run sim:mutants -- --seeds N           with so many seeds each, whatever the mutant says
   npm run sim:mutants -- --list              what there is
 
@@ -30,7 +29,6 @@ const COPIED = ['src', 'test', 'package.json', 'tsconfig.json'];
 const { values: opt } = parseArgs({
   options: {
     only: { type: 'string' },
-    sample: { type: 'string' },
     seeds: { type: 'string' },
     seconds: { type: 'string', default: '240' },
     'at-once': { type: 'string', default: '2' },
@@ -141,16 +139,7 @@ function whole(name: string, text: string): number {
   return Number(text);
 }
 
-const DAY_MS = 86_400_000;
-
-/** The next ones each day, so that all have their turn. */
-function sample(count: number): readonly Mutant[] {
-  const first = Math.floor(Date.now() / DAY_MS) * count;
-  return Array.from({ length: Math.min(count, MUTANTS.length) }, (_, i) => MUTANTS[(first + i) % MUTANTS.length]!);
-}
-
 function chosen(): readonly Mutant[] {
-  if (opt.sample !== undefined) return sample(whole('sample', opt.sample));
   if (opt.only === undefined) return MUTANTS;
   return opt.only.split(',').map((name) => {
     const mutant = MUTANTS.find((one) => one.name === name);
