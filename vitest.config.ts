@@ -8,12 +8,14 @@ import { defineConfig } from 'vitest/config';
 const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
 
 const BUILT = ['test/support/build.ts'];
+const SEEDED = ['test/support/seed.ts'];
 /** These install and start servers that speak S3 and SQS. */
 const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
 
 const SIDE_BY_SIDE = {
   pool: 'forks',
   globalSetup: BUILT,
+  setupFiles: SEEDED,
   // Vitest leaves one core to itself, which on two cores means no parallelism; most tests wait for the disk.
   maxWorkers: Math.max(2, availableParallelism() - 1),
   sequence: { groupOrder: 0 },
@@ -39,6 +41,7 @@ export default defineConfig({
           include: ['test/dashboard/**/*.test.ts'],
           pool: 'forks',
           globalSetup: BUILT,
+          setupFiles: SEEDED,
           sequence: { groupOrder: 1 },
           testTimeout: 60_000,
           hookTimeout: 60_000,
@@ -51,6 +54,7 @@ export default defineConfig({
           exclude: CLUSTER,
           pool: 'forks',
           globalSetup: BUILT,
+          setupFiles: SEEDED,
           fileParallelism: false,
           sequence: { groupOrder: 2 },
           testTimeout: 600_000,
@@ -63,6 +67,7 @@ export default defineConfig({
           include: ['test/package/**/*.test.ts'],
           pool: 'forks',
           globalSetup: BUILT,
+          setupFiles: SEEDED,
           fileParallelism: false,
           sequence: { groupOrder: 4 },
           testTimeout: 600_000,
@@ -75,6 +80,7 @@ export default defineConfig({
           include: CLUSTER,
           pool: 'forks',
           globalSetup: BUILT,
+          setupFiles: SEEDED,
           fileParallelism: false,
           sequence: { groupOrder: 3 },
           testTimeout: 600_000,
