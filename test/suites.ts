@@ -29,9 +29,11 @@ const SLOW_IN_CI = [
     'active-logs',
     'audit',
     'take-over',
+    'write-behind',
     'large',
     'schedules',
     'dashboard',
+    'mixed-load',
   ].map((name) => `test/slow/cassandra/${name}.test.ts`),
   'test/slow/faults/sqlite.test.ts',
 ];

@@ -58,12 +58,12 @@ export class TcpProxy {
     const pair = { client, node };
     this.#pairs.add(pair);
     client.on('data', (chunk) => node.write(chunk));
-    let sendAt = 0;
-    node.on('data', (chunk) => {
-      // In order, also where the delay has just become shorter.
-      sendAt = Math.max(sendAt, performance.now() + this.delayMs);
-      if (this.delayMs === 0 && sendAt <= performance.now()) client.write(chunk);
-      else setTimeout(() => client.write(chunk), sendAt - performance.now());
+    const delayed: Buffer[] = [];
+    node.on('data', (chunk: Buffer) => {
+      if (this.delayMs === 0 && delayed.length === 0) return void client.write(chunk);
+      // Each timer sends the oldest chunk, so the order holds when the delay changes or timers are late.
+      delayed.push(chunk);
+      setTimeout(() => client.write(delayed.shift()!), this.delayMs);
     });
     if (this.#holding) node.pause();
     for (const [one, other] of [
