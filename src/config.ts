@@ -141,7 +141,7 @@ export const SETTINGS = {
     placeholder: 'size',
     fallback: '4g',
     about:
-      'Memory for requests and answers in progress, at most half of the machine’s memory. Published tasks may take three quarters of it. Units: `k`, `m`, `g` (powers of 1024); a plain number is bytes.',
+      'Memory for requests and answers in progress, at most half of the machine’s memory and half of the heap. Published tasks may take three quarters of it. Units: `k`, `m`, `g` (powers of 1024); a plain number is bytes.',
     rule: 'a positive size in bytes, or with the unit b, k, m or g',
     example: '4g',
     read: (text) => readSize(text, 1, Number.MAX_SAFE_INTEGER),

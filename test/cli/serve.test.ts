@@ -213,7 +213,7 @@ describe('ebbmark serve', () => {
       EBBMARK_MAX_TASKS: '1',
     });
     expect(server.out()).toMatch(
-      /"level":"warn".*"given":9007198180999168,"used":\d+,.*EBBMARK_MAX_MEMORY_BYTES .* is more than half of the machine's memory; the server uses half/,
+      /"level":"warn".*"given":9007198180999168,"used":\d+,.*EBBMARK_MAX_MEMORY_BYTES .* is more than half of the machine's memory or of the heap of Node\.js \(--max-old-space-size\); the server uses half/,
     );
     const enqueue = async (count: number) => {
       const tasks = Array.from({ length: count }, () => ({ payload: 1 }));
