@@ -101,6 +101,8 @@ CREATE TABLE IF NOT EXISTS ebbmark.log (
   ready_since bigint,
   leased_at bigint,
   settled_at bigint,
+  open_ranges text,
+  trim_marks text,
   PRIMARY KEY ((topic,segment), tier)
 ) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}

@@ -98,6 +98,8 @@ CREATE TABLE "log" (
   "ready_since" INTEGER,
   "leased_at" INTEGER,
   "settled_at" INTEGER,
+  "open_ranges" TEXT,
+  "trim_marks" TEXT,
   PRIMARY KEY ("topic", "tier")
 ) STRICT, WITHOUT ROWID;
 

@@ -1,5 +1,6 @@
 /** Creates a queue: opens the store at an address, and starts the engine and the connection to peers. */
 
+import { getHeapStatistics } from 'node:v8';
 import type { SharedQueue } from './cluster/queue.ts';
 import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES } from './core/bounds.ts';
 import { invalid, QueueError } from './core/errors.ts';
@@ -7,6 +8,7 @@ import { checkFields } from './core/fields.ts';
 import { optionalInteger } from './core/numbers.ts';
 import type { TlsSource } from './core/tls.ts';
 import { apiKeys } from './engine/api-keys.ts';
+import { memoryLimitsOf } from './engine/memory-budget.ts';
 import { offlineEngine } from './engine/offline.ts';
 import { EngineQueue } from './engine/queue.ts';
 import type { Queue } from './queue/api.ts';
@@ -110,7 +112,8 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const maxBytes = optionalInteger(options.maxStoreBytes, 'maxStoreBytes', MAX_STORE_BYTES.min, MAX_STORE_BYTES.max);
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
-  const surroundings = { ...environment, maxPayloadBytes, soon: setImmediate };
+  const memory = memoryLimitsOf(getHeapStatistics().heap_size_limit);
+  const surroundings = { ...environment, ...memory, maxPayloadBytes, soon: setImmediate };
   if (isCassandra(options.store)) {
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');

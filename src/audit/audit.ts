@@ -165,7 +165,15 @@ class StoreAudit {
     if (known !== null) return;
     const row: LogRow = {
       ...{ topic, tier, version: 1, nextId: 0, scan: 0, completion: 0, trimmed: 0, ready: 0, delayed: 0, leased: 0 },
-      ...{ bytes: 0, wakeAt: null, readySince: null, leasedAt: null, settledAt: null },
+      ...{
+        bytes: 0,
+        wakeAt: null,
+        readySince: null,
+        leasedAt: null,
+        settledAt: null,
+        openRanges: null,
+        trimMarks: null,
+      },
     };
     this.#tell('missing-log', { topic, tier }, 'it has no row', null);
     if (!this.#options.repair) return;
@@ -216,7 +224,11 @@ class StoreAudit {
     if (faults.length === 0) return;
     const { topic, tier } = log;
     for (const [rule, detail] of faults) this.#tell(rule, { topic, tier }, detail, null);
-    await this.#mend({ table: 'log', before: log, after: { ...log, ...patch, version: log.version + 1 } });
+    await this.#mend({
+      table: 'log',
+      before: log,
+      after: { ...log, ...patch, openRanges: null, version: log.version + 1 },
+    });
   }
 
   /** Checks that each open task is found by its message id, or by its uid if it has moved. */

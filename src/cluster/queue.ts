@@ -290,7 +290,7 @@ export class SharedQueue implements Queue {
   status(): QueueStatus {
     if (this.#self.session === null) {
       return {
-        ...{ startedAt: this.#startedAt, store: 'not reached yet', space: null, activeTopics: 0 },
+        ...{ startedAt: this.#startedAt, store: 'not reached yet', space: null, activeTopics: 0, topicMemory: 0 },
         ...{ shards: { held: 0, of: 0 }, servers: 1, ready: 0, delayed: 0, leased: 0, dead: 0 },
         ...{ oldestReadyMs: null, waiting: 0, ...new Counters() },
       };

@@ -17,6 +17,8 @@ export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
 export const MESSAGE_ID_BYTES = 2048;
 export const TOPIC_BYTES = 255;
+/** Prefixes with more slashes have no settings or counts. Each prefix of a topic costs memory, and a write at each completion. */
+export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
 export const REASON_BYTES = 1024;
 /** A task remembers this many earlier attempts. */

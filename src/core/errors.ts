@@ -31,7 +31,8 @@ export const ERROR_CODES = {
   'result-too-large': 'The result is larger than allowed. The worker keeps its lease.',
   'settings-conflict': 'Another call changed the settings at the same time. Try again.',
   'topic-full': 'The quota of the topic is used up by waiting tasks (maxWaiting, maxWaitingBytes).',
-  'store-full': 'The store is full. It accepts new tasks again once old ones are completed and deleted.',
+  'store-full':
+    'The store, or the memory for topics, is full. There is room again once old tasks are completed and deleted.',
   'store-unavailable': 'The store cannot be reached, or refuses to write. Nothing was written.',
   'outcome-unknown': 'The store did not confirm the change in time. A retry with the same message id is safe.',
   'shutting-down': 'This server is shutting down.',

@@ -1,4 +1,4 @@
-import { TOPIC_BYTES } from './bounds.ts';
+import { PREFIX_DEPTH, TOPIC_BYTES } from './bounds.ts';
 import { QueueError, show } from './errors.ts';
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: control characters are what this looks for
@@ -61,6 +61,10 @@ export function checkTopic(name: unknown, path = '/topic'): string {
  */
 export function checkTopics(name: unknown, path = '/topic'): string {
   if (name !== '*') checkTopic(isPrefix(name) ? name.slice(0, -1) : name, path);
+  if (isPrefix(name) && name.split('/').length > PREFIX_DEPTH + 1) {
+    const message = `${show(name)} is not a prefix with at most ${PREFIX_DEPTH} slashes; for example: "crawl/*"`;
+    throw new QueueError('topic-invalid', `${path}: ${message}`, [{ path, message }]);
+  }
   return name as string;
 }
 

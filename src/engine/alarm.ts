@@ -6,58 +6,69 @@ interface Alarm<K> {
   readonly key: K;
 }
 
-/**
- * One timer for many alarms. Each key has at most one alarm, at the earliest time that was set for it. Alarms that were
- * cleared, or replaced by an earlier one, are skipped.
- */
+/** At most this many alarms ring in one turn of the event loop. */
+const ALARMS_PER_TURN = 1_000;
+/** The heap is rebuilt when it has this many more cancelled alarms than live ones. */
+const CANCELLED_ALARMS = 1_000;
+
+const byTime = <K>(a: Alarm<K>, b: Alarm<K>): number => a.at - b.at;
+
+/** One timer for many alarms. Each key has at most one alarm, at the earliest time that was set for it. */
 export class AlarmClock<K> {
   readonly #env: Pick<Environment, 'now' | 'timer'>;
   readonly #ring: (keys: readonly K[]) => void;
-  readonly #heap = new TinyQueue<Alarm<K>>([], (a, b) => a.at - b.at);
-  readonly #times = new Map<K, number>();
+  readonly #alarms = new Map<K, Alarm<K>>();
+  /** It also has alarms that were cleared or replaced. */
+  #heap = new TinyQueue<Alarm<K>>([], byTime);
   #cancel: (() => void) | null = null;
   #armedAt = Number.POSITIVE_INFINITY;
   #stopped = false;
 
   /**
-   * @param env the clock that times are told by
-   * @param ring called with the keys that are due, whose times are cleared by then
+   * @param env the clock of the alarms
+   * @param ring called with the keys that are due, whose alarms are cleared by then
    */
   constructor(env: Pick<Environment, 'now' | 'timer'>, ring: (keys: readonly K[]) => void) {
     this.#env = env;
     this.#ring = ring;
   }
 
+  get size(): number {
+    return this.#alarms.size;
+  }
+
   /** Sets a key to a time, unless it is set to an earlier one. */
   set(key: K, at: number): void {
-    if (this.#stopped || at === Number.POSITIVE_INFINITY) return;
-    const known = this.#times.get(key);
-    if (known !== undefined && known <= at) return;
-    this.#times.set(key, at);
-    this.#heap.push({ at, key });
+    if (this.#stopped || at >= (this.#alarms.get(key)?.at ?? Number.POSITIVE_INFINITY)) return;
+    const alarm = { at, key };
+    this.#alarms.set(key, alarm);
+    this.#heap.push(alarm);
+    this.#compact();
     if (at < this.#armedAt) this.#arm(at);
   }
 
-  timeOf(key: K): number | undefined {
-    return this.#times.get(key);
-  }
-
   clear(key: K): void {
-    this.#times.delete(key);
+    if (this.#alarms.delete(key)) this.#compact();
   }
 
   stop(): void {
     this.#stopped = true;
     this.#cancel?.();
     this.#cancel = null;
-    this.#times.clear();
-    while (this.#heap.length > 0) this.#heap.pop();
+    this.#alarms.clear();
+    this.#heap = new TinyQueue<Alarm<K>>([], byTime);
+  }
+
+  #compact(): void {
+    if (this.#heap.length > 2 * this.#alarms.size + CANCELLED_ALARMS) {
+      this.#heap = new TinyQueue([...this.#alarms.values()], byTime);
+    }
   }
 
   #arm(at: number): void {
     this.#cancel?.();
     this.#armedAt = at;
-    this.#cancel = this.#env.timer(Math.max(0, at - this.#env.now()), () => this.#fire());
+    this.#cancel = this.#env.timer(Math.max(0, at - this.#env.now()), () => this.#fire(), { mayBeEarly: true });
   }
 
   #fire(): void {
@@ -65,14 +76,17 @@ export class AlarmClock<K> {
     this.#armedAt = Number.POSITIVE_INFINITY;
     const now = this.#env.now();
     const due: K[] = [];
-    for (let next = this.#heap.peek(); next !== undefined && next.at <= now; next = this.#heap.peek()) {
+    for (let next = this.#heap.peek(); next !== undefined; next = this.#heap.peek()) {
+      const isLive = this.#alarms.get(next.key) === next;
+      if (isLive && (next.at > now || due.length === ALARMS_PER_TURN)) {
+        this.#arm(next.at);
+        break;
+      }
       this.#heap.pop();
-      if (this.#times.get(next.key) !== next.at) continue;
-      this.#times.delete(next.key);
+      if (!isLive) continue;
+      this.#alarms.delete(next.key);
       due.push(next.key);
     }
-    const next = this.#heap.peek();
-    if (next !== undefined) this.#arm(next.at);
     if (due.length > 0) this.#ring(due);
   }
 }

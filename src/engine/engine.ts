@@ -22,20 +22,25 @@ import { AlarmClock } from './alarm.ts';
 import { Counters } from './counters.ts';
 import { type Deferred, deferred } from './deferred.ts';
 import { Following, type Listeners } from './follow.ts';
-import type { HeldTable } from './held.ts';
+import { type HeldTable, ROW_BYTES } from './held.ts';
 import { Looks } from './looks.ts';
 import { measuredStore } from './measured-store.ts';
+import { MemoryBudget, type MemoryLimits } from './memory-budget.ts';
+import { openRangesOf } from './open-tasks.ts';
+import { SortedTopics } from './sorted-topics.ts';
 import { Missing, State, type Want } from './state.ts';
 import { Survey } from './survey.ts';
 import { type Log, Topic } from './topics.ts';
 import type { Waiter } from './waiters.ts';
 import { WriteAhead } from './write-ahead.ts';
 
-/** Tasks that are read ahead of those that a lease asks for. */
+/** A lease that lacks tasks reads up to this many, if the cache has room for as many of each active topic. */
 const READ_AHEAD = 200;
 /** Fewer are read if tasks of the log's average size would take more than this. */
 const READ_BYTES = 8 * 1024 * 1024;
 const LOGS_PER_TOPIC = 100;
+/** Most decisions need no more rounds of reads than this: a topic, message ids, tasks, and their content. */
+const USUAL_LOADS = 4;
 
 /** The delay before a failed read is tried again. */
 const AGAIN_MS = 500;
@@ -54,15 +59,14 @@ interface Batch {
 }
 
 export interface Surroundings
-  extends Pick<Environment, 'now' | 'monotonic' | 'random' | 'token' | 'ulid' | 'timer' | 'yieldToEventLoop'> {
+  extends Pick<Environment, 'now' | 'monotonic' | 'random' | 'token' | 'ulid' | 'timer' | 'yieldToEventLoop'>,
+    Partial<MemoryLimits> {
   /** Calls back when the event loop has turned. */
   soon(call: () => void): void;
   /** The queue over all servers. Absent: this one holds all topics. */
   readonly everywhere?: Pick<Queue, 'enqueue' | 'topic'>;
   /** The largest payload or result; 1 MiB when absent. */
   readonly maxPayloadBytes?: number | null;
-  /** Memory for rows that the store has as well; 64 MiB when absent. */
-  readonly heldBytes?: number;
   /** Topics at rest that stay in memory; 10,000 when absent. */
   readonly restingTopics?: number;
 }
@@ -78,6 +82,9 @@ export class Engine {
   readonly survey: Survey;
   readonly looks: Looks;
   readonly writeAhead: WriteAhead;
+  readonly memory: MemoryBudget;
+  /** Shards whose active topics are all in memory. */
+  readonly loadedShards = new Set<number>();
   readonly counters = new Counters();
   readonly measures = new Measures();
   readonly maxPayloadBytes: number;
@@ -95,25 +102,22 @@ export class Engine {
   constructor(
     store: Store,
     env: Surroundings,
-    on: Omit<Listeners, 'woken' | 'gatesDue'> & { schedulesDue(names: readonly string[]): void },
+    on: Omit<Listeners, 'woken'> & { schedulesDue(names: readonly string[]): void },
   ) {
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
     this.store = measuredStore(store, this.measures, env.monotonic);
     this.env = env;
-    this.following = new Following(env, store, this, {
-      ...on,
-      woken: () => void this.#joinCommit(),
-      gatesDue: (names) => {
-        for (const topic of names.flatMap((name) => this.state.topics.get(name) ?? [])) this.following.offer(topic);
-      },
-    });
+    const topics = new SortedTopics();
+    this.following = new Following(topics, env, store, this, { ...on, woken: () => void this.#joinCommit() });
     this.schedules = new AlarmClock(env, on.schedulesDue);
     this.state = new State(
+      topics,
       this.following,
       store.shards,
       env.heldBytes ?? HELD_BYTES,
       env.restingTopics ?? RESTING_TOPICS,
     );
+    this.memory = new MemoryBudget(env.topicBytes ?? Number.POSITIVE_INFINITY, this.state, this.schedules);
     this.survey = new Survey(this.state, this.following, env);
     this.looks = new Looks(env.monotonic);
     this.writeAhead = new WriteAhead(store);
@@ -129,7 +133,7 @@ export class Engine {
   async execute<A>(decide: () => A, isAnswer: (decided: A) => boolean = () => true): Promise<A> {
     let release: (() => void) | null = null;
     try {
-      for (;;) {
+      for (let loads = 1; ; loads++) {
         const answer = this.state.attempt(() => this.#decide(decide));
         if (!(answer instanceof Missing)) {
           release?.();
@@ -139,14 +143,29 @@ export class Engine {
         }
         release ??= this.#whileWaiting(decide);
         await this.load(answer.wants);
+        // SQLite answers at once, so a long chain of reads would block the event loop.
+        if (loads > USUAL_LOADS) await this.env.yieldToEventLoop?.();
       }
     } catch (error) {
       // The settlement that this answer rests on may not be durable yet.
       if (error instanceof QueueError && error.code === 'task-settled') await this.#joinCommit();
+      // Eviction follows commits. Without one, calls that only fail would fill memory with what they have loaded.
+      else if (release !== null) void this.#joinCommit();
       throw error;
     } finally {
       release?.();
     }
+  }
+
+  /** Like `execute`, for one step of long work. It waits while the event loop is overdue, so calls go first (Q10). */
+  async step<A>(decide: () => A): Promise<A> {
+    for (let turn = this.env.yieldToEventLoop?.(); turn; turn = this.env.yieldToEventLoop?.()) await turn;
+    return this.execute(decide);
+  }
+
+  /** Whether it is certain, without a read, that a topic has no tasks, not even settled ones. */
+  hasNoTasks(topic: string): boolean {
+    return !this.state.topics.has(topic) && this.loadedShards.has(shardOfRow('topic', { topic }, this.store.shards));
   }
 
   /** A call keeps the rows that are loaded for it, and its place in line. @returns ends both */
@@ -209,6 +228,7 @@ export class Engine {
 
   /** Forgets the topics that this server does not hold any more. All that was decided about them has to be sent before. */
   leave(): void {
+    for (const shard of this.loadedShards) if (this.store.holds?.(shard) === false) this.loadedShards.delete(shard);
     for (const topic of this.state.leave((topic) => !this.holds('topic', { topic }))) this.following.end(topic);
   }
 
@@ -337,8 +357,9 @@ export class Engine {
   async #loadTasks({ log, from, limit }: Extract<Want, { readonly from: number }>): Promise<void> {
     this.#check('topic', { topic: log.topic.name });
     const { topic, tier } = { topic: log.topic.name, tier: log.tier };
-    const fitting = Math.ceil((READ_BYTES * (log.ready + 1)) / (log.bytes + 1));
-    const count = Math.min(Math.max(limit, READ_AHEAD), fitting, log.nextId - from);
+    const taskBytes = (log.bytes + 1) / (log.ready + 1);
+    const ahead = Math.min(READ_AHEAD, Math.floor(this.state.readAheadBytes / (ROW_BYTES + taskBytes)));
+    const count = Math.min(Math.max(limit, ahead), Math.ceil(READ_BYTES / taskBytes), log.nextId - from);
     return this.state.load(
       () => this.store.readRange('task', { topic, tier, id: from }, count),
       (rows) => {
@@ -402,11 +423,15 @@ export class Engine {
     );
   }
 
-  async #readOpen({ topic, tier, completion, scan }: LogRow) {
+  async #readOpen(log: LogRow) {
+    const { topic, tier } = log;
     const open = [];
-    for (let id = completion; id < scan; id += READ_AHEAD) {
-      const rows = await this.store.readRange('task', { topic, tier, id }, Math.min(READ_AHEAD, scan - id));
-      open.push(...rows.filter((row) => row.id < scan && (row.status === 'leased' || row.status === 'ready')));
+    for (const { from, to } of openRangesOf(log)) {
+      for (let id = from; id < to; id += READ_AHEAD) {
+        const end = Math.min(id + READ_AHEAD, to);
+        const rows = await this.store.readRange('task', { topic, tier, id }, end - id);
+        open.push(...rows.filter((row) => row.id < end && (row.status === 'leased' || row.status === 'ready')));
+      }
     }
     return open;
   }

@@ -6,6 +6,7 @@
  * one of its topics is. The store keeps only the number of completed tasks. All other counts come from the topics, when they
  * are loaded.
  */
+import { PREFIX_DEPTH } from '../core/bounds.ts';
 import { shardOf } from '../core/message.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../core/settings.ts';
 import type { FolderRow, KeyOf, PrefixRow } from '../storage/tables.ts';
@@ -101,6 +102,9 @@ export class Folder {
   }
 }
 
+/** The memory of a folder and of the settings of a prefix, each with a long name. */
+const BYTES = { folder: 700, settings: 1_500 };
+
 export class Folders {
   /** All topics of this server. */
   readonly all = new Folder({ prefix: '', shard: 0 }, null);
@@ -110,6 +114,11 @@ export class Folders {
 
   constructor(shards: number) {
     this.#shards = shards;
+  }
+
+  /** About how much memory all folders and settings take. */
+  get bytes(): number {
+    return this.#folders.size * BYTES.folder + this.#own.size * BYTES.settings;
   }
 
   find({ prefix, shard }: KeyOf<'folder'>): Folder | undefined {
@@ -202,9 +211,10 @@ export class Folders {
   }
 }
 
-/** All prefixes of a name, the shortest first: `*`, `crawl/*`. */
+/** The prefixes of a name up to `PREFIX_DEPTH` slashes, the shortest first: `*`, `crawl/*`. */
 export function prefixesOf(name: string): readonly string[] {
   const prefixes = ['*'];
-  for (let at = name.indexOf('/'); at >= 0; at = name.indexOf('/', at + 1)) prefixes.push(`${name.slice(0, at + 1)}*`);
+  for (let at = name.indexOf('/'); at >= 0 && prefixes.length <= PREFIX_DEPTH; at = name.indexOf('/', at + 1))
+    prefixes.push(`${name.slice(0, at + 1)}*`);
   return prefixes;
 }

@@ -9,7 +9,7 @@ import type { Environment } from '../queue/environment.ts';
 import type { Measures } from '../queue/measures.ts';
 import { Workers } from '../queue/workers.ts';
 import type { Store } from '../storage/store.ts';
-import type { DelayedRow, Rows, TaskRow } from '../storage/tables.ts';
+import type { DelayedRow, KeyOf, Rows, TaskRow } from '../storage/tables.ts';
 import { DELAYED_TIER } from '../storage/tables.ts';
 import { AlarmClock } from './alarm.ts';
 import type { Counters } from './counters.ts';
@@ -17,21 +17,21 @@ import type { Folder } from './folders.ts';
 import type { HeldTable } from './held.ts';
 import { KeyLeases } from './key-leases.ts';
 import { Leases } from './leases.ts';
+import { OpenTasks } from './open-tasks.ts';
 import { Ring } from './ring.ts';
 import { type Follower, type State, taskIn } from './state.ts';
+import { STEP } from './tasks.ts';
 import { isOpen, isSettled, isUntouched, type Log, type Topic, taskBytes } from './topics.ts';
 import { Trimming } from './trimming.ts';
 import { Waiters } from './waiters.ts';
 
 /** A lease really ends so much later, for workers whose ack is a little late. */
 export const GRACE_MS = 100;
-/** The delay before a refused change is tried again. Without it, a full disk would keep the server busy. */
-const AGAIN_MS = 500;
 
-/** Something that falls due without a call. */
+/** Something that falls due without a call. Each clock has at most one alarm for a topic, and none for a task. */
 export interface Alarms {
-  /** The lease of a task runs out, its retry is due, or it expires. */
-  readonly tasks: AlarmClock<DueTasks>;
+  /** An open task of a topic needs attention: its lease runs out, its retry is due, or it expires. */
+  readonly tasks: AlarmClock<string>;
   /** Delayed tasks of a topic are due. */
   readonly delayed: AlarmClock<string>;
   /** Some task of the topic that was never handed out expires, and it is not known which. */
@@ -40,19 +40,16 @@ export interface Alarms {
   readonly trims: AlarmClock<string>;
   /** A topic's limits let tasks through again. */
   readonly gates: AlarmClock<string>;
+  /** A topic's `blockedUntil` is over. Unlike the other limits, that is a time of day. */
+  readonly blocks: AlarmClock<string>;
 }
 
 /** Delayed tasks of a topic are being moved to its logs. */
 export interface DelayedRun {
   /** No task that came in since the last read is due before. */
   nextAt: number;
-  isCalledAgain: boolean;
-}
-
-/** Tasks of one log for which the same time was set, one after the other. */
-export interface DueTasks {
-  readonly log: Log;
-  readonly ids: number[];
+  /** Where the next page begins. Null: at `wakeAt`. */
+  cursor: KeyOf<'delayed'> | null;
 }
 
 interface Counted {
@@ -64,11 +61,10 @@ interface Counted {
 export interface Listeners {
   /** There are lease calls to serve. */
   woken(): void;
-  tasksDue(tasks: readonly DueTasks[]): void;
+  tasksDue(topics: readonly string[]): void;
   delayedDue(topics: readonly string[]): void;
   waitingDue(topics: readonly string[]): void;
   trimsDue(topics: readonly string[]): void;
-  gatesDue(topics: readonly string[]): void;
   /** The task of this uid is settled, or dead. */
   settled(uid: string): void;
   /** An attempt has failed. @param task as it was then @param isLost its lease ran out; else the worker has reported it */
@@ -78,7 +74,7 @@ export interface Listeners {
 }
 
 export class Following implements Follower {
-  readonly ring = new Ring();
+  readonly ring: Ring;
   readonly waiters: Waiters;
   readonly alarms: Alarms;
   readonly trimming: Trimming;
@@ -96,12 +92,11 @@ export class Following implements Follower {
   readonly #failures: { readonly task: TaskRow; readonly isLost: boolean }[] = [];
   /** Topics that the present decision has changed. A topic may occur several times. */
   #touched: Topic[] = [];
-  /** The tasks for which an alarm was set last: the others of a lease join them. */
-  #armed: DueTasks | null = null;
-  /** Alarms that the present decision has set. */
-  #newAlarms: DueTasks[] = [];
+  /** Logs whose cursors the present decision may have moved. A log may occur several times. */
+  #moved: Log[] = [];
 
   constructor(
+    topics: ReadonlyMap<string, Topic>,
     env: Pick<Environment, 'monotonic' | 'now' | 'timer'>,
     store: Pick<Store, 'segmentSize' | 'trimRows'>,
     counted: Counted,
@@ -110,13 +105,21 @@ export class Following implements Follower {
     this.#counted = counted;
     this.#env = env;
     this.#on = on;
-    this.waiters = new Waiters(on.woken);
+    this.ring = new Ring(topics);
+    const offerAgain = (topic: Topic): void => {
+      if (topic.ringTiers !== 0) this.offer(topic);
+    };
+    this.waiters = new Waiters({ woken: on.woken, offerAgain });
+    const offerAll = (names: readonly string[]): void => {
+      for (const topic of names.flatMap((name) => topics.get(name) ?? [])) this.offer(topic);
+    };
     this.alarms = {
       tasks: new AlarmClock(env, on.tasksDue),
       delayed: new AlarmClock(env, on.delayedDue),
       waiting: new AlarmClock(env, on.waitingDue),
       trims: new AlarmClock(env, on.trimsDue),
-      gates: new AlarmClock({ now: env.monotonic, timer: env.timer }, on.gatesDue),
+      gates: new AlarmClock({ now: env.monotonic, timer: env.timer }, offerAll),
+      blocks: new AlarmClock(env, offerAll),
     };
     this.trimming = new Trimming(store.segmentSize, store.trimRows, this.alarms.trims);
   }
@@ -152,26 +155,37 @@ export class Following implements Follower {
 
   /** A decision is over: only now it is clear what the topics that it touched have to give. */
   decided(state: State): void {
+    this.#markMoved();
     for (const topic of this.#touched) {
+      this.arm(topic);
       this.offer(topic);
       state.weighTopic(topic);
     }
     this.#touched = [];
-    this.#newAlarms = [];
     if (this.#failures.length === 0) return;
     for (const { task, isLost } of this.#failures.splice(0)) this.#on.failed(task, isLost);
   }
 
-  restored(log: Log, trimmed: number): void {
+  #markMoved(): void {
+    if (this.#moved.length === 0) return;
     const now = this.#env.now();
-    this.trimming.restored(log, trimmed, now, now + AGAIN_MS);
+    for (const log of this.#moved) this.trimming.mark(log, now);
+    this.#moved = [];
+  }
+
+  restored(log: Log): void {
+    // All logs that have moved are restored, and their rows have their marks.
+    this.#moved = [];
+    this.trimming.restore(log, this.#env.now());
+    if (log.tier === DELAYED_TIER) this.#armDelayed(log);
     // It is not at rest any more.
     this.#touch(log.topic);
   }
 
   /** Nothing has changed, so no call is woken and no alarm rings. Otherwise work that lacks rows would start itself again. */
   givenUp(): void {
-    for (const alarm of this.#newAlarms.splice(0)) this.alarms.tasks.clear(alarm);
+    // The cursors may still have passed settled tasks.
+    this.#markMoved();
     this.#touched = [];
     this.#failures.length = 0;
   }
@@ -191,29 +205,62 @@ export class Following implements Follower {
     }
     this.ring.delete(topic);
     if (nextAt !== null) this.alarms.gates.set(topic.name, nextAt);
+    const { blockedUntil } = topic.settings;
+    if (blockedUntil !== null && blockedUntil > this.#env.now()) this.alarms.blocks.set(topic.name, blockedUntil);
+  }
+
+  /** Sets the alarms for the open and the waiting tasks of a topic, or clears them if there are none. */
+  arm({ name, logs }: Topic): void {
+    let openAt = Number.POSITIVE_INFINITY;
+    let waitingAt = Number.POSITIVE_INFINITY;
+    for (const { open, wakeAt, expiries, scan, nextId } of logs) {
+      if (open !== null) openAt = Math.min(openAt, open.nextAt);
+      // Each run looks at all blocks of a long log, so its tasks expire in ticks.
+      if (wakeAt !== null && scan < nextId)
+        waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
+    }
+    if (openAt === Number.POSITIVE_INFINITY) this.alarms.tasks.clear(name);
+    else this.alarms.tasks.set(name, openAt);
+    if (waitingAt === Number.POSITIVE_INFINITY) this.alarms.waiting.clear(name);
+    else this.alarms.waiting.set(name, waitingAt);
+  }
+
+  #armDelayed({ topic, wakeAt, delayed }: Log): void {
+    if (wakeAt !== null && delayed > 0) this.alarms.delayed.set(topic.name, nextTick(wakeAt));
+  }
+
+  /** Moves the cursors of a log past settled tasks that were just loaded. @returns how many tasks the scan cursor has passed */
+  passSettled(state: State, log: Log): number {
+    const { scan } = log;
+    const row = scan < log.nextId ? taskIn(log, scan) : undefined;
+    if (row === undefined || (row !== null && isUntouched(row))) return 0;
+    state.touch(log);
+    passOver(log);
+    this.#moved.push(log);
+    return log.scan - scan;
   }
 
   /** A topic was loaded, with its tasks that were handed out and are not settled. */
   begin(topic: Topic, open: readonly TaskRow[]): void {
     for (const row of open) {
       const log = topic.log(row.tier);
-      log.open ??= new Set();
-      log.open.add(row.id);
+      trackOpen(log, null, row);
       this.keyLeases.count(row, 1);
       this.leases.follow(log, null, row);
-      if (row.status === 'ready' && row.dueAt === null) log.giveAgain(row);
-      this.arm(log, row);
     }
     const counts = topic.counts();
     for (const where of ['ready', 'delayed', 'leased', 'dead'] as const) sum(topic, where, counts[where]);
     for (const log of topic.logs) {
-      if (log.completion > log.trimmed) this.trimming.mark(log, this.#env.now());
-      // The alarm of a log without tasks would load its topic again after each eviction.
-      if (log.wakeAt === null || log.ready + log.delayed === 0) continue;
-      if (log.tier === DELAYED_TIER) this.alarms.delayed.set(topic.name, nextTick(log.wakeAt));
-      else this.alarms.waiting.set(topic.name, log.wakeAt);
+      if (log.trimMarks !== null || log.completion > log.trimmed) this.trimming.restore(log, this.#env.now());
+      if (log.tier === DELAYED_TIER) this.#armDelayed(log);
     }
+    this.arm(topic);
     this.offer(topic);
+  }
+
+  evicted({ name }: Topic): void {
+    for (const alarms of Object.values(this.alarms)) alarms.clear(name);
+    this.runs.delete(name);
   }
 
   /** Another server decides about the topic from now on. */
@@ -240,12 +287,7 @@ export class Following implements Follower {
     if (before !== null) count(state, log, before, -1);
     if (after !== null) {
       count(state, log, after, 1);
-      const armed = this.#armed;
-      this.arm(log, after, isTakenBack ? this.#env.now() + AGAIN_MS : 0);
-      if (this.#armed !== armed) this.#newAlarms.push(this.#armed!);
-      // Only of tasks that were never handed out: the others are all read at a start.
-      const at = isUntouched(after) ? dueTime(after) : null;
-      if (at !== null && (log.wakeAt === null || at < log.wakeAt)) log.wakeAt = at;
+      if (isUntouched(after)) noteExpiry(log, after);
     }
     if (log.ready === 0) log.readySince = null;
     else if (log.readySince === null) log.readySince = row.changedAt;
@@ -256,9 +298,10 @@ export class Following implements Follower {
       if (after?.status === 'leased') log.leasedAt = after.leasedAt;
       else if (before?.status === 'leased') log.settledAt = row.changedAt;
     }
+    trackOpen(log, before, after);
     moveCursors(log, before, after);
     this.leases.follow(log, before, after);
-    this.trimming.mark(log, row.changedAt);
+    if (this.#moved.at(-1) !== log) this.#moved.push(log);
     this.#touch(topic);
     const isOver = after !== null && after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER);
     if (isOver) this.#on.settled(row.uid);
@@ -283,19 +326,34 @@ export class Following implements Follower {
     }
     this.#touch(topic);
   }
+}
 
-  /** Sets a timer for the next thing that happens to the task by itself, but not before `earliest`. */
-  arm(log: Log, row: TaskRow, earliest = 0): void {
-    const due = dueTime(row);
-    if (due === null) return;
-    const at = Math.max(due, earliest);
-    if (this.#armed?.log === log && this.alarms.tasks.timeOf(this.#armed) === at) {
-      this.#armed.ids.push(row.id);
-      return;
-    }
-    this.#armed = { log, ids: [row.id] };
-    this.alarms.tasks.set(this.#armed, at);
+/** Keeps the ids of open tasks, their deadlines, and the line of retries. */
+function trackOpen(log: Log, before: TaskRow | null, after: TaskRow | null): void {
+  if (after !== null && isOpen(after)) {
+    log.open ??= new OpenTasks();
+    log.open.set(after.id, dueTime(after) ?? Number.POSITIVE_INFINITY);
+    // In an ordered topic, the first task goes first.
+    if (isRetry(after) && !isRetry(before))
+      log.open.addRetry(after.id, log.topic.settings.ordered ? 0 : after.changedAt);
+  } else if (before !== null && isOpen(before)) {
+    log.open!.delete(before.id);
+    if (log.open!.size === 0) log.open = null;
   }
+}
+
+/** Whether the task has come back, and can be handed out again now. */
+export const isRetry = (row: TaskRow | null): row is TaskRow =>
+  row?.status === 'ready' && row.leasedAt !== null && row.dueAt === null;
+
+/** The waiting tasks of a log expire in blocks of ids. Each block is one step of `waitingDue`. */
+export const blockOf = (id: number): number => Math.floor(id / STEP);
+
+function noteExpiry(log: Log, row: TaskRow): void {
+  const at = dueTime(row);
+  if (at === null) return;
+  if (log.wakeAt === null || at < log.wakeAt) log.wakeAt = at;
+  if (log.expiries !== null && at < log.expiries.timeOf(blockOf(row.id))) log.expiries.set(blockOf(row.id), at);
 }
 
 function count(state: State, log: Log, row: TaskRow, by: 1 | -1): void {
@@ -360,13 +418,6 @@ function moveCursors(log: Log, before: TaskRow | null, after: TaskRow | null): v
   const { id } = (after ?? before)!;
   if (before === null) log.nextId = id + 1;
   else if (after === null) log.nextId = Math.min(log.nextId, id);
-  const wasOpen = before !== null && isOpen(before);
-  const isNowOpen = after !== null && isOpen(after);
-  if (isNowOpen && !wasOpen) {
-    log.open ??= new Set();
-    log.open.add(id);
-  } else if (wasOpen && !isNowOpen && log.open!.delete(id) && log.open!.size === 0) log.open = null;
-  if (isNowOpen && after!.status === 'ready' && after!.dueAt === null) log.giveAgain(after!);
   // A task that is as it was before it was handed out: the change was taken back.
   if (after === null || isUntouched(after)) log.scan = Math.min(log.scan, id);
   if (after === null || !isSettled(after)) log.completion = Math.min(log.completion, id);
@@ -374,7 +425,7 @@ function moveCursors(log: Log, before: TaskRow | null, after: TaskRow | null): v
 }
 
 /** Moves the cursors behind tasks that were handed out, or are settled, as far as memory knows. */
-export function passOver(log: Log): void {
+function passOver(log: Log): void {
   if (log.ready === 0) log.scan = log.nextId;
   while (log.scan < log.nextId) {
     const row = taskIn(log, log.scan);
@@ -382,4 +433,7 @@ export function passOver(log: Log): void {
     log.scan++;
   }
   while (log.completion < log.scan && !log.open?.has(log.completion)) log.completion++;
+  if (log.scan < log.nextId) return;
+  log.wakeAt = null;
+  log.expiries = null;
 }

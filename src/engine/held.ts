@@ -1,4 +1,4 @@
-/** A row that is in memory. */
+/** A row that is in memory, and the order in which such rows are evicted. */
 import type { Rows, Table } from '../storage/tables.ts';
 
 /** Tables whose rows are held one by one. The counts of logs and folders are held with their topics. */
@@ -18,4 +18,47 @@ export interface Held {
   changedNth: number;
   /** About how much memory it takes. */
   bytes: number;
+  /** Its neighbours in the `EvictionOrder`. */
+  older: Held | null;
+  newer: Held | null;
+}
+
+/** All held rows, in the order in which they were last loaded or committed. It is a doubly linked list. */
+export class EvictionOrder {
+  oldest: Held | null = null;
+  #newest: Held | null = null;
+
+  /** Makes a row the newest. */
+  push(held: Held): void {
+    this.delete(held);
+    held.older = this.#newest;
+    if (this.#newest === null) this.oldest = held;
+    else this.#newest.newer = held;
+    this.#newest = held;
+  }
+
+  delete(held: Held): void {
+    const { older, newer } = held;
+    if (older !== null) older.newer = newer;
+    else if (this.oldest === held) this.oldest = newer;
+    if (newer !== null) newer.older = older;
+    else if (this.#newest === held) this.#newest = older;
+    held.older = null;
+    held.newer = null;
+  }
+}
+
+/** The memory that a row takes without its strings and bytes. */
+export const ROW_BYTES = 500;
+
+/** About how much memory a held row takes. */
+export function bytesOf({ row, name }: Held): number {
+  // The row has its key too.
+  const own = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
+  if (row === null) return own;
+  if (!('payload' in row)) return own + ('value' in row ? row.value.length : 0);
+  const bytes = own + row.payload.length + (row.metadata?.length ?? 0);
+  if (!('uid' in row)) return bytes;
+  const { messageId, history, progress, result } = row;
+  return bytes + (messageId?.length ?? 0) + (history?.length ?? 0) + (progress?.length ?? 0) + (result?.length ?? 0);
 }

@@ -26,8 +26,9 @@ import type { Distribution, Measures } from '../queue/measures.ts';
 import { traceEnqueue, traceLease, traceSettle } from '../queue/spans.ts';
 import { checkLease } from '../queue/validate.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
-import type { PrefixRow } from '../storage/tables.ts';
+import type { PrefixRow, Table } from '../storage/tables.ts';
 import { apiKeys } from './api-keys.ts';
+import { BackgroundJob } from './background-job.ts';
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
 import { delayedDue, tasksDue, trimDue, waitingDue } from './commands/due.ts';
@@ -51,8 +52,6 @@ import { forCallers, reasonOf } from './errors.ts';
 import { Signals } from './signals.ts';
 import { placeIdOf } from './task-id.ts';
 
-/** The delay before background work that has failed is tried again. */
-const AGAIN_MS = 500;
 /** Topics of a prefix that are purged at the same time. */
 const PURGES = 100;
 /** A change of a prefix's settings on one server reaches the others after so long. */
@@ -68,6 +67,7 @@ export class EngineQueue implements Queue {
   readonly #signals: Signals;
   readonly #log: QueueLogger;
   readonly #startedAt: number;
+  readonly #jobs;
   #running = 0;
   #idle = (): void => {};
   #cancelReclaim = (): void => {};
@@ -78,6 +78,18 @@ export class EngineQueue implements Queue {
     this.#log = log;
     this.#signals = new Signals(env);
     const warn = throttledWarnings(log, env.monotonic);
+    /** @param table decides the shard of a key. Null: each server does the job */
+    const job = (name: string, table: Table | null, step: (engine: Engine, key: string) => Promise<unknown>) =>
+      new BackgroundJob(name, (key) => this.#background(table, key, step), env, warn);
+    this.#jobs = {
+      tasks: job('end leases and retry tasks', 'topic', tasksDue),
+      delayed: job('move delayed tasks that are due', 'topic', delayedDue),
+      waiting: job('expire tasks', 'topic', waitingDue),
+      trims: job('delete settled tasks', 'topic', trimDue),
+      purges: job('finish a purge', 'topic', finishPurge),
+      schedules: job('fire a schedule', 'schedule', (engine, name) => fire(engine, name, log)),
+      prefixes: job('read the settings of prefixes', null, () => this.#readPrefixes()),
+    };
     this.#engine = new Engine(store, env, {
       settled: (uid) => this.#signals.happened(uid),
       // A message id may be confidential, so the log names the task by its place.
@@ -93,11 +105,11 @@ export class EngineQueue implements Queue {
           this.#signals.happened(`drained/${folder.key.prefix}`);
         }
       },
-      tasksDue: (due) => this.#background('tasks that are due', () => tasksDue(this.#engine, due)),
-      delayedDue: (names) => this.#each('delayed tasks', names, delayedDue),
-      waitingDue: (names) => this.#each('tasks that expire', names, waitingDue),
-      trimsDue: (names) => this.#each('settled tasks', names, trimDue),
-      schedulesDue: (names) => this.#each('a schedule', names, (engine, name) => fire(engine, name, log)),
+      tasksDue: this.#jobs.tasks.add,
+      delayedDue: this.#jobs.delayed.add,
+      waitingDue: this.#jobs.waiting.add,
+      trimsDue: this.#jobs.trims.add,
+      schedulesDue: this.#jobs.schedules.add,
     });
     this.#startedAt = env.now();
     this.keyStore = apiKeys(this.#engine);
@@ -125,9 +137,10 @@ export class EngineQueue implements Queue {
         await this.#engine.loadAll(names);
         purges.push(...names.filter((name) => state.topics.get(name)?.row?.purging === 1));
       }
+      if (store.holds?.(shard) ?? true) this.#engine.loadedShards.add(shard);
     }
     if (shards.includes(0)) await armSchedules(this.#engine);
-    this.#each('a purge', purges, finishPurge);
+    this.#jobs.purges.add(purges);
   }
 
   /** The settings of a prefix. Only the holder of shard 0 can answer. */
@@ -148,9 +161,7 @@ export class EngineQueue implements Queue {
     const { store, env } = this.#engine;
     for await (const page of pagesOf(store, 'prefix')) for (const row of page) await this.learn(row);
     if (store.shards === 1 || this.#stopped !== null) return;
-    this.#cancelRead = env.timer(PREFIXES_MS, () =>
-      this.#background('settings of prefixes', () => this.#readPrefixes()),
-    );
+    this.#cancelRead = env.timer(PREFIXES_MS, () => this.#jobs.prefixes.add(['*']));
   }
 
   /**
@@ -236,7 +247,7 @@ export class EngineQueue implements Queue {
     const purgeTopic = async (name: string, forget: boolean): Promise<void> => {
       await purge(engine, name, forget);
       // From here on it counts, also if the store fails before all tasks are cancelled.
-      await finishPurge(engine, name).catch(() => this.#each('a purge', [name], finishPurge));
+      await finishPurge(engine, name).catch(() => this.#jobs.purges.add([name]));
     };
     return this.#run(async () => {
       if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
@@ -292,7 +303,7 @@ export class EngineQueue implements Queue {
   }
 
   status(): QueueStatus {
-    const { store, state, following, counters, survey, env } = this.#engine;
+    const { store, state, following, counters, survey, memory, env } = this.#engine;
     const since = survey.readySince();
     const { ready, delayed, leased, dead } = state.folders.all;
     return {
@@ -300,6 +311,7 @@ export class EngineQueue implements Queue {
       store: store.description,
       space: store.file?.space() ?? null,
       activeTopics: state.activeCount,
+      topicMemory: memory.usedBytes / memory.limitBytes,
       shards: { held: store.shards, of: store.shards },
       servers: 1,
       ...{ ready, delayed, leased, dead },
@@ -346,6 +358,7 @@ export class EngineQueue implements Queue {
     this.#signals.stop();
     this.#cancelReclaim();
     this.#cancelRead();
+    for (const job of Object.values(this.#jobs)) job.stop();
     this.#engine.stop();
     if (this.#running > 0) await new Promise<void>((resolve) => (this.#idle = resolve));
     await this.#engine.store.close();
@@ -370,10 +383,6 @@ export class EngineQueue implements Queue {
     }
   }
 
-  #each(what: string, names: readonly string[], see: (engine: Engine, name: string) => Promise<void>): void {
-    for (const name of names) this.#background(what, () => see(this.#engine, name));
-  }
-
   #reclaimLater(): void {
     const { store, env } = this.#engine;
     if (store.file === null || this.#stopped !== null) return;
@@ -386,15 +395,10 @@ export class EngineQueue implements Queue {
     });
   }
 
-  /** Does work that no call waits for. If it fails, it is tried again until it is done. */
-  #background(what: string, work: () => Promise<void>): void {
-    if (this.#stopped !== null) return;
-    this.#run(work).catch((error: unknown) => {
-      // If the topic has another holder by now, that server does the work.
-      if (this.#stopped !== null || (error instanceof QueueError && error.code === 'not-holder')) return;
-      this.#log.warn({ err: error }, `failed to process ${what}; will retry`);
-      this.#engine.env.timer(AGAIN_MS, () => this.#background(what, work));
-    });
+  /** Runs one step of a background job. If the key has another holder by now, that server does the work. */
+  async #background(table: Table | null, key: string, step: (engine: Engine, key: string) => Promise<unknown>) {
+    if (table !== null && !this.#engine.holds(table, { topic: key })) return false;
+    return this.#run(() => step(this.#engine, key));
   }
 }
 

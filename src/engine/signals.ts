@@ -1,7 +1,7 @@
 /** Calls that wait for something to happen: a task is settled, a topic is drained. */
 import { type Environment, whenOver } from '../queue/environment.ts';
 import { deferred } from './deferred.ts';
-import { note, unnote } from './ring.ts';
+import { note, unnote } from './set-index.ts';
 
 export class Signals {
   readonly #env: Pick<Environment, 'timer' | 'monotonic'>;

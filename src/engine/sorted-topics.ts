@@ -36,6 +36,18 @@ export class SortedTopics extends Map<string, Topic> {
     }
   }
 
+  /** How many names begin with a text. */
+  countBelow(prefix: string): number {
+    return this.#countBefore(`${prefix}\uffff`) - this.#countBefore(prefix);
+  }
+
+  #countBefore(name: string): number {
+    const nth = this.#chunkOf(name);
+    let count = placeIn(this.#chunks[nth]!, name);
+    for (let before = 0; before < nth; before++) count += this.#chunks[before]!.length;
+    return count;
+  }
+
   /** The last chunk that begins with this name, or before it. */
   #chunkOf(name: string): number {
     let [low, high] = [0, this.#chunks.length - 1];

@@ -16,8 +16,8 @@ import { COLUMNS } from '../storage/columns.ts';
 import type { Change } from '../storage/store.ts';
 import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../storage/tables.ts';
 import { type Folder, Folders } from './folders.ts';
-import type { Held, HeldTable } from './held.ts';
-import { SortedTopics } from './sorted-topics.ts';
+import { bytesOf, EvictionOrder, type Held, type HeldTable } from './held.ts';
+import type { SortedTopics } from './sorted-topics.ts';
 import { isSettled, isUntouched, Log, type Topic } from './topics.ts';
 
 export type Want =
@@ -71,22 +71,22 @@ export interface Follower {
   ): void;
   /** A decision is over, or commits were taken back. */
   decided(state: State): void;
-  /** The log is as the store has it. @param trimmed how far it was trimmed in memory: those tasks are there again */
-  restored(log: Log, trimmed: number): void;
+  /** The log is as the store has it. */
+  restored(log: Log): void;
+  /** The topic has left memory. */
+  evicted(topic: Topic): void;
   /** A decision was given up: all is as it was before. */
   givenUp(): void;
 }
 
 /** This many tasks at the front of a log stay in memory, however long the log is. */
 const FRONT_TASKS = 1_000;
-/** The memory that a row takes without its payload. */
-const ROW_BYTES = 500;
-/** After each commit, `forget` looks at this many rows. */
-const FORGET_ROWS = 1_000;
 
 export class State {
-  readonly topics = new SortedTopics();
+  readonly topics: SortedTopics;
   readonly folders: Folders;
+  /** About how much memory all topics take, without their cached rows. */
+  topicBytes = 0;
   /** Topics in which there is nothing to do, and the commit with the last change of each. */
   readonly #resting = new Map<Topic, number>();
   readonly #follower: Follower;
@@ -94,8 +94,7 @@ export class State {
   readonly #mostResting: number;
   /** All rows but those of tasks, which are held with their log. */
   readonly #held = new Map<Held['name'], Held>();
-  /** Goes through all that is held, again and again. */
-  #next: Iterator<Held> = [].values();
+  readonly #order = new EvictionOrder();
   #changed: Held[] = [];
   /** Logs and folders whose counts have changed. */
   readonly #changedCounts = new Set<Log | Folder>();
@@ -107,15 +106,16 @@ export class State {
   #bytes = 0;
   /** How often this server has left shards. */
   #leaves = 0;
-  /** For each read that is under way, how many changes there were when it began. */
-  readonly #reads = new Set<{ readonly since: number }>();
+  /** For each read that is under way, how many changes and commits there were when it began. */
+  readonly #reads = new Set<{ readonly since: number; readonly taken: number }>();
 
   /**
    * @param shards into which topics are divided
    * @param mostBytes rows that are held take no more, besides those that the store does not have yet
    * @param mostResting topics at rest that stay in memory, since many of them are soon used again
    */
-  constructor(follower: Follower, shards: number, mostBytes: number, mostResting: number) {
+  constructor(topics: SortedTopics, follower: Follower, shards: number, mostBytes: number, mostResting: number) {
+    this.topics = topics;
     this.folders = new Folders(shards);
     this.#mostResting = mostResting;
     this.#follower = follower;
@@ -249,6 +249,7 @@ export class State {
       held.changedNth = this.#changes;
       // To forget a row that nobody needs is cheaper at once than to let it grow old.
       if (this.#reads.size === 0 && (isOver(table, row) || this.#isFarBehind(held))) this.#drop(held);
+      else if (this.#isHeld(held)) this.#order.push(held);
     }
     for (const counts of this.#changedCounts) {
       const after = counts.toRow();
@@ -258,6 +259,10 @@ export class State {
     this.#changed = [];
     this.#changedCounts.clear();
     return changes;
+  }
+
+  #isHeld(held: Held): boolean {
+    return (held.log === null ? this.#held : held.log.held)?.get(held.name) === held;
   }
 
   /** A long queue does not fit into memory. Then the tasks at its end are read again when their turn comes. */
@@ -292,9 +297,8 @@ export class State {
     }
     // All that have followed the rows, and logs that were trimmed, are as the store has them.
     for (const counts of this.#changedCounts) {
-      const trimmed = counts instanceof Log ? counts.trimmed : 0;
       counts.restore();
-      if (counts instanceof Log) this.#follower.restored(counts, trimmed);
+      if (counts instanceof Log) this.#follower.restored(counts);
     }
     for (const held of this.#changed) held.isChanged = false;
     this.#changed = [];
@@ -306,7 +310,7 @@ export class State {
 
   /** Keeps rows that are loaded, or changed, from now on until the returned function is called. */
   keep(): () => void {
-    const reading = { since: this.#changes };
+    const reading = { since: this.#changes, taken: this.#taken };
     this.#reads.add(reading);
     return () => this.#reads.delete(reading);
   }
@@ -338,9 +342,21 @@ export class State {
     const log = table === 'task' ? this.#logOf(key as KeyOf<'task'>) : null;
     if (log === undefined) return null;
     const name = log === null ? nameOf(table, key) : (key as KeyOf<'task'>).id;
-    const held: Held = { table, log, name, row, stored: row, isChanged: false, changedNth: this.#changes, bytes: 0 };
+    const held: Held = {
+      table,
+      log,
+      name,
+      row,
+      stored: row,
+      isChanged: false,
+      changedNth: this.#changes,
+      bytes: 0,
+      older: null,
+      newer: null,
+    };
     if (log !== null) log.held ??= new Map();
     (log?.held ?? this.#held).set(name, held);
+    this.#order.push(held);
     this.#weigh(held);
     return held;
   }
@@ -349,7 +365,9 @@ export class State {
     return this.topics.get(topic)?.log(tier);
   }
 
-  #drop({ log, name, bytes }: Held): void {
+  #drop(held: Held): void {
+    const { log, name, bytes } = held;
+    this.#order.delete(held);
     const home = log === null ? this.#held : log.held;
     if (!home?.delete(name)) return;
     this.#bytes -= bytes;
@@ -358,15 +376,16 @@ export class State {
   }
 
   #weigh(held: Held): void {
-    const { row } = held;
-    const content = row === null ? null : 'payload' in row ? row.payload : 'value' in row ? row.value : null;
-    const bytes = ROW_BYTES + (content?.length ?? 0);
+    const bytes = bytesOf(held);
     this.#bytes += bytes - held.bytes;
     held.bytes = bytes;
   }
 
-  /** Takes note whether there is anything to do in a topic. */
+  /** Takes note of the size of a topic, and whether there is anything to do in it. */
   weighTopic(topic: Topic): void {
+    const bytes = topic.estimatedBytes;
+    this.topicBytes += bytes - topic.countedBytes;
+    topic.countedBytes = bytes;
     this.#resting.delete(topic);
     // Its last change is in the next commit, if not in an earlier one.
     if (topic.isAtRest) this.#resting.set(topic, this.#taken + 1);
@@ -377,31 +396,35 @@ export class State {
     return !this.#resting.has(topic);
   }
 
+  /** How many bytes of rows each active topic can read ahead, so that all of them fit into the cache. */
+  get readAheadBytes(): number {
+    return this.#mostBytes / 2 / Math.max(1, this.activeCount);
+  }
+
   get activeCount(): number {
     return this.topics.size - this.#resting.size;
   }
 
   /**
-   * Forgets the oldest of what need not be in memory.
+   * Evicts the oldest topics at rest and the oldest rows, until both are within their bounds. Calls that wait for a read keep
+   * what was loaded or changed since they began.
    * @param underWay commits that are not durable yet
    */
   forget(underWay: number): void {
+    const [read] = this.#reads;
     for (const [topic, restingNth] of this.#resting) {
       if (this.#resting.size <= this.#mostResting || restingNth > this.#taken - underWay) break;
+      if (read !== undefined && restingNth > read.taken) break;
       this.#resting.delete(topic);
       this.#forgetTopic(topic);
     }
-    if (this.#bytes <= this.#mostBytes) return;
-    const [first] = this.#reads;
-    const since = first?.since ?? Number.POSITIVE_INFINITY;
-    for (let rows = 0; rows < FORGET_ROWS && this.#bytes > this.#mostBytes; rows++) {
-      const next = this.#next.next();
-      if (next.done) {
-        this.#next = this.#all();
-        return;
-      }
-      const held = next.value;
+    const since = read?.since ?? Number.POSITIVE_INFINITY;
+    for (let held = this.#order.oldest; held !== null && this.#bytes > this.#mostBytes; ) {
+      const { newer } = held;
       if (!held.isChanged && held.changedNth < since) this.#drop(held);
+      // All later rows are kept for the read too.
+      else if (!held.isChanged) return;
+      held = newer;
     }
   }
 
@@ -421,13 +444,10 @@ export class State {
 
   #forgetTopic(topic: Topic): void {
     this.topics.delete(topic.name);
+    this.topicBytes -= topic.countedBytes;
+    this.#follower.evicted(topic);
     this.folders.leave(topic.folder);
     for (const { held } of topic.logs) if (held !== null) for (const one of [...held.values()]) this.#drop(one);
-  }
-
-  *#all(): Generator<Held> {
-    yield* this.#held.values();
-    for (const { logs } of this.topics.values()) for (const { held } of logs) if (held !== null) yield* held.values();
   }
 }
 

@@ -2,7 +2,6 @@
  * Topics and their logs, as small objects that stay in memory while a topic is active. They have no `#methods`, because V8
  * adds eight bytes to each object for those.
  */
-import TinyQueue from 'tinyqueue';
 import { DEAD_TIER, TIERS } from '../core/bounds.ts';
 import { afterLease, afterSettle, closedBy, type Gate, gateOf, hasLimits, type LimitState } from '../core/limits.ts';
 import type { TopicSettings } from '../core/settings.ts';
@@ -10,12 +9,14 @@ import type { TopicCounts } from '../queue/api.ts';
 import { type Clock, settingsBy } from '../queue/environment.ts';
 import { COLUMNS } from '../storage/columns.ts';
 import { contentBytes, isActive, type LogRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
+import type { Deadlines } from './deadlines.ts';
 import { type Folder, Layer } from './folders.ts';
 import type { Held } from './held.ts';
+import type { OpenTasks } from './open-tasks.ts';
 import { ORDERED_TIER, waitsFor } from './order.ts';
 
 /** Shared by the many logs that have none. */
-const NO_MARKS: readonly Mark[] = [];
+export const NO_MARKS: readonly Mark[] = [];
 
 export interface Mark {
   at: number;
@@ -29,10 +30,11 @@ export interface Mark {
 const OF_LOG = COLUMNS.log.names.filter((name) => !['topic', 'tier', 'version'].includes(name));
 type OfLog = Exclude<keyof LogRow, 'topic' | 'tier' | 'version'>;
 
-interface Again {
-  readonly id: number;
-  readonly at: number;
-}
+/**
+ * The memory of a topic, of each of its logs, and of each open task. A topic with one log was measured at 680 bytes while its
+ * task waits, and at up to 1,290 with a limit and a completed task. The budget leaves room for the difference.
+ */
+const BYTES = { topic: 450, log: 500, openLog: 450, openTask: 100 };
 
 /** The tasks of one tier. Its counts and cursors follow from their rows. */
 export class Log {
@@ -50,10 +52,12 @@ export class Log {
   readySince: number | null = null;
   leasedAt: number | null = null;
   settledAt: number | null = null;
+  openRanges: string | null = null;
+  trimMarks: string | null = null;
   /** Tasks below the scan cursor that are not settled; null: none. A log at rest has to be small. */
-  open: Set<number> | null = null;
-  /** Those of them that can be handed out again, by when they came back. Some may have gone since: ask the row. */
-  #again: TinyQueue<Again> | null = null;
+  open: OpenTasks | null = null;
+  /** For each block of waiting tasks, a time before which none of them expires. Null: `wakeAt` stands for all blocks. */
+  expiries: Deadlines | null = null;
   /** How far all was settled at some times, the first one first. */
   marks: readonly Mark[] = NO_MARKS;
   /** Segments above the completion cursor that are deleted. */
@@ -78,7 +82,7 @@ export class Log {
   restore(): void {
     if (this.stored === undefined) return;
     const row = this.stored ?? new Log(this.topic, this.tier, null).rowOf(0);
-    for (const column of OF_LOG as OfLog[]) this[column] = row[column]!;
+    for (const column of OF_LOG as OfLog[]) this[column] = row[column] as never;
     this.#version = row.version;
     if (this.stored !== null) this.stored = undefined;
   }
@@ -89,6 +93,7 @@ export class Log {
   }
 
   toRow(): LogRow {
+    this.openRanges = this.open === null ? null : (this.open.ranges(this.scan) ?? this.openRanges);
     return this.rowOf(this.#version + 1);
   }
 
@@ -99,7 +104,7 @@ export class Log {
 
   private rowOf(version: number): LogRow {
     const { nextId, scan, completion, trimmed, ready, delayed, leased } = this;
-    const { bytes, wakeAt, readySince, leasedAt, settledAt } = this;
+    const { bytes, wakeAt, readySince, leasedAt, settledAt, openRanges, trimMarks } = this;
     return {
       topic: this.topic.name,
       tier: this.tier,
@@ -116,6 +121,8 @@ export class Log {
       readySince,
       leasedAt,
       settledAt,
+      openRanges,
+      trimMarks,
     };
   }
 
@@ -131,23 +138,6 @@ export class Log {
   get isKnown(): boolean {
     return this.#version > 0 || this.isActive;
   }
-
-  /** A task below the scan cursor can be handed out again. */
-  giveAgain({ id, changedAt }: TaskRow): void {
-    this.#again ??= new TinyQueue<Again>([], (a, b) => a.at - b.at || a.id - b.id);
-    // In an ordered topic, the first task goes first.
-    this.#again.push({ id, at: this.topic.settings.ordered ? 0 : changedAt });
-  }
-
-  /** The first of them; null: there are none. */
-  get firstAgain(): number | null {
-    return this.#again?.peek()?.id ?? null;
-  }
-
-  dropFirstAgain(): void {
-    this.#again?.pop();
-    if (this.#again?.length === 0) this.#again = null;
-  }
 }
 
 export class Topic {
@@ -161,8 +151,12 @@ export class Topic {
   logs: readonly Log[];
   /** The state of the limits, by the monotonic clock. Null: no more than the logs say. There may be a million topics. */
   #limits: LimitState | null = null;
-  /** When it came into the ring, as a count of those that did. */
-  ringNth = 0;
+  /** Its place in the ring: the lowest is next. */
+  rank = 0;
+  /** The tiers under which the ring has it, as a bit set. */
+  ringTiers = 0;
+  /** The value of `estimatedBytes` that `State.topicBytes` includes. */
+  countedBytes = 0;
   /** Turns of the present round that are over. */
   turnsTaken = 0;
   /** Lease calls that got tasks so far. Buckets and `tierShare` take their turns by it. */
@@ -248,6 +242,21 @@ export class Topic {
   /** Bytes of the tasks that are ready or delayed. */
   get waitingBytes(): number {
     return this.logs.reduce((sum, log) => sum + (log.tier === DEAD_TIER ? 0 : log.bytes), 0);
+  }
+
+  /** About how much memory the topic takes, without its cached rows. */
+  get estimatedBytes(): number {
+    let bytes = BYTES.topic + 2 * this.name.length + (this.#row === null ? 0 : 800 + this.#row.settings.length);
+    for (const { open } of this.logs)
+      bytes += BYTES.log + (open === null ? 0 : BYTES.openLog + open.size * BYTES.openTask);
+    return bytes;
+  }
+
+  /** The tiers by which a lease can select its ready tasks, as a bit set. */
+  get readyTiers(): number {
+    let tiers = 0;
+    for (const { tier, ready } of this.logs) if (tier < TIERS && ready > 0) tiers |= 1 << tier;
+    return tiers !== 0 && this.settings.ordered ? 1 << ORDERED_TIER : tiers;
   }
 
   /** Whether one of these tiers has a task that can be handed out; null: any tier. */

@@ -3,16 +3,22 @@
  *
  * No task has to be read for that. Now and then, a log notes its completion cursor and the time. When the retention is over,
  * all tasks below that mark are deleted. A task that takes long holds the completion cursor back. Above it, whole segments are
- * deleted if they had no open task at that time.
+ * deleted if they had no open task at that time. The row of the log stores the marks, so a restart does not prolong the retention.
  *
  *     mark ──window over──▶ closed segments noted ──retention over──▶ deleted
  */
 import type { TrimmedRange } from '../storage/store.ts';
 import type { AlarmClock } from './alarm.ts';
-import type { Log, Mark, Topic } from './topics.ts';
+import { type Log, type Mark, NO_MARKS, type Topic } from './topics.ts';
 
 /** Tasks that were settled within so long are deleted together. */
 const windowOf = ({ topic }: Log): number => topic.settings.retentionMs / 16;
+
+const NO_SEGMENTS: readonly number[] = [];
+
+/** The value of `LogRow.trimMarks`. */
+const textOf = (marks: readonly Mark[]): string | null =>
+  marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, to }) => [at, to]).slice(0, -1));
 
 export class Trimming {
   readonly #segmentSize: number;
@@ -28,28 +34,34 @@ export class Trimming {
     this.#alarms = alarms;
   }
 
-  /** A task of the log was settled. */
+  /** A task of the log may have been settled. The row of the log must be part of the next commit. */
   mark(log: Log, now: number): void {
     const last = log.marks.at(-1);
-    if (last !== undefined && last.closed === null) last.to = log.completion;
-    else if (log.completion > log.trimmed || this.#hasSegmentsBetween(log)) {
-      log.marks = [...log.marks, { at: now, to: log.completion, closed: null }];
+    if (last !== undefined && last.closed === null) {
+      last.to = log.completion;
+      if (now <= last.at + windowOf(log)) return;
+      // The alarm that closes the window is late, or the server was down.
+      last.at = Math.ceil(now - windowOf(log));
+    } else if (log.completion > log.trimmed || this.#hasSegmentsBetween(log)) {
+      log.marks = log.marks.concat({ at: now, to: log.completion, closed: null });
       this.arm(log.topic);
-    }
+    } else return;
+    log.trimMarks = textOf(log.marks);
   }
 
-  /**
-   * The store has refused commits, and the log is as it was before them: tasks that were settled may be open again.
-   * @param trimmed how far the log was trimmed in memory: that can be deleted from `again` on
-   */
-  restored(log: Log, trimmed: number, now: number, again: number): void {
-    const marks = log.marks.map((mark) => ({ ...mark, closed: mark.closed === null ? null : [] }));
-    if (trimmed > log.trimmed) {
-      marks.unshift({ at: again - windowOf(log) - log.topic.settings.retentionMs, to: trimmed, closed: [] });
-    }
-    for (const mark of marks) mark.to = Math.min(mark.to, log.completion);
-    log.marks = marks;
-    this.mark(log, now);
+  /** Takes the marks from the row of the log: after a load, or after the store has refused a commit. */
+  restore(log: Log, now: number): void {
+    const stored = JSON.parse(log.trimMarks ?? (log.completion > log.trimmed ? `[${now}]` : '[]')) as readonly number[];
+    const marks = Array.from({ length: Math.ceil(stored.length / 2) }, (_, nth): Mark => {
+      const to = stored[2 * nth + 1];
+      // A stored time lies in the future if the clock was ahead then.
+      return {
+        at: Math.min(stored[2 * nth]!, now),
+        to: to ?? log.completion,
+        closed: to === undefined ? null : NO_SEGMENTS,
+      };
+    });
+    log.marks = marks.length === 0 ? NO_MARKS : marks;
     this.arm(log.topic);
   }
 
@@ -63,6 +75,11 @@ export class Trimming {
     this.#alarms.set(name, next);
   }
 
+  /** Whether `take` will change the row of the log. */
+  isDue(log: Log, now: number): boolean {
+    return log.marks.length > 0 && log.marks[0]!.at + windowOf(log) + log.topic.settings.retentionMs <= now;
+  }
+
   /** The next ranges of a log that can be deleted by now. It also notes closed segments, for later. */
   take(log: Log, now: number): readonly TrimmedRange[] {
     const { topic, tier } = { topic: log.topic.name, tier: log.tier };
@@ -71,13 +88,10 @@ export class Trimming {
     if (last?.closed === null && last.at + windowOf(log) <= now) {
       last.closed = this.#hasSegmentsBetween(log)
         ? closableSegments(log.completion, log.scan, log.open ?? [], size)
-        : [];
-      // If the alarm was late, tasks were settled until now.
-      last.at = Math.max(last.at, now - windowOf(log));
+        : NO_SEGMENTS;
     }
+    if (!this.isDue(log, now)) return [];
     const ranges: TrimmedRange[] = [];
-    const isOver = (mark: Mark): boolean =>
-      mark.closed !== null && mark.at + windowOf(log) + log.topic.settings.retentionMs <= now;
     let left = this.#rowsAtOnce;
     /** @returns how far it got */
     const trim = (from: number, to: number): number => {
@@ -86,7 +100,7 @@ export class Trimming {
       left -= end - from;
       return end;
     };
-    while (left > 0 && log.marks.length > 0 && isOver(log.marks[0]!)) {
+    while (left > 0 && this.isDue(log, now)) {
       const [{ to, closed }, ...later] = log.marks as [Mark, ...Mark[]];
       if (to > log.trimmed) log.trimmed = trim(log.trimmed, to);
       const segment = closed!.find((one) => segmentEnd(one, size) > log.trimmed && !log.holes?.has(one));
@@ -106,6 +120,7 @@ export class Trimming {
     }
     for (const segment of log.holes ?? []) if (segmentEnd(segment, size) <= log.trimmed) log.holes!.delete(segment);
     if (log.holes?.size === 0) log.holes = null;
+    log.trimMarks = textOf(log.marks);
     return ranges;
   }
 

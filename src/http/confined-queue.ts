@@ -89,7 +89,7 @@ export class ConfinedQueue implements TopicQueue {
     options?: EnqueueOptions,
   ): Promise<readonly EnqueueResult[]> {
     this.#mayChange(topic);
-    return this.#queue.enqueue(topic, tasks, options);
+    return this.#queue.enqueue(topic, tasks, { ...options, tenant: this.#prefixes });
   }
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {

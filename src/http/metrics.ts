@@ -41,6 +41,11 @@ const GAUGES: readonly Simple<Values | undefined>[] = [
     'Topics in memory: those with tasks, or with recently settled ones.',
     ({ status }) => status.activeTopics,
   ],
+  [
+    'ebbmark_topic_memory_ratio',
+    'The share of the memory for topics that is in use. From 1 on, the server refuses new topics.',
+    ({ status }) => status.topicMemory,
+  ],
   ['ebbmark_servers', 'Servers that share the store, as this server sees it.', ({ status }) => status.servers],
   ['ebbmark_shards', 'Shards of the store. Each topic belongs to one shard.', ({ status }) => status.shards.of],
   [

@@ -64,6 +64,8 @@ export interface EnqueueOptions {
    * Makes it safe to repeat the call: tasks without a message id get one from this key and their position in the call.
    */
   readonly idempotencyKey?: string;
+  /** The server sets this: the prefixes of the caller's API key. When memory is short, large tenants are refused first. */
+  readonly tenant?: readonly string[];
 }
 
 export type LeaseOrder = 'fair' | 'priority';
@@ -516,6 +518,8 @@ export interface QueueStatus {
   readonly space: StoreSpace | null;
   /** Topics with tasks or recently settled tasks, on this server. */
   readonly activeTopics: number;
+  /** The share of the memory for topics that is in use. From 1 on, the server refuses new topics with `store-full`. */
+  readonly topicMemory: number;
   /** Shards of topics: how many this server serves, and how many there are. */
   readonly shards: { readonly held: number; readonly of: number };
   /** Servers on this store, including this one. */

@@ -13,8 +13,13 @@ export interface Environment {
   token(): string;
   /** A ULID (https://github.com/ulid/spec). Each is larger than all before it. */
   ulid(at: number): string;
-  /** Calls back after `ms` milliseconds. The returned function cancels the timer. */
-  timer(ms: number, call: () => void): () => void;
+  /**
+   * Calls back after `ms` milliseconds. The returned function cancels the timer.
+   *
+   * Timers stand still while a machine sleeps, and `now` does not. So a caller that waits for a time of day sets
+   * `mayBeEarly`. Then it checks the clock at each call, and sets the timer again.
+   */
+  timer(ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }): () => void;
   /**
    * Called at the end of each call. If calls have blocked the event loop for too long, the promise resolves after
    * timers, signals and I/O had their turn. Else null.
@@ -71,6 +76,8 @@ const IDS_PER_MS = 32 ** COUNT_DIGITS;
 const POOL_BYTES = 8192;
 /** The longest timer in Node: it counts in 32 bits. After a longer wait, the caller must set the timer again. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
+/** A timer for a time of day checks the clock this often. */
+const CHECK_CLOCK_MS = 1_000;
 /** How long calls may block the event loop, in milliseconds. */
 const HOLD_MS = 5;
 /** A larger jump of the machine's clock counts only after it has lasted for JUMP_LASTS_MS. */
@@ -103,8 +110,11 @@ export function systemEnvironment(): Environment {
       }
     },
     ulid: nextUlid,
-    timer: (ms, call) => {
-      const timer = setTimeout(call, Math.min(Math.max(0, ms), LONGEST_TIMER_MS));
+    timer: (ms, call, options) => {
+      const timer = setTimeout(
+        call,
+        Math.min(Math.max(0, ms), options?.mayBeEarly ? CHECK_CLOCK_MS : LONGEST_TIMER_MS),
+      );
       return () => clearTimeout(timer);
     },
     yieldToEventLoop: eventLoopYielder(),

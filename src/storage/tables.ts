@@ -128,6 +128,16 @@ export interface LogRow extends Versioned {
   /** The time of the last lease and of the last settlement. Topic limits need them. */
   readonly leasedAt: number | null;
   readonly settledAt: number | null;
+  /**
+   * Ranges of ids that cover all open tasks, as JSON: `[from, to, from, to, …, from]`. The last range has no end. A load
+   * skips the ids between them. Null: any id between the cursors may be open.
+   */
+  readonly openRanges: string | null;
+  /**
+   * When the tasks below the completion cursor were settled, as JSON: `[time, cursor, time, cursor, …, time]`. The last
+   * time belongs to the present cursor. So the retention goes on after a restart.
+   */
+  readonly trimMarks: string | null;
 }
 
 /** Whether a log has tasks, or rows that must still be deleted. */
@@ -304,6 +314,8 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
       readySince: 'integer?',
       leasedAt: 'integer?',
       settledAt: 'integer?',
+      openRanges: 'text?',
+      trimMarks: 'text?',
     },
   },
   topic: {

@@ -362,7 +362,7 @@ describe('with --store', () => {
     });
     expect(await run(['migrate', '--store', store])).toMatchObject({
       code: 0,
-      out: `${store} is up to date (schema 6).\n`,
+      out: `${store} is up to date (schema 7).\n`,
     });
 
     const with_ = (args: readonly string[]) => run([...args, '--store', store, '--json']);

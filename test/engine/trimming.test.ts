@@ -29,6 +29,6 @@ test('a settlement that the store refused does not count', () => {
   trimming.mark(log, 0);
   trimming.take(log, retentionMs / 16);
   log.completion = 1;
-  trimming.restored(log, 0, retentionMs / 8, retentionMs / 8);
+  trimming.restore(log, retentionMs / 8);
   expect(trimming.take(log, retentionMs * 1.1)).toEqual([{ topic: 'a', tier: 5, from: 0, to: 1 }]);
 });

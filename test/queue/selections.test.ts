@@ -97,7 +97,7 @@ test('of the topics asked for the one that waits longest is next, or the highest
   );
 });
 
-test('more kinds of selections than are kept up are served all the same', async () => {
+test('more than a thousand different selections are all served', async () => {
   const queue = await TestQueue.start();
   const topics = Array.from({ length: 1_200 }, (_, nth) => `t${nth}/x`);
   for (let round = 0; round < 2; round++) {

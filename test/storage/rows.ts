@@ -45,6 +45,8 @@ export const log = (topic: string, tier: number): LogRow => ({
   ...{
     bytes: 2 ** 41,
     wakeAt: 1_700_000_000_000,
+    openRanges: '[0,1,500]',
+    trimMarks: '[1700000000000]',
     readySince: 1_700_000_000_004,
     leasedAt: 1_700_000_000_001,
     settledAt: 1_700_000_000_002,

@@ -1,100 +1,95 @@
-/** Work that starts by itself when its time comes: leases run out, retries and delayed tasks are due, tasks expire. */
+/**
+ * Work that starts by itself when its time comes: leases run out, retries and delayed tasks are due, tasks expire. Each function
+ * is the step of a `BackgroundJob`, so it never runs twice at a time for one topic.
+ */
 
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { delayedPage } from '../../storage/store.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
+import { Deadlines } from '../deadlines.ts';
 import type { Engine } from '../engine.ts';
-import { type DelayedRun, type DueTasks, dueTime, nextTick } from '../follow.ts';
-import { changed, forAll } from '../state.ts';
+import { blockOf, type DelayedRun, dueTime, nextTick } from '../follow.ts';
+import { byOrder } from '../order.ts';
+import { changed, forAll, Missing, taskIn } from '../state.ts';
 import { end, expire, move, STEP, tierIn } from '../tasks.ts';
 import { isUntouched, type Log } from '../topics.ts';
-import { fail } from './settle.ts';
+import { lapse } from './settle.ts';
 
 /** The delay before the engine looks again at a lease whose report waits for large content. */
 const REPORTED_MS = 500;
 
-/** @param due tasks whose time has come, if nothing has changed since it was noted */
-export async function tasksDue(engine: Engine, due: readonly DueTasks[]): Promise<void> {
-  const { state, env } = engine;
-  for (const { log, ids } of due) {
-    const { name } = log.topic;
+/** Sees to the open tasks of a topic whose time has come. It keeps their order, which an ordered topic needs. */
+export async function tasksDue(engine: Engine, name: string): Promise<void> {
+  const { state, env, following } = engine;
+  const topic = state.topics.get(name);
+  if (topic === undefined) return;
+  const now = env.now();
+  for (const log of topic.logs.toSorted(byOrder)) {
+    const ids = log.open?.due(now) ?? [];
     for (let from = 0; from < ids.length; from += STEP) {
-      await engine.execute(() => {
-        // If memory has let go of the topic, no task in it waited for anything.
-        if (state.topics.get(name) !== log.topic) return;
-        const open = ids.slice(from, from + STEP).filter((id) => id >= log.scan || log.open?.has(id));
-        const places = open.map((id) => ({ topic: name, tier: log.tier, id }));
-        forAll(places, (place) => {
-          const row = state.get('task', place);
+      await engine.step(() => {
+        if (state.topics.get(name) !== topic) return;
+        const open = ids.slice(from, from + STEP).filter((id) => log.open?.has(id));
+        forAll(open, (id) => {
+          const row = state.get('task', { topic: name, tier: log.tier, id });
           if (row !== null) taskDue(engine, log, row, env.now());
         });
       });
     }
   }
+  if (state.topics.get(name) === topic) following.arm(topic);
 }
 
 function taskDue(engine: Engine, log: Log, row: TaskRow, now: number): void {
-  const { state, env, following } = engine;
+  const { state, env } = engine;
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased') at = Math.max(at, engine.leasesLastUntil);
   if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);
   if (at > now) {
-    following.arm(log, row, at);
+    log.open?.set(row.id, at);
     return;
   }
   const topic = state.topic(row.topic);
   if (row.status === 'leased') {
     topic.countSettlement(env);
-    fail(state, topic, row, { outcome: 'lapsed', reason: 'lease ran out', waitMs: 0, isDead: false }, now);
+    lapse(engine, topic, row, now);
   } else if (row.tier === DEAD_TIER) end(state, row, 'expired', { reason: 'dead letter retention over' }, now);
   else if (row.expiresAt !== null && row.expiresAt <= now) expire(state, row, now);
   else state.put('task', row, changed<TaskRow>(row, { dueAt: null, changedAt: now }));
 }
 
 /**
- * Puts delayed tasks of a topic into its logs, the earliest first, until none is due. One run at a time sees to a topic: it
- * knows which tasks came in while it read, and when the next one is due.
+ * Moves one page of a topic's delayed tasks into its logs, the earliest first.
+ * @returns whether more tasks are due
  */
-export async function delayedDue(engine: Engine, topic: string): Promise<void> {
+export async function delayedDue(engine: Engine, topic: string): Promise<boolean> {
   const { runs } = engine.following;
-  const underWay = runs.get(topic);
-  if (underWay !== undefined) {
-    underWay.isCalledAgain = true;
-    return;
-  }
-  const run = { nextAt: Number.POSITIVE_INFINITY, isCalledAgain: false };
+  if (!engine.state.topics.has(topic)) return false;
+  const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
   runs.set(topic, run);
+  let next = null;
   try {
-    for (let next: KeyOf<'delayed'> | null = null, isFirst = true; isFirst || next !== null || run.isCalledAgain; ) {
-      run.isCalledAgain = isFirst = false;
-      next = await bringUp(engine, topic, run, next);
-    }
+    next = await bringUp(engine, topic, run);
   } finally {
-    runs.delete(topic);
+    run.cursor = next;
+    if (next === null) runs.delete(topic);
   }
+  return next !== null;
 }
 
-/**
- * Moves one page of delayed tasks.
- * @param cursor the result of the call before. Null: this is the first page
- * @returns where the next page begins. Null: no more tasks are due
- */
-async function bringUp(
-  engine: Engine,
-  topic: string,
-  run: DelayedRun,
-  cursor: KeyOf<'delayed'> | null,
-): Promise<KeyOf<'delayed'> | null> {
+/** @returns where the next page begins. Null: no more tasks are due */
+async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<KeyOf<'delayed'> | null> {
   const { state, store, env, following } = engine;
+  const { cursor } = run;
   engine.send();
   // No task is due before `wakeAt`. The cursor also skips deleted tasks of the same millisecond, unless a task arrived there.
   const first = { topic, dueAt: state.topics.get(topic)?.find(DELAYED_TIER)?.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
   const page = await delayedPage(store, from, STEP);
-  return engine.execute(() => {
+  return engine.step(() => {
     const log = state.topic(topic).log(DELAYED_TIER);
     const now = env.now();
     const left = state.all('delayed', page.rows);
@@ -114,31 +109,65 @@ async function bringUp(
   });
 }
 
-/** After a start, the engine does not know when each waiting task expires. So this reads them all, step by step. */
-export async function waitingDue(engine: Engine, topic: string): Promise<void> {
-  const { state, store, following } = engine;
-  for (const log of (await engine.execute(() => state.topic(topic))).logs) {
-    const { tier, wakeAt, scan, nextId } = log;
-    if (wakeAt === null || tier === DELAYED_TIER) continue;
-    for (let id = scan; id < nextId; id += STEP) {
-      const rows = await store.readRange('task', { topic, tier, id }, STEP);
-      for (const row of rows) if (isUntouched(row)) following.arm(log, row);
+/**
+ * Expires the tasks of a topic that were never handed out, and its dead letters. A log is not in the order of expiry. So the
+ * first run reads all blocks of waiting tasks, and notes the earliest expiry of each. Later runs read only blocks that are due.
+ */
+export async function waitingDue(engine: Engine, name: string): Promise<void> {
+  const { state, env, following } = engine;
+  const topic = state.topics.get(name);
+  if (topic === undefined) return;
+  for (const log of topic.logs) {
+    if (log.wakeAt === null || log.wakeAt > env.now() || log.scan >= log.nextId) continue;
+    const expiries = log.expiries ?? allBlocksDue(log);
+    log.expiries = expiries;
+    const isCurrent = (): boolean => state.topics.get(name) === topic && log.expiries === expiries;
+    for (const block of expiries.due(env.now())) {
+      if (block < blockOf(log.scan)) expiries.delete(block);
+      else await engine.step(() => isCurrent() && expireBlock(engine, log, expiries, block));
     }
+    await engine.step(() => {
+      if (!isCurrent()) return;
+      state.touch(log);
+      log.wakeAt = expiries.size === 0 ? null : expiries.earliest();
+      // One block is cheap to read again, and there may be a million such logs.
+      if (log.nextId - log.scan <= STEP) log.expiries = null;
+    });
   }
+  if (state.topics.get(name) === topic) following.arm(topic);
+}
+
+function allBlocksDue({ scan, nextId, wakeAt }: Log): Deadlines {
+  const expiries = new Deadlines();
+  for (let block = blockOf(scan); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt!);
+  return expiries;
+}
+
+function expireBlock(engine: Engine, log: Log, expiries: Deadlines, block: number): void {
+  const now = engine.env.now();
+  const [due, to] = [[] as TaskRow[], Math.min((block + 1) * STEP, log.nextId)];
+  let next = Number.POSITIVE_INFINITY;
+  for (let id = Math.max(block * STEP, log.scan); id < to; id++) {
+    const row = taskIn(log, id);
+    if (row === undefined) throw new Missing([{ log, from: id, limit: to - id }]);
+    const at = row !== null && isUntouched(row) ? dueTime(row) : null;
+    if (at !== null && at <= now) due.push(row!);
+    else next = Math.min(next, at ?? next);
+  }
+  forAll(due, (row) => taskDue(engine, log, row, now));
+  if (next === Number.POSITIVE_INFINITY) expiries.delete(block);
+  else expiries.set(block, next);
 }
 
 /** Deletes tasks that were settled longer ago than the retention: as many as one commit may, and the alarm sees to the rest. */
 export async function trimDue(engine: Engine, name: string): Promise<void> {
   const { state, env, following } = engine;
-  await engine.execute(() => {
+  await engine.step(() => {
     const topic = state.topics.get(name);
     if (topic === undefined) return;
     for (const log of topic.logs) {
-      log.remember();
-      const ranges = following.trimming.take(log, env.now());
-      if (ranges.length === 0) continue;
-      engine.trim(ranges);
-      state.touch(log);
+      if (following.trimming.isDue(log, env.now())) state.touch(log);
+      engine.trim(following.trimming.take(log, env.now()));
     }
     following.trimming.arm(topic);
     state.weighTopic(topic);

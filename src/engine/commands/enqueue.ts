@@ -8,7 +8,7 @@ import { isFiringId } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../queue/api.ts';
 import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../queue/validate.ts';
-import type { KeyOf, MessageRow } from '../../storage/tables.ts';
+import { DELAYED_TIER, type KeyOf, type MessageRow } from '../../storage/tables.ts';
 import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
@@ -55,7 +55,9 @@ export async function enqueue(
         const fault = replace(engine, waiting, task, nth, isStoreFull!, now);
         return fault === null ? { ...known, replaced: true } : refusal(fault);
       }
-      const full = isStoreFull ? new QueueError('store-full') : fullness(topic, task);
+      const full = isStoreFull
+        ? new QueueError('store-full')
+        : (fullness(topic, task) ?? lackOfMemory(engine, topic, task, options));
       if (full !== null) return refusal(full);
       uids[nth] ??= env.ulid(now);
       return { id: put(engine, topic, task, uids[nth], owner, now), deduplicated: false };
@@ -216,6 +218,18 @@ function replace(
   const to = dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt };
   move(engine.state, known, to, { payload, metadata, priority, expiresAt }, now);
   return null;
+}
+
+/** A task takes no memory of its own, but the first of a log does. */
+function lackOfMemory(
+  { memory }: Engine,
+  topic: Topic,
+  task: CheckedTask,
+  { tenant }: EnqueueOptions,
+): QueueError | null {
+  if (!memory.isTight) return null;
+  const log = topic.find(task.dueAt === null ? tierIn(topic, task.priority) : DELAYED_TIER);
+  return log?.isActive ? null : memory.refusalOfTopic(tenant);
 }
 
 function fullness(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {

@@ -8,9 +8,9 @@ import type { CheckedLease } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import { contentOf, decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
-import { passOver } from '../follow.ts';
+import { isRetry } from '../follow.ts';
 import { byOrder } from '../order.ts';
-import { forAll, Missing, type State, successor, taskIn, type Want } from '../state.ts';
+import { forAll, Missing, successor, taskIn, type Want } from '../state.ts';
 import { taskIdOf } from '../task-id.ts';
 import { end, expire, STEP } from '../tasks.ts';
 import { type Log, type Topic, taskBytes } from '../topics.ts';
@@ -37,7 +37,12 @@ interface Call {
   readonly logs: Log[];
   /** The topic of each purged or expired task that the call has ended. */
   readonly ended: Topic[];
+  /** How many settled tasks the scan cursors have passed. */
+  passed: number;
   bytes: number;
+  /** Rows that memory lacks, and how many tasks the call expects from them. */
+  readonly wants: Want[];
+  expected: number;
 }
 
 /** Decides which tasks a call gets. Null: it found only purged or expired tasks, and has to look again. */
@@ -50,7 +55,19 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     return [];
   }
   const [leaseId, now] = [env.token() + (request.key?.id ?? ''), env.now()];
-  const call: Call = { request, leaseId, now, tasks: [], shares: new Map(), logs: [], ended: [], bytes: 0 };
+  const call: Call = {
+    request,
+    leaseId,
+    now,
+    tasks: [],
+    shares: new Map(),
+    logs: [],
+    ended: [],
+    passed: 0,
+    bytes: 0,
+    wants: [],
+    expected: 0,
+  };
   if (request.order === 'priority') takeByTier(engine, call);
   else goRound(engine, call);
   for (const log of call.logs) log.servedNth = ++following.servedCount;
@@ -61,7 +78,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     if (request.worker !== null) following.workers.noteLease(request.worker, topic.name, call.now);
   }
   if (call.ended.length >= STEP) following.ring.served(call.ended.at(-1)!, 1);
-  return call.tasks.length === 0 && call.ended.length > 0 ? null : call.tasks;
+  return call.tasks.length === 0 && call.ended.length + call.passed > 0 ? null : call.tasks;
 }
 
 /** Cuts a request down to the leases that its API key may still take (Q10). @throws QueueError `busy` */
@@ -78,8 +95,13 @@ function withinShare({ state, following }: Engine, request: CheckedLease): Check
   );
 }
 
-const isFull = ({ tasks, bytes, ended, request }: Call): boolean =>
-  tasks.length >= request.max || bytes >= ANSWER_BYTES || ended.length >= STEP;
+const isFull = ({ tasks, expected, bytes, ended, passed, request }: Call): boolean =>
+  tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + passed >= STEP;
+
+/** Makes the engine load all rows that the call has missed so far, with one round of reads. @throws Missing */
+function loadWanted({ wants }: Call): void {
+  if (wants.length > 0) throw new Missing(wants);
+}
 
 /** Whether nobody works at once on what the call gets next. */
 const isAhead = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
@@ -95,12 +117,13 @@ function takeByTier(engine: Engine, call: Call): void {
   const { request } = call;
   for (let tier = TIERS - 1; tier >= 0 && !isFull(call); tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of [...engine.following.ring.select({ ...request, tiers: new Set([tier]) })]) {
+    for (const topic of engine.following.ring.first({ ...request, tiers: new Set([tier]) }, request.max)) {
       const share = shareOf(engine, call, topic);
       const logs = topic.settings.ordered ? share.logs : [topic.log(tier)];
       take(engine, call, share, logs, request.max);
       if (isFull(call)) break;
     }
+    loadWanted(call);
   }
   // Only now: the ring does not go back if the decision is given up since rows are missing.
   for (const topic of new Set(call.logs.map((log) => log.topic))) engine.following.ring.served(topic, 1);
@@ -111,27 +134,16 @@ function goRound(engine: Engine, call: Call): void {
   const { request } = call;
   const topics = engine.following.ring.first(request, request.max);
   if (topics.length === 0) return;
-  needFronts(topics, request);
   const shares = topics.map((topic) => shareOf(engine, call, topic));
   const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
   const turn = Math.max(1, Math.floor(request.max / TOPICS_PER_CALL), Math.floor(request.max / weight));
   for (let most = turn; !isFull(call); most = request.max) {
     const before = call.tasks.length;
     for (const share of shares) take(engine, call, share, share.logs, most * share.topic.settings.weight);
+    loadWanted(call);
     if (call.tasks.length === before) break;
   }
   for (const { topic, count } of shares) if (count > 0) engine.following.ring.served(topic, Math.ceil(count / turn));
-}
-
-/** Makes sure that the front of each topic is in memory, all with one round of reads. @throws Missing */
-function needFronts(topics: readonly Topic[], { tiers, max }: CheckedLease): void {
-  const wants: Want[] = [];
-  for (const topic of topics) {
-    const log = topic.logs.findLast((log) => log.tier < TIERS && log.ready > 0 && (tiers?.has(log.tier) ?? true));
-    if (log === undefined || log.scan >= log.nextId) continue;
-    if (taskIn(log, log.scan) === undefined) wants.push({ log, from: log.scan, limit: max });
-  }
-  if (wants.length > 0) throw new Missing(wants);
 }
 
 function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
@@ -152,8 +164,13 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], mo
   let left = Math.min(most, share.allowed);
   for (const log of logs) {
     while (left > 0 && log.ready > 0 && !isFull(call)) {
-      const row = next(engine, log, left);
+      const wanted = Math.min(left, log.ready, call.request.max - call.tasks.length - call.expected);
+      const row = next(engine, call, log, wanted);
       if (row === null) break;
+      if (row === undefined) {
+        call.expected += wanted;
+        return;
+      }
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
         if (isAhead(call) && !mayWait(topic, row)) return;
@@ -183,24 +200,40 @@ function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: numbe
 }
 
 /**
- * The next task of a log; null: there is none. A task that came back takes its turn by the time at which it did. So a task
- * that keeps failing does not hold up the others. @throws Missing
+ * The next task of a log. A task that came back takes its turn by the time at which it did. So a task that keeps failing does
+ * not hold up the others.
+ * @param wanted how many tasks the call may still take from the log
+ * @returns null: there is none, or the call has done enough. Undefined: memory lacks rows, which `call.wants` names
  */
-function next({ state }: Engine, log: Log, wanted: number): TaskRow | null {
-  const again = nextAgain(state, log);
-  passOver(log);
-  if (log.scan >= log.nextId) return again;
-  const row = taskIn(log, log.scan);
-  if (row === undefined) throw new Missing([{ log, from: log.scan, limit: wanted }]);
-  const isFirst = again !== null && (log.topic.settings.ordered || again.changedAt < row!.changedAt);
-  return isFirst ? again : row;
+function next({ state, following }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
+  const retry = nextRetry(log);
+  if (retry === undefined) {
+    const ids = log.open!.nextRetries(wanted + call.ended.length).filter((id) => taskIn(log, id) === undefined);
+    call.wants.push({ table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) });
+  }
+  const passed = following.passSettled(state, log);
+  const row = log.scan < log.nextId ? taskIn(log, log.scan) : null;
+  if (row === undefined) {
+    if (passed >= STEP && retry !== undefined) {
+      call.passed += passed;
+      return null;
+    }
+    // The reads double in length while they find only settled or expired tasks.
+    call.wants.push({ log, from: log.scan, limit: wanted + 2 * passed + call.ended.length });
+  }
+  if (retry === undefined || row === undefined) return undefined;
+  if (retry === null || row === null) return retry ?? row;
+  return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
 }
 
-function nextAgain(state: State, log: Log): TaskRow | null {
-  for (let id = log.firstAgain; id !== null; id = log.firstAgain) {
-    const row = state.get('task', { topic: log.topic.name, tier: log.tier, id });
-    if (row?.status === 'ready' && row.leasedAt !== null && row.dueAt === null) return row;
-    log.dropFirstAgain();
+/** Null: there is none. Undefined: memory lacks its row. */
+function nextRetry(log: Log): TaskRow | null | undefined {
+  const { open } = log;
+  if (open === null) return null;
+  for (let id = open.firstRetry; id !== null; id = open.firstRetry) {
+    const row = open.has(id) ? taskIn(log, id) : null;
+    if (row === undefined || isRetry(row)) return row;
+    open.dropFirstRetry();
   }
   return null;
 }

@@ -55,15 +55,14 @@ function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void 
 }
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {
-  for (const places of stepsOf(log))
-    await engine.execute(() => cancelEarlier(engine, engine.state.all('task', places)));
+  for (const places of stepsOf(log)) await engine.step(() => cancelEarlier(engine, engine.state.all('task', places)));
 }
 
 async function cancelDelayed(engine: Engine, log: Log): Promise<void> {
   let from: KeyOf<'delayed'> | null = { topic: log.topic.name, dueAt: log.wakeAt ?? 0, uid: '' };
   while (from !== null && log.delayed > 0) {
     const { rows, next }: DelayedPage = await delayedPage(engine.store, from, STEP);
-    await engine.execute(() => cancelEarlier(engine, engine.state.all('delayed', rows)));
+    await engine.step(() => cancelEarlier(engine, engine.state.all('delayed', rows)));
     from = next;
   }
 }

@@ -49,6 +49,7 @@ export async function setSchedule(
   await fire(engine, name, log);
   const row = await engine.execute(() => {
     const before = state.get('schedule', { name });
+    if (before === null) engine.memory.checkRoom('new schedules');
     if (before !== null && isSame(before, definition)) return before;
     const after = { name, ...definition, ...stateUnder(engine, definition, before) };
     state.put('schedule', before, after);
@@ -90,8 +91,11 @@ export async function schedules(
   return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
 }
 
-export const deleteSchedule = (engine: Engine, name: string): Promise<void> =>
-  engine.execute(() => engine.state.put('schedule', known(engine, name), null));
+export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
+  await engine.execute(() => engine.state.put('schedule', known(engine, name), null));
+  // The alarm rings once more, and then it is gone, unless the name has a new schedule by then.
+  engine.schedules.set(name, engine.env.now());
+}
 
 function known({ state }: Engine, name: string): ScheduleRow {
   const row = state.get('schedule', { name: checkScheduleName(name) });

@@ -13,6 +13,7 @@ import { checkCount, checkReason, encodePayload } from '../../queue/validate.ts'
 import type { TaskRow } from '../../storage/tables.ts';
 import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Engine } from '../engine.ts';
+import type { Lease } from '../leases.ts';
 import { byOrder } from '../order.ts';
 import { changed, forAll, type State } from '../state.ts';
 import { bury, end, move, tierIn } from '../tasks.ts';
@@ -25,6 +26,8 @@ type Input<K extends Kind> = NonNullable<SettleRequest[K]>[number];
 
 /** A retry that is due within this time stays in its place; a later one goes to the delayed tasks. */
 const STAYS_MS = 3_600_000;
+/** Memory keeps the id of each retry that stays. Beyond this many in a log, retries move instead. */
+const STAYING_RETRIES = 10_000;
 
 /** Settles one item under its lease. @returns when the lease ends now, if it goes on */
 type Act<K extends Kind> = (
@@ -58,8 +61,10 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
     request[kind]?.forEach((input, nth) => {
       const token = typeof input.leaseId === 'string' ? parseLeaseToken(input.leaseId) : null;
       const isValid = token !== null && isTopic(token.place.topic);
-      if (isValid) items.push({ kind, nth, input: withOwnBytes(input), token });
-      else results[kind][nth] = refused(String(input.leaseId), 'lease-invalid');
+      if (!isValid) results[kind][nth] = refused(String(input.leaseId), 'lease-invalid');
+      // A made-up id must not make the engine load a topic (Q10).
+      else if (engine.hasNoTasks(token.place.topic)) results[kind][nth] = refused(input.leaseId, 'lease-lost');
+      else items.push({ kind, nth, input: withOwnBytes(input), token });
     });
   }
   const places = items.map(({ token }) => token.place);
@@ -131,7 +136,7 @@ function ack(engine: Engine, _topic: Topic, row: TaskRow, { result }: Input<'ack
 }
 
 function nack(engine: Engine, topic: Topic, row: TaskRow, input: Input<'nack'>, now: number, item: Item): undefined {
-  const { state, env } = engine;
+  const { env } = engine;
   const reason = checkReason(input.reason, '/reason');
   const delayMs = optionalInteger(input.delayMs, '/delayMs', 0, DELAY_MS.max);
   if (input.dead !== undefined && typeof input.dead !== 'boolean') {
@@ -140,7 +145,7 @@ function nack(engine: Engine, topic: Topic, row: TaskRow, input: Input<'nack'>, 
   item.retryAt ??= now + (delayMs ?? backoffMs(row.attempt, topic.settings, env.random()));
   const waitMs = item.retryAt - now;
   const change = changeOf(engine, topic, row, input);
-  fail(state, topic, row, { outcome: 'nack', reason, waitMs, isDead: input.dead ?? false, change }, now);
+  fail(engine, topic, row, { outcome: 'nack', reason, waitMs, isDead: input.dead ?? false, change }, now);
 }
 
 /** Gives a task back unworked: the attempt does not count. */
@@ -148,7 +153,7 @@ function release(engine: Engine, topic: Topic, row: TaskRow, input: Input<'relea
   const { state } = engine;
   const change = changeOf(engine, topic, row, input);
   if (row.era < topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
-  else giveBack(state, row, { attempt: row.attempt - 1, ...ended(row, 'released', null, now), ...change }, null, now);
+  else giveBack(engine, row, { attempt: row.attempt - 1, ...ended(row, 'released', null, now), ...change }, null, now);
 }
 
 /** The worker's changes to the task that it gives back. */
@@ -173,8 +178,24 @@ interface Failure {
   readonly change?: Partial<TaskRow>;
 }
 
+/** A lease has run out. In an ordered topic, the attempt does not count while the worker still has an earlier task. */
+export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
+  const reason = 'lease ran out';
+  const isBefore = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
+  if (topic.settings.ordered && row.era >= topic.era && [...engine.following.leases.of(topic)].some(isBefore)) {
+    giveBack(
+      engine,
+      row,
+      { ...ended(row, 'released', reason, now), attempt: row.attempt - 1, leaseId: null },
+      null,
+      now,
+    );
+  } else fail(engine, topic, row, { outcome: 'lapsed', reason, waitMs: 0, isDead: false }, now);
+}
+
 /** A delivery has failed: the task waits for its next attempt, or goes to the dead letters. */
-export function fail(state: State, topic: Topic, row: TaskRow, failure: Failure, now: number): void {
+function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failure, now: number): void {
+  const { state } = engine;
   const { outcome, reason, waitMs, isDead, change } = failure;
   if (row.era < topic.era) {
     end(state, row, 'cancelled', { reason: 'purged' }, now);
@@ -190,17 +211,20 @@ export function fail(state: State, topic: Topic, row: TaskRow, failure: Failure,
   const dueAt = waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
   // A worker who gave the task back may repeat that; one whose lease ran out has lost it.
   const leaseId = byHolder ? row.leaseId : null;
-  giveBack(state, row, { ...ended(row, outcome, reason, now), leaseId, ...change }, dueAt, now);
+  giveBack(engine, row, { ...ended(row, outcome, reason, now), leaseId, ...change }, dueAt, now);
 }
 
-function giveBack(state: State, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
+function giveBack(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
+  const { state, memory } = engine;
   const topic = state.topic(row.topic);
   const { ordered } = topic.settings;
+  const { open, leased } = topic.log(row.tier);
   // With another priority, the task goes behind the others of that.
   const isElsewhere = patch.priority !== undefined && patch.priority !== row.priority;
-  if (!ordered && (isElsewhere || (dueAt !== null && dueAt > now + STAYS_MS))) {
-    const to = dueAt === null ? { tier: tierIn(topic, patch.priority!) } : { dueAt };
-    move(state, row, to, patch, now, true);
+  const isCrowded = open!.size - leased >= (memory.isTight ? 1 : STAYING_RETRIES);
+  if (!ordered && (isElsewhere || isCrowded || (dueAt !== null && dueAt > now + STAYS_MS))) {
+    const to = dueAt === null ? { tier: isElsewhere ? tierIn(topic, patch.priority!) : row.tier } : { dueAt };
+    move(state, row, to, patch, now, patch.leaseId !== null);
     return;
   }
   putBack(state, row, patch, dueAt, now);

@@ -44,7 +44,7 @@ export async function leaseOrWait(
   };
   const takeNow = (): void => {
     // The call begins to wait in the step that found nothing for it, so that no task can come in between.
-    if (take().length === 0 && isDecided && request.waitMs > 0) wait = beginWait(engine, request, signal, serve);
+    if (take().length === 0 && isDecided && request.waitMs > 0) wait = beginWait(engine, request, signal, false, serve);
   };
   try {
     const until = since + Math.max(request.waitMs, LOOK_MS);
@@ -75,12 +75,13 @@ function beginWait<T>(
   { env, following: { waiters } }: Engine,
   request: CheckedLease,
   signal: AbortSignal | undefined,
+  isPeer: boolean,
   serve: Serve<T>,
 ): Wait<T> {
   const answer = deferred<readonly T[]>();
   // The wait may fail before the caller listens.
   answer.promise.catch(() => {});
-  const waiter: Waiter = { request, serve: () => serve(waiter, answer), end: () => answer.resolve([]) };
+  const waiter: Waiter = { request, isPeer, serve: () => serve(waiter, answer), end: () => answer.resolve([]) };
   waiters.add(waiter);
   const cancel = whenOver(env, request.waitMs, signal, () => waiters.giveUp(waiter));
   const end = (): void => {
@@ -105,7 +106,7 @@ export async function untilReady(
   const { following, env } = engine;
   const first = readyByTier(engine, request);
   if (first.length > 0 || request.waitMs === 0) return first;
-  const wait = beginWait<number>(engine, request, signal, (_waiter, answer) => {
+  const wait = beginWait<number>(engine, request, signal, true, (_waiter, answer) => {
     const found = readyByTier(engine, request);
     if (found.length === 0) return false;
     answer.resolve(found);
@@ -122,7 +123,7 @@ function readyByTier({ following }: Engine, request: CheckedLease): readonly num
   let left = request.max;
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of following.ring.select({ ...request, tiers: new Set([tier]) })) {
+    for (const topic of following.ring.first({ ...request, tiers: new Set([tier]) }, left)) {
       const count = Math.min(left, topic.settings.ordered ? topic.counts().ready : topic.log(tier).ready);
       counts[tier]! += count;
       left -= count;

@@ -55,6 +55,9 @@ export const QueueStatus = Strict({
     }),
   ),
   activeTopics: Count({ description: 'Topics with tasks, among those that this server holds.' }),
+  topicMemory: Type.Number({
+    description: 'The share of the memory for topics that is in use. From 1 on, new topics are refused.',
+  }),
   shards: Strict(
     { held: Count(), of: Count() },
     { description: 'How many of the shards this server holds. Each topic belongs to one shard.' },

@@ -46,7 +46,7 @@ export const PAGE_BYTES = 8_192;
 export const FORMAT: FileFormat = {
   /** "Ebbn" */
   applicationId: 0x4562626e,
-  schema: 6,
+  schema: 7,
   tables: [...PORT_TABLES, ...Object.keys(OWN_TABLES)],
   refuse: (applicationId, path) => {
     if (applicationId !== EARLIER_APPLICATION_ID) return null;
@@ -84,11 +84,11 @@ function addMissing(db: Database): readonly string[] {
       const found = new Set(columnsOf.all(table));
       if (found.size === 0) add(table, definitionOf(table));
       else {
-        for (const column of Object.keys(TABLES[table].columns)) {
-          const name = sqlName(column);
-          // So far, all columns that were added are counts.
-          if (!found.delete(name.slice(1, -1)))
-            add(`${table}.${column}`, `ALTER TABLE "${table}" ADD COLUMN ${name} INTEGER NOT NULL DEFAULT 0`);
+        for (const [column, type] of Object.entries<string>(TABLES[table].columns)) {
+          if (found.delete(sqlName(column).slice(1, -1))) continue;
+          // So far, all required columns that were added are counts.
+          const definition = `${columnOf(column, type)}${type.endsWith('?') ? '' : ' DEFAULT 0'}`;
+          add(`${table}.${column}`, `ALTER TABLE "${table}" ADD COLUMN ${definition}`);
         }
         if (table === 'task' && !found.delete('spare')) add('task.spare', `ALTER TABLE task ADD COLUMN ${SPARE}`);
         for (const name of found) db.exec(`ALTER TABLE "${table}" DROP COLUMN "${name}"`);
@@ -112,15 +112,15 @@ export const definitions = (): readonly string[] => [
 
 const TYPES = { text: 'TEXT', integer: 'INTEGER', content: 'ANY' } as const;
 
+const columnOf = (name: string, type: string): string =>
+  `${sqlName(name)} ${TYPES[type.replace('?', '') as keyof typeof TYPES]}${type.endsWith('?') ? '' : ' NOT NULL'}`;
+
 /**
  * Tasks and messages are stored in the order in which they came, with an index for the key. So tasks that are enqueued
  * together are on the same few pages, even with many topics. Then a commit that leases or settles them writes less.
  */
 function definitionOf(table: Table): string {
-  const columns = Object.entries<string>(TABLES[table].columns).map(([name, type]) => {
-    const isOptional = type.endsWith('?');
-    return `${sqlName(name)} ${TYPES[type.replace('?', '') as keyof typeof TYPES]}${isOptional ? '' : ' NOT NULL'}`;
-  });
+  const columns = Object.entries<string>(TABLES[table].columns).map(([name, type]) => columnOf(name, type));
   if (table === 'task') columns.push(SPARE);
   const key = TABLES[table].key.map(sqlName).join(', ');
   const isSmall = !('uid' in TABLES[table].columns);

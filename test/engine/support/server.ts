@@ -99,7 +99,7 @@ export class Server {
   }
 
   /** Starts the server, also after a crash: the one before is simply forgotten. */
-  async start(options: Pick<Surroundings, 'heldBytes' | 'restingTopics'> = {}): Promise<EngineQueue> {
+  async start(options: Pick<Surroundings, 'heldBytes' | 'restingTopics' | 'topicBytes'> = {}): Promise<EngineQueue> {
     this.store = new UnsteadyStore(this.tables, this.clock.environment.now);
     const surroundings = { ...this.clock.environment, soon: queueMicrotask, ...options };
     this.queue = await EngineQueue.start(this.store, surroundings, silentLogger);

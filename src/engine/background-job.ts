@@ -1,0 +1,111 @@
+/**
+ * A background job is work that no call waits for, such as ending leases. It runs once for each key that is added: a topic,
+ * or a schedule.
+ *
+ * Any number of keys can be due at the same moment. So a job runs a bounded number of them at a time, and starts no more
+ * while the event loop is overdue (Q10). A key never runs twice at the same time. A key that fails is logged, and retried
+ * with exponential back-off until it succeeds.
+ */
+import type { Environment } from '../queue/environment.ts';
+import type { QueueLogger } from '../queue/logger.ts';
+
+/** Keys of one job that run at the same time. A failed key keeps its slot during the back-off, which bounds the retries. */
+const CONCURRENCY = 200;
+const BACKOFF_MS = { first: 500, max: 4_000 };
+
+export interface JobEnvironment extends Pick<Environment, 'timer' | 'yieldToEventLoop'> {
+  /** Calls back when the event loop has turned. */
+  soon(call: () => void): void;
+}
+
+/** Does the work for one key, or one step of it. @returns true if the key needs another step */
+export type JobStep = (key: string) => Promise<unknown>;
+
+export class BackgroundJob {
+  readonly #name: string;
+  readonly #step: JobStep;
+  readonly #env: JobEnvironment;
+  readonly #warn: QueueLogger['warn'];
+  readonly #waiting = new Set<string>();
+  /** One iterator for all time: V8 finds the first entry of a Set by stepping over all deleted ones. */
+  readonly #line = this.#waiting.values();
+  /** The value is true if the key was added again while it ran. */
+  readonly #running = new Map<string, boolean>();
+  /** The last back-off of each key that has failed, in milliseconds. */
+  readonly #backoffs = new Map<string, number>();
+  /** Each function cancels the timer of a back-off. */
+  readonly #timers = new Set<() => void>();
+  #isScheduled = false;
+  #isStopped = false;
+
+  /** @param name completes the log line «failed to …; will retry» */
+  constructor(name: string, step: JobStep, env: JobEnvironment, warn: QueueLogger['warn']) {
+    this.#name = name;
+    this.#step = step;
+    this.#env = env;
+    this.#warn = warn;
+  }
+
+  readonly add = (keys: readonly string[]): void => {
+    if (this.#isStopped) return;
+    for (const key of keys) {
+      if (this.#running.has(key)) this.#running.set(key, true);
+      else this.#waiting.add(key);
+    }
+    this.#schedule();
+  };
+
+  /** Starts no more steps. Running steps go on. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#waiting.clear();
+    for (const cancel of this.#timers) cancel();
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled || this.#waiting.size === 0 || this.#running.size >= CONCURRENCY) return;
+    this.#isScheduled = true;
+    this.#env.soon(() => {
+      this.#isScheduled = false;
+      this.#startSome();
+      this.#schedule();
+    });
+  }
+
+  /** Starts at least one key, so that a busy server still makes progress. */
+  #startSome(): void {
+    // The first call of a turn starts its clock.
+    void this.#env.yieldToEventLoop?.();
+    while (this.#waiting.size > 0 && this.#running.size < CONCURRENCY) {
+      const key = this.#line.next().value!;
+      this.#waiting.delete(key);
+      this.#running.set(key, false);
+      this.#step(key).then(
+        (isMore) => {
+          this.#backoffs.delete(key);
+          this.#end(key, isMore === true);
+        },
+        (error: unknown) => this.#backOff(key, error),
+      );
+      if (this.#env.yieldToEventLoop?.()) return;
+    }
+  }
+
+  #end(key: string, isMore: boolean): void {
+    const isAgain = isMore || this.#running.get(key);
+    this.#running.delete(key);
+    this.add(isAgain ? [key] : []);
+  }
+
+  #backOff(key: string, error: unknown): void {
+    if (this.#isStopped) return;
+    this.#warn({ err: error, key }, `failed to ${this.#name}; will retry`);
+    const ms = Math.min(BACKOFF_MS.max, Math.max(BACKOFF_MS.first, 2 * (this.#backoffs.get(key) ?? 0)));
+    this.#backoffs.set(key, ms);
+    const cancel = this.#env.timer(ms, () => {
+      this.#timers.delete(cancel);
+      this.#end(key, true);
+    });
+    this.#timers.add(cancel);
+  }
+}

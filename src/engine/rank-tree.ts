@@ -1,0 +1,140 @@
+/**
+ * A search tree by name that finds the items of the lowest ranks among all names with a prefix.
+ *
+ * It is a treap (Seidel and Aragon, «Randomized search trees», 1996). Each node also stores the lowest rank of its subtree, so a
+ * best-first search visits only the paths to its results.
+ */
+import TinyQueue from 'tinyqueue';
+
+export interface Ranked {
+  readonly name: string;
+  /** It is unique, and must not change while the item is in a tree. */
+  readonly rank: number;
+}
+
+interface Node<T> {
+  readonly item: T;
+  /** Pseudo-random. No child has a higher one, which keeps the tree balanced. */
+  readonly priority: number;
+  lowestRank: number;
+  left: Node<T> | null;
+  right: Node<T> | null;
+}
+
+export class RankTree<T extends Ranked> {
+  root: Node<T> | null = null;
+  /** The state of a xorshift generator (Marsaglia, 2003). */
+  #random = 1;
+
+  /** @param item no item of its name may be in the tree */
+  add(item: T): void {
+    this.#random ^= this.#random << 13;
+    this.#random ^= this.#random >>> 17;
+    this.#random ^= this.#random << 5;
+    const node = { item, priority: this.#random >> 2, lowestRank: item.rank, left: null, right: null };
+    this.root = insert(this.root, node);
+  }
+
+  /** @param item it must be in the tree */
+  delete(item: T): void {
+    this.root = remove(this.root!, item);
+  }
+}
+
+/** Collects ranges of trees and single items, and then finds the lowest ranks among them. */
+export class RankSearch<T extends Ranked> {
+  /** Single items, and subtrees that are not opened yet. */
+  readonly #candidates = new TinyQueue<{ readonly rank: number; readonly item: T; readonly subtree: Node<T> | null }>(
+    [],
+    (a, b) => a.rank - b.rank,
+  );
+
+  add(item: T): void {
+    this.#candidates.push({ rank: item.rank, item, subtree: null });
+  }
+
+  /** Adds all items of a tree whose names begin with a prefix. */
+  addRange({ root }: RankTree<T>, prefix: string): void {
+    if (prefix === '') {
+      this.#addSubtree(root);
+      return;
+    }
+    let top = root;
+    while (top !== null && !top.item.name.startsWith(prefix)) top = top.item.name < prefix ? top.right : top.left;
+    if (top === null) return;
+    this.add(top.item);
+    this.#addEdge(top.left, prefix, 'left', 'right');
+    this.#addEdge(top.right, prefix, 'right', 'left');
+  }
+
+  /** At most `count` items, the lowest rank first. An item that was added several times occurs once. */
+  lowest(count: number): T[] {
+    const found: T[] = [];
+    while (found.length < count) {
+      const next = this.#candidates.pop();
+      if (next === undefined) break;
+      if (next.subtree === null) {
+        if (found.at(-1) !== next.item) found.push(next.item);
+        continue;
+      }
+      this.add(next.item);
+      this.#addSubtree(next.subtree.left);
+      this.#addSubtree(next.subtree.right);
+    }
+    return found;
+  }
+
+  /** Walks along one edge of a range. The inner subtree of each node in the range lies wholly in it. */
+  #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
+    for (let node = from; node !== null; ) {
+      const isInside = node.item.name.startsWith(prefix);
+      if (isInside) {
+        this.add(node.item);
+        this.#addSubtree(node[inner]);
+      }
+      node = node[isInside ? outer : inner];
+    }
+  }
+
+  #addSubtree(subtree: Node<T> | null): void {
+    if (subtree !== null) this.#candidates.push({ rank: subtree.lowestRank, item: subtree.item, subtree });
+  }
+}
+
+/** @returns the new root of the subtree */
+function insert<T extends Ranked>(root: Node<T> | null, node: Node<T>): Node<T> {
+  if (root === null) return node;
+  if (node.item.name < root.item.name) {
+    const child = insert(root.left, node);
+    if (child.priority <= root.priority) return link(root, child, root.right);
+    return link(child, child.left, link(root, child.right, root.right));
+  }
+  const child = insert(root.right, node);
+  if (child.priority <= root.priority) return link(root, root.left, child);
+  return link(child, link(root, root.left, child.left), child.right);
+}
+
+/** @returns the new root of the subtree */
+function remove<T extends Ranked>(root: Node<T>, item: T): Node<T> | null {
+  if (root.item === item) return merge(root.left, root.right);
+  if (item.name < root.item.name) return link(root, remove(root.left!, item), root.right);
+  return link(root, root.left, remove(root.right!, item));
+}
+
+/** Joins two subtrees. All names of `left` come before those of `right`. */
+function merge<T extends Ranked>(left: Node<T> | null, right: Node<T> | null): Node<T> | null {
+  if (left === null || right === null) return left ?? right;
+  if (left.priority > right.priority) return link(left, left.left, merge(left.right, right));
+  return link(right, merge(left, right.left), right.right);
+}
+
+/** Gives a node its children. */
+function link<T extends Ranked>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
+  let lowest = node.item.rank;
+  if (left !== null && left.lowestRank < lowest) lowest = left.lowestRank;
+  if (right !== null && right.lowestRank < lowest) lowest = right.lowestRank;
+  node.left = left;
+  node.right = right;
+  node.lowestRank = lowest;
+  return node;
+}

@@ -1,0 +1,48 @@
+import { expect, test, vi } from 'vitest';
+import { BackgroundJob, type JobStep } from '../../src/engine/background-job.ts';
+import { deferred } from '../../src/engine/deferred.ts';
+import { Server } from './support/server.ts';
+
+function jobOf(step: JobStep) {
+  const [server, warn] = [new Server(), vi.fn()];
+  const job = new BackgroundJob('sweep', step, { ...server.clock.environment, soon: queueMicrotask }, warn);
+  return { server, warn, job };
+}
+
+test('a job runs a bounded number of keys at a time, and all of them in the end', async () => {
+  const gate = deferred<void>();
+  const step = vi.fn(() => gate.promise);
+  const { server, job } = jobOf(step);
+  job.add(Array.from({ length: 1_000 }, (_, nth) => `t${nth}`));
+  await server.settle();
+  expect(step).toHaveBeenCalledTimes(200);
+  gate.resolve();
+  await server.settle();
+  expect(step).toHaveBeenCalledTimes(1_000);
+});
+
+test('a key that is added while it runs gets one more run afterwards', async () => {
+  const gate = deferred<void>();
+  const step = vi.fn(() => gate.promise);
+  const { server, job } = jobOf(step);
+  for (let adds = 0; adds < 3; adds++) {
+    job.add(['a']);
+    await server.settle();
+  }
+  expect(step).toHaveBeenCalledTimes(1);
+  gate.resolve();
+  await server.settle();
+  expect(step).toHaveBeenCalledTimes(2);
+});
+
+test('a key that fails is logged, and retried with back-off', async () => {
+  const times: number[] = [];
+  const { server, warn, job } = jobOf(async () => {
+    if (times.push(server.clock.environment.monotonic()) < 7) throw new Error('the disk is full');
+  });
+  job.add(['a']);
+  await server.settle();
+  await server.pass(60_000);
+  expect(times).toEqual([0, 500, 1_500, 3_500, 7_500, 11_500, 15_500]);
+  expect(warn).toHaveBeenCalledWith(expect.objectContaining({ key: 'a' }), 'failed to sweep; will retry');
+});

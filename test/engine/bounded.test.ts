@@ -1,0 +1,253 @@
+/** Q10: the work and the memory of the engine stay bounded, whatever has happened before. */
+import { afterEach, expect, test, vi } from 'vitest';
+import { QueueError } from '../../src/core/errors.ts';
+import { AlarmClock } from '../../src/engine/alarm.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { State } from '../../src/engine/state.ts';
+import type { TaskInput } from '../../src/queue/api.ts';
+import { systemEnvironment } from '../../src/queue/environment.ts';
+import { silentLogger } from '../../src/queue/logger.ts';
+import { MemoryStore } from '../../src/storage/memory.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { ackAll } from '../support/queue.ts';
+import { auditStore } from './support/audit.ts';
+import { Server } from './support/server.ts';
+
+const MINUTE = 60_000;
+const times = <T>(count: number, make: (nth: number) => T): T[] => Array.from({ length: count }, (_, nth) => make(nth));
+const tasks = (count: number, more: Partial<TaskInput> = {}) => times(count, (payload) => ({ payload, ...more }));
+
+async function started(options?: Parameters<Server['start']>[0]): Promise<Server> {
+  const server = new Server();
+  await server.start(options);
+  return server;
+}
+
+/** @returns how many tasks the store has read in ranges since this call */
+function countReads(): () => Promise<number> {
+  const spy = vi.spyOn(MemoryStore.prototype, 'readRange');
+  return async () => {
+    const reads = spy.mock.results.filter((_, nth) => spy.mock.calls[nth]![0] === 'task');
+    return (await Promise.all(reads.map(({ value }) => value))).flat().length;
+  };
+}
+
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.useRealTimers();
+});
+
+test('a completed task leaves no timer for its lease or its time to live', async () => {
+  const set = vi.spyOn(AlarmClock.prototype, 'set');
+  const { queue } = await started();
+  for (let nth = 1; nth <= 50; nth++) {
+    await queue.enqueue('a', { payload: nth, ttlMs: nth * MINUTE });
+    await ackAll(queue, await queue.lease({ leaseMs: nth * MINUTE }));
+  }
+  const clocks = new Set(set.mock.contexts as AlarmClock<string>[]);
+  // Only the deletion of the settled tasks is left.
+  expect([...clocks].reduce((sum, { size }) => sum + size, 0)).toBe(1);
+});
+
+test('waiting tasks expire in any order, and later expiries read only their block', async () => {
+  const server = await started({ heldBytes: 0 });
+  const early = new Map([
+    [900, 1_000],
+    [300, 2_000],
+    [5, 3_000],
+  ]);
+  await server.queue.enqueue(
+    'a',
+    times(1_000, (payload) => ({ payload, ttlMs: early.get(payload) ?? MINUTE })),
+  );
+  await server.pass(1_000);
+  expect(server.queue.status().expired).toBe(1);
+  const reads = countReads();
+  await server.pass(2_000);
+  expect(server.queue.status().expired).toBe(3);
+  expect(await reads()).toBeLessThanOrEqual(400);
+  await server.pass(MINUTE);
+  expect(server.queue.status()).toMatchObject({ expired: 1_000, ready: 0 });
+});
+
+test('topics that are due together are moved in several commits, and not in one each', async () => {
+  const server = await started();
+  await Promise.all(times(1_000, (nth) => server.queue.enqueue(`t${nth}`, { payload: nth, delayMs: 1_000 })));
+  for (const [ms, counts] of [
+    [1_000, { ready: 1_000 }],
+    [MINUTE, { ready: 1_000, leased: 0 }],
+  ] as const) {
+    const before = server.store.commits;
+    await server.pass(ms);
+    expect(server.queue.status()).toMatchObject(counts);
+    expect(server.store.commits - before).toSatisfy((commits: number) => commits >= 5 && commits <= 50);
+    await server.queue.lease({ max: 1_000, leaseMs: 1_000 });
+  }
+});
+
+test('a lease over many topics reads ahead only what the cache can keep', async () => {
+  const server = await started();
+  for (let nth = 0; nth < 100; nth++) await server.queue.enqueue(`t${nth}`, tasks(50));
+  await server.queue.configure('*', { maxInFlight: 1 });
+  const queue = await server.start({ heldBytes: 300_000 });
+  const reads = countReads();
+  expect(await queue.lease({ max: 100 })).toHaveLength(100);
+  expect(await reads()).toBeLessThanOrEqual(300);
+});
+
+test('one commit evicts as many rows as it has added', async () => {
+  const server = await started({ heldBytes: 50_000 });
+  await Promise.all(times(4, (nth) => server.queue.enqueue(`t${nth}`, tasks(1_000))));
+  const reads = countReads();
+  for (let nth = 0; nth < 4; nth++) await server.queue.lease({ topics: [`t${nth}`], max: 1_000 });
+  expect(await reads()).toBeGreaterThan(3_900);
+});
+
+test('a start does not read the tasks that were completed behind a long one', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', { payload: 'long' });
+  await server.queue.lease({ leaseMs: MINUTE });
+  for (let round = 0; round < 20; round++) {
+    await server.queue.enqueue('a', tasks(500));
+    await ackAll(server.queue, (await server.queue.lease({ max: 500, leaseMs: MINUTE })).slice(round === 9 ? 1 : 0));
+  }
+  const reads = countReads();
+  const queue = await server.start();
+  expect(await reads()).toBeLessThan(2_500);
+  await server.pass(2 * MINUTE);
+  expect((await queue.lease({ max: 10 })).map(({ payload }) => payload)).toEqual(['long', 0]);
+});
+
+test('after a restart, a lease loads its retries together', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', tasks(500));
+  const leased = await server.queue.lease({ max: 500 });
+  await server.queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId })) });
+  const queue = await server.start();
+  const decisions = vi.spyOn(State.prototype, 'attempt');
+  expect(await queue.lease({ max: 500 })).toHaveLength(500);
+  expect(decisions.mock.calls.length).toBeLessThan(5);
+});
+
+test('made-up lease ids load nothing, and a deep name has few prefixes', async () => {
+  const { queue, store } = await started();
+  const read = vi.spyOn(store, 'read');
+  const deep = 'a/'.repeat(100);
+  const { ack } = await queue.settle({ ack: [{ leaseId: `${'A'.repeat(22)}.5.0.${deep}` }] });
+  expect(ack).toMatchObject([{ code: 'lease-lost' }]);
+  expect(read).not.toHaveBeenCalled();
+  await queue.enqueue(deep, { payload: 1 });
+  expect(read.mock.calls.filter(([table]) => table === 'folder')).toHaveLength(9);
+  await expect(queue.topic(`${deep}*`)).rejects.toThrow('at most 8 slashes');
+});
+
+test('when memory is short, large tenants are refused first, then all new topics, and work goes on', async () => {
+  const server = await started({ topicBytes: 200_000, restingTopics: 0 });
+  const { queue } = server;
+  const fill = async (prefix: string, tenant?: readonly string[]): Promise<number> => {
+    for (let nth = 0; ; nth++) {
+      const [result] = await queue.enqueue(`${prefix}${nth}`, tasks(1), tenant && { tenant });
+      if (result!.id !== null) continue;
+      expect(result).toMatchObject({ code: 'store-full', detail: expect.stringContaining('no memory for new topics') });
+      return nth;
+    }
+  };
+  const large = await fill('large/', ['large/']);
+  expect(queue.status().topicMemory).toBeCloseTo(0.75, 1);
+  await queue.enqueue('small/a', { payload: 1 }, { tenant: ['small/'] });
+  await expect(queue.configure('more/*', { weight: 2 })).rejects.toMatchObject({ code: 'store-full' });
+  const others = await fill('other/');
+  expect(queue.status().topicMemory).toBeCloseTo(1, 1);
+  await queue.enqueue('large/0', { payload: 2 });
+  await ackAll(queue, await queue.lease({ max: 1_000 }));
+  expect(queue.status().succeeded).toBe(large + others + 2);
+  await server.pass(120 * MINUTE);
+  await queue.topic('*');
+  expect(queue.status().topicMemory).toBeLessThan(0.05);
+});
+
+test('the retention goes on across restarts', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', tasks(3));
+  await ackAll(server.queue, await server.queue.lease({ max: 2 }));
+  const left = async (minutes: number): Promise<number> => {
+    await server.queue.stop();
+    await server.pass(minutes * MINUTE);
+    await server.start();
+    await server.pass(1);
+    return (await server.store.readRange('task', { topic: 'a', tier: 5, id: 0 }, 10)).length;
+  };
+  expect(await left(50)).toBe(3);
+  await ackAll(server.queue, await server.queue.lease());
+  expect([await left(9), await left(6), await left(44), await left(6)]).toEqual([3, 1, 1, 0]);
+});
+
+test('cursors that have passed cancelled tasks are stored (Q4)', async () => {
+  const server = await started();
+  const results = await server.queue.enqueue('a', tasks(5));
+  for (const { id } of results.slice(1, 4)) await server.queue.cancel('a', id!);
+  await server.queue.configure('a', { maxAttempts: 1 });
+  await server.start();
+  await server.queue.cancel('a', results[0]!.id!);
+  await server.queue.lease({ ahead: 1 });
+  const before = await server.queue.cursors('a');
+  expect(before.priorities).toMatchObject([{ completionCursor: 4 }]);
+  expect(await (await server.start()).cursors('a')).toEqual(before);
+  expect(await auditStore(server.store)).toEqual([]);
+});
+
+test('in an ordered topic, only the first task of a lost lease uses up an attempt', async () => {
+  const server = await started();
+  await server.queue.configure('a', { ordered: true, maxAttempts: 1, stopAtDead: true });
+  await server.queue.enqueue('a', tasks(3));
+  const [first] = await server.queue.lease({ max: 3, maxPerTopic: 3, leaseMs: 1_000 });
+  await server.queue.settle({ extend: [{ leaseId: first!.leaseId, leaseMs: 5_000 }] });
+  await server.pass(10_000);
+  expect((await server.queue.tasks('a', { state: 'dead' })).tasks).toMatchObject([{ payload: 0 }]);
+});
+
+test('a woken worker that takes fewer tasks than it asked for leaves the rest to others', async () => {
+  const server = await started();
+  await server.queue.configure('a', { maxAttempts: 1 });
+  for (let nth = 0; nth < 4; nth++) void server.queue.lease({ max: 10, ahead: 9, waitMs: MINUTE });
+  await server.settle();
+  await server.queue.enqueue('a', tasks(4));
+  expect(server.queue.status()).toMatchObject({ leased: 4, waiting: 0 });
+});
+
+test('a full disk does not make the engine spin', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', { payload: 1, delayMs: 100 });
+  const commit = vi.spyOn(server.store, 'commit').mockRejectedValue(new StoreUnavailableError('the disk is full'));
+  await server.pass(10_000);
+  expect(commit.mock.calls.length).toBeLessThan(10);
+  commit.mockRestore();
+  await server.pass(5_000);
+  expect(server.queue.status().ready).toBe(1);
+});
+
+test('a schedule goes on after its topic had no holder', async () => {
+  const server = await started();
+  let isAway = true;
+  const everywhere = {
+    topic: (name: string) => server.queue.topic(name),
+    enqueue: ((topic: string, tasks: TaskInput[]) =>
+      isAway ? Promise.reject(new QueueError('not-holder')) : server.queue.enqueue(topic, tasks)) as never,
+  };
+  const surroundings = { ...server.clock.environment, soon: queueMicrotask, everywhere };
+  server.queue = await EngineQueue.start(server.store, surroundings, silentLogger);
+  await server.queue.setSchedule('tick', { topic: 'a', pattern: '* * * * *', payload: 1 });
+  await server.pass(MINUTE);
+  isAway = false;
+  await server.pass(5_000);
+  expect(await server.queue.schedule('tick')).toMatchObject({ fired: 1 });
+});
+
+test('an alarm rings soon after the machine has slept through it', () => {
+  vi.useFakeTimers();
+  const ring = vi.fn();
+  new AlarmClock({ ...systemEnvironment(), now: () => Date.now() }, ring).set('a', Date.now() + 120 * MINUTE);
+  vi.setSystemTime(Date.now() + 480 * MINUTE);
+  vi.advanceTimersByTime(1_000);
+  expect(ring).toHaveBeenCalledWith(['a']);
+});
