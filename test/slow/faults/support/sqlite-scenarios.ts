@@ -257,9 +257,12 @@ const wrongClock: SqliteScenario = {
         server.child.kill('SIGUSR2');
         await until(SERVE_MS, async () => {
           const before = await clockOf(server);
-          mustBe((await clockOf(server)) === before);
+          const realMs = await longPoll(server);
+          const speed = ((await clockOf(server)) - before) / realMs;
+          // Half speed. The calls that read the clock add to it.
+          mustBe(speed > 0.49 && speed < 0.9);
         });
-        note(`went an hour ahead, then stood still`);
+        note(`went an hour ahead, then ran at half speed`);
         note(`a long poll of 1 s took ${shownMs([await longPoll(server)])} meanwhile`);
       });
     } finally {
