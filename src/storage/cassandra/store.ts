@@ -75,6 +75,8 @@ export class CassandraStore implements ScannedStore {
   readonly #unwritten = new Unwritten(() => performance.now());
   readonly #waiting: Waiting[] = [];
   #committing: Promise<void> | null = null;
+  /** When the last commit began, by the monotonic clock. The times of the journal can be ahead of the database's clock. */
+  #committedAt = Number.NEGATIVE_INFINITY;
   /** Set when another server has taken the shards. Then no more commits are possible. */
   #deposed: DeposedError | null = null;
   readonly #timer: NodeJS.Timeout;
@@ -254,6 +256,7 @@ export class CassandraStore implements ScannedStore {
     while (this.#waiting.length > 0) {
       const commits = this.#together();
       const time = journal.nextTime();
+      this.#committedAt = performance.now();
       const sent = commits.map((commit) => commit.sent);
       let draft: Draft;
       try {
@@ -307,7 +310,7 @@ export class CassandraStore implements ScannedStore {
 
   /** Commits if there was no commit for `idleMs`. Peers see from commits that this server is alive. */
   async showLife(idleMs: number): Promise<void> {
-    if (this.#committing === null && this.now() - this.#journal.lastTime / 1_000 >= idleMs) await this.commit([], []);
+    if (this.#committing === null && performance.now() - this.#committedAt >= idleMs) await this.commit([], []);
   }
 
   /** Gives away shards that no longer change. Resolves when the tables have their rows and the new holder is named. */
