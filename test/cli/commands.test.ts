@@ -358,7 +358,7 @@ describe('with --store', () => {
     expect(missing).toMatchObject({ code: 1, err: expect.stringContaining(`ebbmark migrate --store ${store}`) });
     expect(await run(['migrate', '--store', store])).toMatchObject({
       code: 0,
-      out: `${store} was created: schema 0 → 6 (tables).\n`,
+      out: `${store} was created: schema 0 → 7 (tables).\n`,
     });
     expect(await run(['migrate', '--store', store])).toMatchObject({
       code: 0,

@@ -25,7 +25,7 @@ test('the id of a delayed task is one of its own topic alone, though all topics 
   const id = idOf(await queue.enqueue('mine', { payload: 1, delayMs: 5_000 }));
   expect(await queue.task('mine', id)).toMatchObject({ topic: 'mine', state: 'delayed' });
   const calls = [queue.task('other', id), queue.cancel('other', id), queue.reschedule('other', id, { priority: 1 })];
-  for (const call of calls) await expect(call).rejects.toMatchObject({ code: 'task-not-found' });
+  await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject({ code: 'task-not-found' })));
   expect(await queue.redrive('other', { ids: [id] })).toMatchObject({
     redriven: 0,
     refused: [{ code: 'task-not-found' }],
