@@ -289,7 +289,7 @@ export class Engine {
         if (this.#sent.shift() !== batch) throw new Error('the store has answered commits out of their order');
         if (wasLate) this.#isBack();
         batch.durable.resolve();
-        this.state.forget(this.#sent.length);
+        this.state.forget(this.#sent.length, this.memory.isTight);
       },
       (error: unknown) => {
         cancel();

@@ -9,6 +9,8 @@
  */
 import { QueueError } from '../core/errors.ts';
 import type { State } from './state.ts';
+import { tierIn } from './tasks.ts';
+import type { Topic } from './topics.ts';
 
 const MIB = 1024 * 1024;
 /** V8's young generation, the code, and calls that are under way. */
@@ -73,6 +75,12 @@ export class MemoryBudget {
     const topics = tenant?.reduce((sum, prefix) => sum + this.#state.topics.countBelow(prefix), 0) ?? 0;
     if (topics * BYTES_PER_SMALL_TENANT_TOPIC < this.limitBytes) return null;
     return this.#refusal(`new topics of this API key, which has ${topics}`);
+  }
+
+  /** A task that gets another priority may need another log. @returns why it may not; null: it may */
+  refusalOfPriority(topic: Topic, from: number, to: number): QueueError | null {
+    if (from === to || !this.isTight || topic.find(tierIn(topic, to))?.isActive) return null;
+    return this.#refusal('another priority in this topic');
   }
 
   /** For growth that must leave the reserve alone. @param what for example «new schedules» @throws QueueError `store-full` */

@@ -129,18 +129,17 @@ export class EngineQueue implements Queue {
   /** Takes up all topics of some shards in which there is something to do. */
   async enter(shards: readonly number[]): Promise<void> {
     const { store, state } = this.#engine;
-    const purges: string[] = [];
     if (store.holds !== undefined) this.#engine.giveTime();
     for (const shard of shards) {
       for await (const page of pagesOf(store, 'log', shard)) {
-        const names = [...new Set(page.map(({ topic }) => topic))].filter((name) => !state.topics.has(name));
-        await this.#engine.loadAll(names);
-        purges.push(...names.filter((name) => state.topics.get(name)?.row?.purging === 1));
+        const names = [...new Set(page.map(({ topic }) => topic))];
+        await this.#engine.loadAll(names.filter((name) => !state.topics.has(name)));
+        // A call may have loaded a topic before its page, without finishing its purge.
+        this.#jobs.purges.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
       }
       if (store.holds?.(shard) ?? true) this.#engine.loadedShards.add(shard);
     }
     if (shards.includes(0)) await armSchedules(this.#engine);
-    this.#jobs.purges.add(purges);
   }
 
   /** The settings of a prefix. Only the holder of shard 0 can answer. */

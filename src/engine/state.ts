@@ -409,11 +409,13 @@ export class State {
    * Evicts the oldest topics at rest and the oldest rows, until both are within their bounds. Calls that wait for a read keep
    * what was loaded or changed since they began.
    * @param underWay commits that are not durable yet
+   * @param isTight memory is short, so no topic at rest stays
    */
-  forget(underWay: number): void {
+  forget(underWay: number, isTight: boolean): void {
     const [read] = this.#reads;
+    const mostResting = isTight ? 0 : this.#mostResting;
     for (const [topic, restingNth] of this.#resting) {
-      if (this.#resting.size <= this.#mostResting || restingNth > this.#taken - underWay) break;
+      if (this.#resting.size <= mostResting || restingNth > this.#taken - underWay) break;
       if (read !== undefined && restingNth > read.taken) break;
       this.#resting.delete(topic);
       this.#forgetTopic(topic);

@@ -2,7 +2,7 @@
  * Lease calls that wait for a task. When a task becomes ready, they get it in the same commit.
  *
  * A topic wakes only as many calls as its tasks are enough for. But a woken call may take fewer tasks than it asked for, take
- * them from another topic, or leave. So the topic is offered again after each call that it has woken.
+ * them from another topic, or leave. So the topic is offered again after the calls that it has woken.
  */
 import { minimalPrefixes } from '../core/api-key.ts';
 import type { CheckedLease } from '../queue/validate.ts';
@@ -37,6 +37,8 @@ export class Waiters {
   readonly #woken = new Map<Waiter, Topic | null>();
   /** The calls that `serve` has tried in its present run. */
   readonly #tried = new Set<Waiter>();
+  /** Topics that are offered again when all woken calls are served. An offer after each call would take quadratic time. */
+  #later: Set<Topic> | null = null;
   readonly #on: WaiterEvents;
 
   constructor(on: WaiterEvents) {
@@ -84,6 +86,10 @@ export class Waiters {
 
   /** A topic has so many tasks to give: wakes as many calls as those are enough for. */
   offer(topic: Topic, ready: number): void {
+    if (this.#later !== null) {
+      this.#later.add(topic);
+      return;
+    }
     let left = ready;
     for (const waiter of this.of(topic.name)) {
       if (left <= 0) break;
@@ -113,12 +119,18 @@ export class Waiters {
   /** Serves the woken calls, in the order in which they were woken. */
   serve(): void {
     if (this.#woken.size === 0) return;
-    for (const [waiter, topic] of this.#woken) {
-      this.#woken.delete(waiter);
-      this.#tried.add(waiter);
-      const isServed = waiter.serve();
-      if (isServed) this.#delete(waiter);
-      if (topic !== null && !(isServed && waiter.isPeer)) this.#on.offerAgain(topic);
+    while (this.#woken.size > 0) {
+      const later = new Set<Topic>();
+      this.#later = later;
+      for (const [waiter, topic] of this.#woken) {
+        this.#woken.delete(waiter);
+        this.#tried.add(waiter);
+        const isServed = waiter.serve();
+        if (isServed) this.#delete(waiter);
+        if (topic !== null && !(isServed && waiter.isPeer)) later.add(topic);
+      }
+      this.#later = null;
+      for (const topic of later) this.#on.offerAgain(topic);
     }
     this.#tried.clear();
   }

@@ -79,7 +79,7 @@ export interface LeaseRequest {
   readonly max?: number;
   /**
    * How many of the `max` tasks are leased ahead: nobody works on them at once. Default 0. Tasks of topics with limits, and last
-   * attempts, are not leased ahead.
+   * attempts, are not leased ahead. In a call that waits, it must be less than `max`.
    */
   readonly ahead?: number;
   /** At most this many tasks of one topic. Default: no limit, but one of an ordered topic. */

@@ -274,15 +274,20 @@ export function checkLease(request: LeaseRequest): CheckedLease {
     checkCount(request.priorities, '/priorities', TIERS, '[9, 8]');
     for (const [index, tier] of request.priorities.entries()) integer(tier, `/priorities/${index}`, 0, TIERS - 1);
   }
+  const max = optionalInteger(request.max, '/max', 1, LEASE_TASKS) ?? 1;
+  const ahead = optionalInteger(request.ahead, '/ahead', 0, LEASE_TASKS) ?? 0;
+  const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
+  // Each task that cannot be leased ahead would wake such a call in vain (Q10).
+  if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),
     prefixes: selected === undefined ? [''] : unique(selected.filter((one) => one.prefix)),
-    max: optionalInteger(request.max, '/max', 1, LEASE_TASKS) ?? 1,
-    ahead: optionalInteger(request.ahead, '/ahead', 0, LEASE_TASKS) ?? 0,
+    max,
+    ahead,
     maxPerTopic: optionalInteger(request.maxPerTopic, '/maxPerTopic', 1, LEASE_TASKS) ?? Number.POSITIVE_INFINITY,
     tiers: request.priorities === undefined ? null : new Set(request.priorities),
     order: order ?? 'fair',
-    waitMs: optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0,
+    waitMs,
     leaseMs: optionalInteger(request.leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max),
     worker: worker ?? null,
     key,

@@ -159,11 +159,40 @@ test('when memory is short, large tenants are refused first, then all new topics
   const others = await fill('other/');
   expect(queue.status().topicMemory).toBeCloseTo(1, 1);
   await queue.enqueue('large/0', { payload: 2 });
-  await ackAll(queue, await queue.lease({ max: 1_000 }));
+  const leased = await queue.lease({ max: 1_000 });
+  const { release } = await queue.settle({ release: [{ leaseId: leased[0]!.leaseId, priority: 9 }] });
+  expect(release).toMatchObject([{ code: 'store-full' }]);
+  await ackAll(queue, leased);
   expect(queue.status().succeeded).toBe(large + others + 2);
   await server.pass(120 * MINUTE);
   await queue.topic('*');
   expect(queue.status().topicMemory).toBeLessThan(0.05);
+});
+
+test('reads of unknown topics do not use up the memory for topics', async () => {
+  const { queue } = await started({ topicBytes: 100_000 });
+  for (let nth = 0; nth < 200; nth++) await queue.topic(`${nth}/a/b/c/d/e`).catch(() => {});
+  expect(queue.status().topicMemory).toBeLessThan(0.9);
+});
+
+test('a take-over finishes the purge of a topic that a call has loaded before', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', tasks(3, { delayMs: MINUTE }));
+  server.store.hasTrouble(2, 'died before');
+  void server.queue.purge('a');
+  await server.store.died;
+  const page = vi.spyOn(MemoryStore.prototype, 'readPage').mockResolvedValue([]);
+  const queue = await server.start();
+  await queue.topic('a');
+  page.mockRestore();
+  await queue.enter([0]);
+  await server.pass(1);
+  expect(queue.status().delayed).toBe(0);
+});
+
+test('a call that waits cannot lease all of its tasks ahead', async () => {
+  const { queue } = await started();
+  await expect(queue.lease({ max: 1, ahead: 1, waitMs: 1_000 })).rejects.toThrow('/ahead: 1 is not');
 });
 
 test('the retention goes on across restarts', async () => {

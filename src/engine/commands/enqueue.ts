@@ -207,6 +207,8 @@ function replace(
   const dueAt = task.dueAt ?? (isDelayed(known) ? known.dueAt : null);
   if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
     return ttlTooShort(`/tasks/${nth}`, expiresAt - now, dueAt - now);
+  const noMemory = engine.memory.refusalOfPriority(topic, known.priority, priority);
+  if (noMemory !== null) return noMemory;
   const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
   if (after > before) {
     const others = { tasks: 0, bytes: topic.waitingBytes - before };

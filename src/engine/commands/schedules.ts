@@ -93,8 +93,8 @@ export async function schedules(
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
   await engine.execute(() => engine.state.put('schedule', known(engine, name), null));
-  // The alarm rings once more, and then it is gone, unless the name has a new schedule by then.
-  engine.schedules.set(name, engine.env.now());
+  // Calls go on in the order of their decisions, so a later schedule of this name sets its alarm after this.
+  engine.schedules.clear(name);
 }
 
 function known({ state }: Engine, name: string): ScheduleRow {

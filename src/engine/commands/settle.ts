@@ -157,10 +157,13 @@ function release(engine: Engine, topic: Topic, row: TaskRow, input: Input<'relea
 }
 
 /** The worker's changes to the task that it gives back. */
-function changeOf(engine: Engine, { settings, era }: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
+function changeOf(engine: Engine, topic: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
+  const { settings, era } = topic;
   const { priority, payload } = input;
   const fault = priority === undefined ? null : priorityFault(priority, settings);
   if (fault !== null) throw invalid('/priority', priority, fault, '9');
+  const full = engine.memory.refusalOfPriority(topic, row.priority, priority ?? row.priority);
+  if (full !== null) throw full;
   const change = priority === undefined ? {} : { priority };
   // A purge has ended the task, with the payload that it had.
   if (payload === undefined || row.era < era) return change;

@@ -44,7 +44,7 @@ export const LeaseBody = Strict(
         minimum: 0,
         maximum: LEASE_TASKS,
         description:
-          'How many of the `max` tasks are leased ahead: nobody works on them at once. Tasks of topics with limits, and last attempts, are not leased ahead. Default: 0.',
+          'How many of the `max` tasks are leased ahead: nobody works on them at once. Tasks of topics with limits, and last attempts, are not leased ahead. In a call that waits, it must be less than `max`. Default: 0.',
         examples: [5],
       }),
     ),

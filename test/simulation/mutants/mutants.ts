@@ -130,8 +130,8 @@ export const MUTANTS: readonly Mutant[] = [
     'topic-forgotten-early',
     'a topic is forgotten while commits of it are on their way',
     STATE,
-    'this.#resting.size <= this.#mostResting || restingNth > this.#taken - underWay',
-    'this.#resting.size <= this.#mostResting',
+    'this.#resting.size <= mostResting || restingNth > this.#taken - underWay',
+    'this.#resting.size <= mostResting',
     { profile: 'unavailable', seeds: 600 },
   ),
   one(
