@@ -40,7 +40,7 @@ export class Trimming {
     if (last !== undefined && last.closed === null) {
       last.to = log.completion;
       if (now <= last.at + windowOf(log)) return;
-      // The alarm that closes the window is late, or the server was down.
+      // The alarm that closes the window is late.
       last.at = Math.ceil(now - windowOf(log));
     } else if (log.completion > log.trimmed || this.#hasSegmentsBetween(log)) {
       log.marks = log.marks.concat({ at: now, to: log.completion, closed: null });
@@ -62,6 +62,8 @@ export class Trimming {
       };
     });
     log.marks = marks.length === 0 ? NO_MARKS : marks;
+    // Otherwise the next settlement would join an old mark, and prolong the retention of its tasks.
+    this.#close(log, now);
     this.arm(log.topic);
   }
 
@@ -84,12 +86,7 @@ export class Trimming {
   take(log: Log, now: number): readonly TrimmedRange[] {
     const { topic, tier } = { topic: log.topic.name, tier: log.tier };
     const size = this.#segmentSize;
-    const last = log.marks.at(-1);
-    if (last?.closed === null && last.at + windowOf(log) <= now) {
-      last.closed = this.#hasSegmentsBetween(log)
-        ? closableSegments(log.completion, log.scan, log.open ?? [], size)
-        : NO_SEGMENTS;
-    }
+    this.#close(log, now);
     if (!this.isDue(log, now)) return [];
     const ranges: TrimmedRange[] = [];
     let left = this.#rowsAtOnce;
@@ -129,6 +126,16 @@ export class Trimming {
     if (trimmed === nextId) return 0;
     const size = this.#segmentSize;
     return segmentOf(nextId - 1, size) - segmentOf(trimmed, size) + 1 - (holes?.size ?? 0);
+  }
+
+  /** Closes the last mark if its window is over. */
+  #close(log: Log, now: number): void {
+    const last = log.marks.at(-1);
+    if (last?.closed !== null || last.at + windowOf(log) > now) return;
+    const size = this.#segmentSize;
+    last.closed = this.#hasSegmentsBetween(log)
+      ? closableSegments(log.completion, log.scan, log.open ?? [], size)
+      : NO_SEGMENTS;
   }
 
   #hasSegmentsBetween({ completion, scan }: Log): boolean {

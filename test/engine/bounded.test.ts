@@ -211,6 +211,17 @@ test('the retention goes on across restarts', async () => {
   expect([await left(9), await left(6), await left(44), await left(6)]).toEqual([3, 1, 1, 0]);
 });
 
+test('a task that is completed right after a start does not prolong the retention of earlier ones', async () => {
+  const server = await started();
+  await server.queue.enqueue('a', tasks(2));
+  await ackAll(server.queue, await server.queue.lease());
+  await server.pass(50 * MINUTE);
+  await server.queue.stop();
+  await ackAll(await server.start(), await server.queue.lease());
+  await server.pass(15 * MINUTE);
+  expect((await server.queue.cursors('a')).priorities).toMatchObject([{ trimmed: 1 }]);
+});
+
 test('cursors that have passed cancelled tasks are stored (Q4)', async () => {
   const server = await started();
   const results = await server.queue.enqueue('a', tasks(5));

@@ -907,7 +907,7 @@ describe('topics', () => {
     const noTopic = { code: 'topic-not-found' };
     const id = idOf(await queue.enqueue('t', { payload: 1, messageId: 'x' }));
     const calls = [queue.topic('typo'), queue.tasks('typo'), queue.cursors('typo'), queue.why('typo')];
-    for (const call of calls) await expect(call).rejects.toMatchObject(noTopic);
+    await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(noTopic)));
     await expect(queue.task('typo', id)).rejects.toMatchObject({ code: 'task-not-found' });
     await expect(queue.taskByMessageId('typo', 'x')).rejects.toMatchObject({ code: 'task-not-found' });
     expect(queue.status().activeTopics).toBe(1);
