@@ -6,12 +6,15 @@
  * while the event loop is overdue (Q10). A key never runs twice at the same time. A key that fails is logged, and retried
  * with exponential back-off until it succeeds.
  */
+import { backoffMs } from '../core/backoff.ts';
 import type { Environment } from '../queue/environment.ts';
 import type { QueueLogger } from '../queue/logger.ts';
 
 /** Keys of one job that run at the same time. A failed key keeps its slot during the back-off, which bounds the retries. */
 const CONCURRENCY = 200;
-const BACKOFF_MS = { first: 500, max: 4_000 };
+const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
+/** The value of `random` that gives the whole delay. */
+const NO_JITTER = 1;
 
 export interface JobEnvironment extends Pick<Environment, 'timer' | 'yieldToEventLoop'> {
   /** Calls back when the event loop has turned. */
@@ -31,8 +34,8 @@ export class BackgroundJob {
   readonly #line = this.#waiting.values();
   /** The value is true if the key was added again while it ran. */
   readonly #running = new Map<string, boolean>();
-  /** The last back-off of each key that has failed, in milliseconds. */
-  readonly #backoffs = new Map<string, number>();
+  /** How often each key has failed in a row. */
+  readonly #failures = new Map<string, number>();
   /** Each function cancels the timer of a back-off. */
   readonly #timers = new Set<() => void>();
   #isScheduled = false;
@@ -82,7 +85,7 @@ export class BackgroundJob {
       this.#running.set(key, false);
       this.#step(key).then(
         (isMore) => {
-          this.#backoffs.delete(key);
+          this.#failures.delete(key);
           this.#end(key, isMore === true);
         },
         (error: unknown) => this.#backOff(key, error),
@@ -100,9 +103,9 @@ export class BackgroundJob {
   #backOff(key: string, error: unknown): void {
     if (this.#isStopped) return;
     this.#warn({ err: error, key }, `failed to ${this.#name}; will retry`);
-    const ms = Math.min(BACKOFF_MS.max, Math.max(BACKOFF_MS.first, 2 * (this.#backoffs.get(key) ?? 0)));
-    this.#backoffs.set(key, ms);
-    const cancel = this.#env.timer(ms, () => {
+    const failures = (this.#failures.get(key) ?? 0) + 1;
+    this.#failures.set(key, failures);
+    const cancel = this.#env.timer(backoffMs(failures, BACKOFF, NO_JITTER), () => {
       this.#timers.delete(cancel);
       this.#end(key, true);
     });

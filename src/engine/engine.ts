@@ -25,7 +25,7 @@ import { Following, type Listeners } from './follow.ts';
 import { type HeldTable, ROW_BYTES } from './held.ts';
 import { Looks } from './looks.ts';
 import { measuredStore } from './measured-store.ts';
-import { MemoryBudget, type MemoryLimits } from './memory-budget.ts';
+import { MemoryBudget, type MemoryLimits, MOST_ROW_BYTES } from './memory-budget.ts';
 import { openRangesOf } from './open-tasks.ts';
 import { SortedTopics } from './sorted-topics.ts';
 import { Missing, State, type Want } from './state.ts';
@@ -71,7 +71,6 @@ export interface Surroundings
   readonly restingTopics?: number;
 }
 
-const HELD_BYTES = 64 * 1024 * 1024;
 const RESTING_TOPICS = 10_000;
 
 export class Engine {
@@ -114,7 +113,7 @@ export class Engine {
       topics,
       this.following,
       store.shards,
-      env.heldBytes ?? HELD_BYTES,
+      env.heldBytes ?? MOST_ROW_BYTES,
       env.restingTopics ?? RESTING_TOPICS,
     );
     this.memory = new MemoryBudget(env.topicBytes ?? Number.POSITIVE_INFINITY, this.state, this.schedules);

@@ -1,6 +1,6 @@
 /**
  * Each topic with work is in memory, so the heap bounds the number of topics. The budget estimates how much they take, and
- * refuses new ones before the heap is full (Q10). It never refuses a lease or a settlement, so workers can always make room.
+ * refuses new ones before the heap is full (Q10). It never refuses a lease or an ack, so workers can always make room.
  *
  * The last quarter of the budget is a reserve for small tenants. So one API key cannot take all of it.
  *
@@ -19,7 +19,8 @@ const OTHER_BYTES = 96 * MIB;
 const USABLE = 0.75;
 /** A Map of V8 has at most 2^24 entries. This many bytes are fewer topics than that. */
 const MOST_TOPIC_BYTES = 10_000 * MIB;
-const MOST_ROW_BYTES = 64 * MIB;
+/** The size of the row cache, unless the heap is small. */
+export const MOST_ROW_BYTES = 64 * MIB;
 
 const RESERVE = 0.25;
 /** A tenant is small while it has less than one topic for this many bytes of the budget. */

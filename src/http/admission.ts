@@ -15,7 +15,8 @@ import type { Waits } from './waits.ts';
  */
 export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
 
-interface Surroundings {
+/** The parts of the server that admit a request. */
+interface AdmissionContext {
   readonly budgets: Budgets;
   readonly waits: Waits;
   readonly turns: Turns | null;
@@ -31,7 +32,7 @@ const URGENT_BYTES = 64 * 1024;
  * route can leak them.
  */
 export class Admission {
-  readonly #surroundings: Surroundings;
+  readonly #context: AdmissionContext;
   readonly #budgets: Budgets;
   readonly #account: Account;
   readonly #share: Share;
@@ -48,14 +49,14 @@ export class Admission {
   #leaveLine: (() => void) | null = null;
 
   constructor(
-    surroundings: Surroundings,
+    context: AdmissionContext,
     account: Account,
     budget: Budget | undefined,
     response: ServerResponse,
     maxBodyBytes: number,
   ) {
-    const { budgets, waits } = surroundings;
-    this.#surroundings = surroundings;
+    const { budgets, waits } = context;
+    this.#context = context;
     this.#budgets = budgets;
     this.#account = account;
     this.#budget = budget;
@@ -72,7 +73,7 @@ export class Admission {
 
   /** Goes on with the request in a turn of its key. @param refuse called instead if the key is paused, or the client is gone */
   inTurn(goOn: () => void, refuse: (error: Error) => void): void {
-    const { turns } = this.#surroundings;
+    const { turns } = this.#context;
     if (turns === null || this.#budget === 'service') goOn();
     else if (this.#isGone) refuse(clientGone());
     else {
@@ -107,7 +108,7 @@ export class Admission {
     this.#checkShare(this.#share.reason, more, this.#bodyBytes);
     this.#budgets.takeBytes(this.#share, more, this.#bodyBytes);
     this.#account.add(this.#share.reason, more);
-    this.#surroundings.turns?.chargeBytes(this.#account, bytes, this.#bodyBytes);
+    this.#context.turns?.chargeBytes(this.#account, bytes, this.#bodyBytes);
     this.#bodyBytes = bytes;
     this.#releaseIfOver();
   }
@@ -164,7 +165,7 @@ export class Admission {
   answers(bytes: number, mayRefuse: boolean): QueueError | null {
     const budgets = this.#budgets;
     this.#isWorking = false;
-    this.#surroundings.turns?.chargeBytes(this.#account, bytes);
+    this.#context.turns?.chargeBytes(this.#account, bytes);
     if (this.#isGone || !mayRefuse) budgets.rest.add(bytes);
     else if (!budgets.fitsShare(this.#account, 'rest', bytes, this.#ownRest)) return budgets.overShare('rest');
     else if (!budgets.takeAnswer(bytes, this.#ownRest))

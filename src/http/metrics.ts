@@ -1,5 +1,6 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, type MetricValueWithName, Registry } from 'prom-client';
 import type { CallMeasures, Distribution, Queue, QueueMeasures, QueueStatus } from '../queue/api.ts';
+import { systemTimers, within } from '../queue/environment.ts';
 import type { Budgets, BudgetUsage, Usage } from './budgets.ts';
 import { VERSION } from './version.ts';
 
@@ -226,9 +227,14 @@ export function metricsOf(
   const look = async (): Promise<Look> => ({
     status: queue.status(),
     measures: queue.measures(),
-    ready: await withinMs(
+    ready: await within(
+      systemTimers,
       READY_MS,
-      queue.readiness().then(({ ready }) => ready),
+      queue.readiness().then(
+        ({ ready }) => ready,
+        () => false,
+      ),
+      false,
     ),
     budgets: budgets?.usage() ?? null,
     logLinesDropped: logLinesDropped?.() ?? null,
@@ -349,13 +355,4 @@ class Counted extends Histogram {
       { metricName: `${this.#name}_count`, labels, value: count },
     ];
   }
-}
-
-/** Whether a promise resolves to true in time. */
-async function withinMs(ms: number, promise: Promise<boolean>): Promise<boolean> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<boolean>((resolve) => {
-    timer = setTimeout(() => resolve(false), ms);
-  });
-  return Promise.race([promise.catch(() => false), late]).finally(() => clearTimeout(timer));
 }

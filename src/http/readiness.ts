@@ -1,4 +1,5 @@
 import type { Queue, Readiness } from '../queue/api.ts';
+import { systemTimers, within } from '../queue/environment.ts';
 import type { QueueLogger } from '../queue/logger.ts';
 
 /** A queue that does not answer within this time is not ready. */
@@ -34,13 +35,9 @@ export class ReadinessCheck {
   }
 
   async #ask(): Promise<Readiness> {
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<Readiness>((resolve) => {
-      timer = setTimeout(resolve, ANSWER_MS, notReady(`the store did not answer within ${ANSWER_MS} ms`));
-    });
+    const late = notReady(`the store did not answer within ${ANSWER_MS} ms`);
     const asked = this.#queue.readiness().catch((error: unknown) => notReady(`the check failed: ${error}`));
-    const now = await Promise.race([asked, late]);
-    clearTimeout(timer);
+    const now = await within(systemTimers, ANSWER_MS, asked, late);
     this.#asking = null;
     const reasons = now.ready ? '' : `${now.reasons}.`.replace(/\d+/g, '');
     if (reasons === this.#logged || this.#isStopped) return now;

@@ -84,6 +84,14 @@ const HOLD_MS = 5;
 const JUMP_MS = 2_000;
 const JUMP_LASTS_MS = 10_000;
 
+/** The timers of a real process. */
+export const systemTimers: Pick<Environment, 'timer'> = {
+  timer: (ms, call, options) => {
+    const timer = setTimeout(call, Math.min(Math.max(0, ms), options?.mayBeEarly ? CHECK_CLOCK_MS : LONGEST_TIMER_MS));
+    return () => clearTimeout(timer);
+  },
+};
+
 /** The environment of a real process. */
 export function systemEnvironment(): Environment {
   const pool = new Uint8Array(POOL_BYTES);
@@ -110,13 +118,7 @@ export function systemEnvironment(): Environment {
       }
     },
     ulid: nextUlid,
-    timer: (ms, call, options) => {
-      const timer = setTimeout(
-        call,
-        Math.min(Math.max(0, ms), options?.mayBeEarly ? CHECK_CLOCK_MS : LONGEST_TIMER_MS),
-      );
-      return () => clearTimeout(timer);
-    },
+    ...systemTimers,
     yieldToEventLoop: eventLoopYielder(),
   };
 }
