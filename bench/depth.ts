@@ -1,5 +1,5 @@
 /** A process of its own around one queue, so that its resident memory is the queue's and not the bench's. */
-import type { Queue } from '../src/queue/api.ts';
+import type { Queue } from '../src/api/queue.ts';
 import { answerOrders } from './child.ts';
 import { tasksOf } from './payload.ts';
 import { openBuiltQueue } from './place.ts';

@@ -1,7 +1,7 @@
 /** Callers that put tasks into a queue or drain it, and the rate at which they got through. */
 import { setMaxListeners } from 'node:events';
+import type { TaskInput } from '../src/api/queue.ts';
 import type { QueueCalls } from '../src/client/http-queue.ts';
-import type { TaskInput } from '../src/queue/api.ts';
 import { together } from './rounds.ts';
 
 export interface Drain {

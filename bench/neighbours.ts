@@ -1,7 +1,7 @@
 /** A process of its own around one queue: small topics that get a task now and then, perhaps beside one that is never empty. */
 import { setMaxListeners } from 'node:events';
 import { setTimeout as wait } from 'node:timers/promises';
-import type { Queue } from '../src/queue/api.ts';
+import type { Queue } from '../src/api/queue.ts';
 import { answerOrders } from './child.ts';
 import { tasksOf } from './payload.ts';
 import { openBuiltQueue } from './place.ts';

@@ -1,4 +1,4 @@
-import type { TaskInput } from '../src/queue/api.ts';
+import type { TaskInput } from '../src/api/queue.ts';
 
 /** 200 bytes as JSON text, of which two are its quotes. */
 export const PAYLOAD = 'https://example.org/a/page/of/a/crawl?'.padEnd(198, 'abcdefghijklmnopqrstuvwxyz0123456789');

@@ -1,4 +1,4 @@
-import type { Queue } from '../src/queue/api.ts';
+import type { Queue } from '../src/api/queue.ts';
 
 /** Where the bench's tasks go: one store after the other, all gone afterwards. */
 export interface Place {

@@ -1,7 +1,7 @@
 /** A process of its own: the server on one store, with a route beside the real ones that only validates. */
 import { setTimeout as wait } from 'node:timers/promises';
-import type { BudgetLimits } from '../src/http/budgets.ts';
-import type { Queue } from '../src/queue/api.ts';
+import type { Queue } from '../src/api/queue.ts';
+import type { BudgetLimits } from '../src/http/overload/budgets.ts';
 import type { Store } from '../src/storage/store.ts';
 import { answerOrders } from './child.ts';
 import { tasksOf } from './payload.ts';
@@ -81,8 +81,8 @@ async function open({ store, port = 0, budgets = {}, storeDelayMs = 0 }: Open): 
 async function openDelayed(address: string, ms: number) {
   const { EngineQueue } = await built<typeof import('../src/engine/queue.ts')>('engine/queue.js');
   const { SqliteStore } = await built<typeof import('../src/storage/sqlite/store.ts')>('storage/sqlite/store.js');
-  const { systemEnvironment } = await built<typeof import('../src/queue/environment.ts')>('queue/environment.js');
-  const { silentLogger } = await built<typeof import('../src/queue/logger.ts')>('queue/logger.js');
+  const { systemEnvironment } = await built<typeof import('../src/api/environment.ts')>('queue/environment.js');
+  const { silentLogger } = await built<typeof import('../src/api/logger.ts')>('queue/logger.js');
   const store = delayed(new SqliteStore(address.slice('sqlite:'.length)), ms);
   return EngineQueue.start(store, { ...systemEnvironment(), soon: setImmediate }, silentLogger);
 }

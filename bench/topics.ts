@@ -1,6 +1,6 @@
 /** A process of its own around one queue with very many topics, whose calls of the store are counted. */
 import { setTimeout as wait } from 'node:timers/promises';
-import type { Queue } from '../src/queue/api.ts';
+import type { Queue } from '../src/api/queue.ts';
 import { answerOrders } from './child.ts';
 import { drainRate, enqueueRate } from './drive.ts';
 import { tasksOf } from './payload.ts';

@@ -1,3 +1,4 @@
+export * from './api/queue.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from './core/errors.ts';
 export { DEFAULT_SETTINGS, type RateSettings, type TopicSettings } from './core/settings.ts';
 export type { TlsCredentials, TlsSource } from './core/tls.ts';
@@ -10,7 +11,6 @@ export {
   type SavedCopy,
   saveBackup,
 } from './open.ts';
-export * from './queue/api.ts';
 export {
   type Migration,
   type Snapshot,

@@ -1,24 +1,24 @@
 /** Creates a queue: opens the store at an address, and starts the engine and the connection to peers. */
 
 import { getHeapStatistics } from 'node:v8';
+import { type Environment, systemEnvironment } from './api/environment.ts';
+import { Keyring } from './api/keys.ts';
+import { type QueueLogger, silentLogger } from './api/logger.ts';
+import type { Queue } from './api/queue.ts';
 import type { SharedQueue } from './cluster/queue.ts';
 import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES } from './core/bounds.ts';
 import { invalid, QueueError } from './core/errors.ts';
 import { checkFields } from './core/fields.ts';
 import { optionalInteger } from './core/numbers.ts';
 import type { TlsSource } from './core/tls.ts';
-import { apiKeys } from './engine/api-keys.ts';
-import { memoryLimitsOf } from './engine/memory-budget.ts';
+import { apiKeys } from './engine/commands/api-keys.ts';
 import { offlineEngine } from './engine/offline.ts';
 import { EngineQueue } from './engine/queue.ts';
-import type { Queue } from './queue/api.ts';
-import { type Environment, systemEnvironment } from './queue/environment.ts';
-import { Keyring } from './queue/keys.ts';
-import { type QueueLogger, silentLogger } from './queue/logger.ts';
+import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import type { CassandraCredentials } from './storage/cassandra/address.ts';
 import type { ScannedStore } from './storage/scan.ts';
-import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/copies.ts';
-import { saveSnapshot } from './storage/sqlite/copy.ts';
+import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
+import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { FORMAT } from './storage/sqlite/format.ts';
 import { openFile } from './storage/sqlite/open.ts';
 import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.ts';
@@ -26,8 +26,8 @@ import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
 import type { Migration } from './storage/store.ts';
 
-export type { QueueLogger } from './queue/logger.ts';
-export type { CopyOptions, SavedCopy } from './storage/sqlite/copies.ts';
+export type { QueueLogger } from './api/logger.ts';
+export type { CopyOptions, SavedCopy } from './storage/sqlite/backup-types.ts';
 
 /** The store of a queue, and its surroundings. */
 export interface OpenOptions {

@@ -3,8 +3,8 @@
  * fall due at one instant. The server is a process of its own, its clients are here and speak HTTP.
  */
 import { setTimeout as wait } from 'node:timers/promises';
+import type { TaskInput, TaskPayload } from '../../src/api/queue.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
-import type { TaskInput, TaskPayload } from '../../src/queue/api.ts';
 import { untilEven } from '../../test/slow/faults/support/servers.ts';
 import { Child } from '../child.ts';
 import { calls, enqueueRate } from '../drive.ts';

@@ -1,6 +1,6 @@
 /** How soon a waiting worker has a new task on Cassandra, at 100 tasks a second, beside one conditional write. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Queue } from '../../src/queue/api.ts';
+import type { Queue } from '../../src/api/queue.ts';
 import type { CassandraPlace } from '../cassandra.ts';
 import { cqlFloors } from '../cql-floors.ts';
 import type { BenchOptions } from '../options.ts';

@@ -1,5 +1,5 @@
 /** The queue as a library, one process, a fresh store each round. */
-import type { Queue } from '../../src/queue/api.ts';
+import type { Queue } from '../../src/api/queue.ts';
 import type { BenchOptions } from '../options.ts';
 import { tasksOf } from '../payload.ts';
 import { openBuiltQueue } from '../place.ts';

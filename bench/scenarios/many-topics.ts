@@ -1,5 +1,5 @@
 /** Many topics at once on Cassandra: sixteen busy ones, and ten thousand of ten tasks each. */
-import type { Queue } from '../../src/queue/api.ts';
+import type { Queue } from '../../src/api/queue.ts';
 import type { CassandraPlace } from '../cassandra.ts';
 import { type CqlFloors, cqlFloors } from '../cql-floors.ts';
 import { calls, drainRate, enqueueRate } from '../drive.ts';

@@ -1,5 +1,5 @@
 /** One topic on Cassandra, the queue as a library, beside rows that are written one by one: F1 and F2. */
-import type { Queue, TaskInput } from '../../src/queue/api.ts';
+import type { Queue, TaskInput } from '../../src/api/queue.ts';
 import type { CassandraPlace } from '../cassandra.ts';
 import { cqlFloors, FLOOR_CALLERS } from '../cql-floors.ts';
 import { calls, drainRate, enqueueRate } from '../drive.ts';

@@ -5,7 +5,7 @@
  */
 import { EventEmitter, once } from 'node:events';
 import { setTimeout as wait } from 'node:timers/promises';
-import type { LeasedTask, Queue } from '../../src/queue/api.ts';
+import type { LeasedTask, Queue } from '../../src/api/queue.ts';
 import type { BenchOptions } from '../options.ts';
 import { tasksOf } from '../payload.ts';
 import { openBuiltQueue, type Place } from '../place.ts';

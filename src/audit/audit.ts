@@ -6,14 +6,14 @@
  * consistent.
  */
 
+import { timetableOf } from '../api/cron.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message.ts';
 import { parseSettings } from '../core/settings.ts';
-import { dueTime, nextTick } from '../engine/follow.ts';
-import { type AnyTask, parsePlace, placeOf } from '../engine/task-id.ts';
-import { isDelayed } from '../engine/tasks.ts';
-import { isSettled, isUntouched, taskBytes } from '../engine/topics.ts';
-import { timetableOf } from '../queue/cron.ts';
+import { dueTime, nextTick } from '../engine/scheduling/scheduler.ts';
+import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
+import { isSettled, isUntouched, taskBytes } from '../engine/state/topic.ts';
+import { isDelayed } from '../engine/state/transitions.ts';
 import type { Scanned, ScannedStore } from '../storage/scan.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
 import {

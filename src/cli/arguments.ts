@@ -1,7 +1,7 @@
 /** Parses arguments. Each function returns a value, or throws an error that says how to correct the text. */
 import { InvalidArgumentError } from 'commander';
+import type { JsonValue } from '../api/queue.ts';
 import { topicNameFault } from '../core/names.ts';
-import type { JsonValue } from '../queue/api.ts';
 
 /** Commander puts the name of the option or argument, and the value, before this text. */
 const refuse = (rule: string, example: string): never => {

@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs';
 import type { AuditReport, Finding } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
-import { type Environment, type Flags, readStoreSettings, type StoreAddress } from '../config.ts';
 import { columns, count, safeText } from '../core/text.ts';
 import type { QueueLogger } from '../open.ts';
 import { StoreInUseError } from '../storage/store.ts';
+import { type Environment, type Flags, readStoreSettings, type StoreAddress } from './config.ts';
 import { CommandError, EXIT, noStore, storeFailure } from './failure.ts';
 import { note, print } from './output.ts';
 import { Progress } from './progress.ts';

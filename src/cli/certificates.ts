@@ -1,10 +1,10 @@
 import { X509Certificate } from 'node:crypto';
 import type { Logger } from 'pino';
-import { ConfigError, type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from '../config.ts';
 import type { TlsCredentials } from '../core/tls.ts';
+import type { ServerTls } from '../http/auth/tls.ts';
 import type { HttpServer } from '../http/server.ts';
-import type { ServerTls } from '../http/tls.ts';
-import { readCallerTls, readServerTls, type TlsWarning } from '../tls-files.ts';
+import { ConfigError, type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from './config.ts';
+import { readCallerTls, readServerTls, type TlsWarning } from './tls-files.ts';
 
 type Settings = Values<(typeof SERVER_SETTINGS)[number]>;
 

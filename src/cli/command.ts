@@ -1,6 +1,6 @@
 /** What commands have in common: their flags, their help, and a connection around their work. */
 import { type Command, Option } from 'commander';
-import { COMMAND_SETTINGS, type Environment, type Flags, SETTINGS, type Setting, type SettingName } from '../config.ts';
+import { COMMAND_SETTINGS, type Environment, type Flags, SETTINGS, type Setting, type SettingName } from './config.ts';
 import { type Connection, connect } from './connect.ts';
 import { EXIT, exitOf } from './failure.ts';
 import type { OutputOptions } from './output.ts';

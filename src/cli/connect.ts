@@ -1,6 +1,9 @@
 import { existsSync } from 'node:fs';
+import type { KeyCalls } from '../api/keys.ts';
 import { HttpQueue, type QueueCalls } from '../client/http-queue.ts';
 import { keyFromEnvironment } from '../client/key.ts';
+import { readStatus, type Status } from '../http/observability/status-page.ts';
+import { StoreInUseError } from '../storage/store.ts';
 import {
   CALL_SETTINGS,
   COMMAND_SETTINGS,
@@ -8,14 +11,11 @@ import {
   type Flags,
   readSettings,
   readStoreSettings,
-} from '../config.ts';
-import { readStatus, type Status } from '../http/status-page.ts';
-import type { KeyCalls } from '../queue/keys.ts';
-import { StoreInUseError } from '../storage/store.ts';
-import { readCallerTls } from '../tls-files.ts';
+} from './config.ts';
 import { CommandError, noStore, storeFailure } from './failure.ts';
 import { note } from './output.ts';
 import { readServerRecord } from './server-record.ts';
+import { readCallerTls } from './tls-files.ts';
 
 /** A queue that a command works with: a running server, or a store that this process has opened. */
 export interface Connection {

@@ -2,9 +2,9 @@
 import { open, readFile } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
 import { type Command, Option } from 'commander';
+import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, TaskPayload } from '../api/queue.ts';
 import { show } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
-import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, TaskPayload } from '../queue/api.ts';
 import { durationMs, instant, integer, json, pair, positive, topicName } from './arguments.ts';
 import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue } from './command.ts';
 import type { Connection } from './connect.ts';

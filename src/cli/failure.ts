@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import type { ConnectionError } from '../client/errors.ts';
-import type { StoreAddress } from '../config.ts';
 import type { ErrorCode, QueueError } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
 import { StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
+import type { StoreAddress } from './config.ts';
 import { word } from './output.ts';
 import { readServerRecord } from './server-record.ts';
 

@@ -1,10 +1,10 @@
 /** Commands on API keys: create, list, revoke. */
 import { type Command, InvalidArgumentError, Option } from 'commander';
+import type { KeyCalls, KeyInput } from '../api/keys.ts';
 import { keyFromEnvironment } from '../client/key.ts';
 import { type ApiKey, endOf, keyIdOf, ROLES, type Role } from '../core/api-key.ts';
 import { QueueError } from '../core/errors.ts';
 import { duration, safeText } from '../core/text.ts';
-import type { KeyCalls, KeyInput } from '../queue/keys.ts';
 import { durationMs, positive, several, topicName } from './arguments.ts';
 import { examples, flagsOf, type QueueOptions, type Surroundings, withConnectionFlags, withWide } from './command.ts';
 import { connectKeys, type KeyConnection } from './connect.ts';

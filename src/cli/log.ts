@@ -1,7 +1,7 @@
 import { write } from 'node:fs';
 import { Socket } from 'node:net';
 import { type Logger, pino } from 'pino';
-import type { LogLevel } from '../config.ts';
+import type { LogLevel } from './config.ts';
 import { LogStream, type Sink } from './log-stream.ts';
 import { type LoggedError, loggedError } from './logged-error.ts';
 

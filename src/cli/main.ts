@@ -1,7 +1,7 @@
 import { type Command, CommanderError } from 'commander';
 import { ConnectionError } from '../client/errors.ts';
-import { ConfigError, type Environment } from '../config.ts';
 import { QueueError } from '../core/errors.ts';
+import { ConfigError, type Environment } from './config.ts';
 import { CommandError, EXIT, exitOf, queueFailure, unreachable } from './failure.ts';
 import { note } from './output.ts';
 import { createProgram } from './program.ts';

@@ -1,8 +1,8 @@
-import { type Environment, type Flags, readStoreSettings, type StoreAddress } from '../config.ts';
 import { count, safeText } from '../core/text.ts';
 import { migrateStore, type QueueLogger } from '../open.ts';
 import { StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
 import { convertStore } from '../upgrade/convert.ts';
+import { type Environment, type Flags, readStoreSettings, type StoreAddress } from './config.ts';
 import { CommandError, storeFailure } from './failure.ts';
 import { note } from './output.ts';
 

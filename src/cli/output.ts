@@ -1,7 +1,8 @@
 /** What commands print: data to standard output, everything else to standard error. */
+
+import type { TaskPayload } from '../api/queue.ts';
 import { shellWord } from '../core/shell-word.ts';
 import { columns, count, safeText, time } from '../core/text.ts';
-import type { TaskPayload } from '../queue/api.ts';
 
 export interface OutputOptions {
   /** JSON instead of tables. */

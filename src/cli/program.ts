@@ -1,4 +1,6 @@
 import { Command } from 'commander';
+import { VERSION } from '../http/version.ts';
+import { examples, withSettings } from './command.ts';
 import {
   COMMAND_SETTINGS,
   type Environment,
@@ -6,9 +8,7 @@ import {
   SERVER_SETTINGS,
   SETTINGS,
   type SettingName,
-} from '../config.ts';
-import { VERSION } from '../http/version.ts';
-import { examples, withSettings } from './command.ts';
+} from './config.ts';
 import { addEnqueueCommand } from './enqueue.ts';
 import { addKeyCommands } from './key-commands.ts';
 import { asCalled } from './output.ts';

@@ -1,8 +1,8 @@
 /** Commands on schedules: set, show, list, pause, resume, delete. */
 import type { Command } from 'commander';
+import type { JsonValue, ScheduleInfo, ScheduleInput, ScheduleSummary } from '../api/queue.ts';
 import { scheduleInputOf } from '../core/schedule.ts';
 import { safeText, time } from '../core/text.ts';
-import type { JsonValue, ScheduleInfo, ScheduleInput, ScheduleSummary } from '../queue/api.ts';
 import { durationMs, durationText, integer, json, pair, positive, topicName } from './arguments.ts';
 import { examples, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';

@@ -4,6 +4,15 @@ import { createServer as createSocketServer } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
+import type { Keyring } from '../api/keys.ts';
+import { QueueError } from '../core/errors.ts';
+import type { HttpLogger } from '../http/app.ts';
+import { inputShareOf, limitsFrom } from '../http/overload/budgets.ts';
+import { createServer, createStatusServer, type HttpServer } from '../http/server.ts';
+import { VERSION } from '../http/version.ts';
+import { openLocalQueue } from '../open.ts';
+import { StoreInUseError } from '../storage/store.ts';
+import { Certificates } from './certificates.ts';
 import {
   type Environment,
   type Flags,
@@ -15,16 +24,7 @@ import {
   type StoreAddress,
   storeOptionsOf,
   unknownSettings,
-} from '../config.ts';
-import { QueueError } from '../core/errors.ts';
-import type { HttpLogger } from '../http/app.ts';
-import { inputShareOf, limitsFrom } from '../http/budgets.ts';
-import { createServer, createStatusServer, type HttpServer } from '../http/server.ts';
-import { VERSION } from '../http/version.ts';
-import { openLocalQueue } from '../open.ts';
-import type { Keyring } from '../queue/keys.ts';
-import { StoreInUseError } from '../storage/store.ts';
-import { Certificates } from './certificates.ts';
+} from './config.ts';
 import { CommandError, noKey, storeFailure } from './failure.ts';
 import { greeting } from './greeting.ts';
 import { createLog } from './log.ts';

@@ -1,9 +1,9 @@
 /** Commands on stores: migrate, back up, restore, audit, compact. Each loads its work late, so that others start faster. */
 import type { Command } from 'commander';
-import { COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from '../config.ts';
 import { positive } from './arguments.ts';
 import type { AuditFlags } from './audit.ts';
 import { examples, flagsOf, type Surroundings, withSettings } from './command.ts';
+import { COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config.ts';
 import type { FileFlags } from './store-work.ts';
 
 const STORE_HELP = {

@@ -1,9 +1,9 @@
 import type { AuditReport } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
 import type { HttpQueue } from '../client/http-queue.ts';
-import { type Environment, type Flags, readStoreSettings } from '../config.ts';
 import { count, safeText, size } from '../core/text.ts';
 import { backupStore, type CopyOptions, compactStore, type SavedCopy, saveBackup, stageRestore } from '../open.ts';
+import { type Environment, type Flags, readStoreSettings } from './config.ts';
 import { remoteQueue } from './connect.ts';
 import { CommandError, type Purpose, storeFailure } from './failure.ts';
 import { note, print } from './output.ts';

@@ -1,7 +1,5 @@
 /** Commands on tasks: look at, list, lease, settle, cancel. */
 import { type Command, Option } from 'commander';
-import { QueueError } from '../core/errors.ts';
-import { duration, safeText, time } from '../core/text.ts';
 import {
   type JsonValue,
   type LeasedTask,
@@ -11,7 +9,9 @@ import {
   type TaskChange,
   type TaskInfo,
   type TaskState,
-} from '../queue/api.ts';
+} from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
+import { duration, safeText, time } from '../core/text.ts';
 import { durationMs, integer, json, positive, several, topicName, topicSelector } from './arguments.ts';
 import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';

@@ -1,8 +1,8 @@
 /** Commands on topics: list, look at, change, operate. */
 import type { Command } from 'commander';
+import type { Explanation, Obstacle, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
 import { duration, safeText, time } from '../core/text.ts';
-import { statusText } from '../http/status-page.ts';
-import type { Explanation, Obstacle, TopicCursors, TopicInfo, TopicSummary } from '../queue/api.ts';
+import { statusText } from '../http/observability/status-page.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
 import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';

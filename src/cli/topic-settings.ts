@@ -1,8 +1,9 @@
 /** Settings of a topic, as people type and read them: `leaseMs=30s`, `rate=10/s`. */
+
+import type { JsonValue, SettingsPatch, TopicInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../core/settings.ts';
 import { safeText, time } from '../core/text.ts';
-import type { JsonValue, SettingsPatch, TopicInfo } from '../queue/api.ts';
 import { durationText, parseDuration, parseInstant } from './arguments.ts';
 import { usage } from './failure.ts';
 import { facts } from './output.ts';

@@ -10,11 +10,11 @@ import { ClientClosedError, DrainInHandlerError, handled } from './errors.ts';
 import { isInHandlerOf } from './handler-context.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
+import { Turns } from './long-poll-pool.ts';
 import { Publisher } from './publisher.ts';
 import { Subscriber, type SubscriberOptions } from './subscriber.ts';
 import type { TaskOf } from './task.ts';
 import { type AnyTopics, TopicBook, type TopicName, type TopicSchemas } from './topics.ts';
-import { Turns } from './turns.ts';
 import { Warnings } from './warnings.ts';
 
 export interface ClientOptions<T extends TopicSchemas = AnyTopics> {

@@ -1,7 +1,7 @@
 import type { Backend } from './backend.ts';
 import type { Connection } from './connection.ts';
+import type { Turns } from './long-poll-pool.ts';
 import type { TopicBook } from './topics.ts';
-import type { Turns } from './turns.ts';
 
 /** Where a failure in the background happened. */
 export interface Trouble {

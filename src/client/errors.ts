@@ -1,7 +1,7 @@
+import type { TaskInfo, TaskState } from '../api/queue.ts';
 import { DELAY_MS } from '../core/bounds.ts';
 import { type ErrorCode, isInstance, QueueError } from '../core/errors.ts';
 import { integer } from '../core/numbers.ts';
-import type { TaskInfo, TaskState } from '../queue/api.ts';
 
 /** Somebody called `startDraining()` or `drain()` before, so the client accepts no new work. */
 export class ClientDrainingError extends Error {

@@ -1,5 +1,5 @@
+import type { SettleItem } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
-import type { SettleItem } from '../queue/api.ts';
 import { isLeaseLost, refusalOf } from './errors.ts';
 
 export interface KeeperOptions {

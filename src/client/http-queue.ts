@@ -1,8 +1,4 @@
-import type { ApiKey } from '../core/api-key.ts';
-import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
-import type { TlsSource } from '../core/tls.ts';
-import { fromWire, settlementsWith, toWire } from '../core/wire.ts';
-import type { Status } from '../http/status-page.ts';
+import type { KeyCalls, KeyInput, KeyList, NewKey } from '../api/keys.ts';
 import type {
   Backup,
   EnqueueOptions,
@@ -22,8 +18,12 @@ import type {
   TopicCursors,
   TopicInfo,
   TopicPage,
-} from '../queue/api.ts';
-import type { KeyCalls, KeyInput, KeyList, NewKey } from '../queue/keys.ts';
+} from '../api/queue.ts';
+import type { ApiKey } from '../core/api-key.ts';
+import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
+import type { TlsSource } from '../core/tls.ts';
+import { fromWire, settlementsWith, toWire } from '../core/wire.ts';
+import type { Status } from '../http/observability/status-page.ts';
 import { ConnectionError } from './errors.ts';
 import { type HttpAnswer, type HttpCall, HttpTransport } from './http-transport.ts';
 

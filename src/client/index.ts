@@ -1,6 +1,6 @@
+export type { JsonValue, TaskChange, TaskPayload } from '../api/queue.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
-export type { JsonValue, TaskChange, TaskPayload } from '../queue/api.ts';
 export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
 export type { Trouble } from './context.ts';

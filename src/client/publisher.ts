@@ -1,12 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { SpanKind } from '@opentelemetry/api';
+import type { EnqueueResult, TaskInfo, TaskInput, TaskPayload } from '../api/queue.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { type ErrorCode, invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { messageIdFromKey } from '../core/message.ts';
 import { integer } from '../core/numbers.ts';
-import type { EnqueueResult, TaskInfo, TaskInput, TaskPayload } from '../queue/api.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
 import { abortedBy } from './abort.ts';
 import { Batcher } from './batcher.ts';

@@ -1,5 +1,5 @@
+import type { SettleItem, SettleRequest, TaskChange, TaskPayload } from '../api/queue.ts';
 import { jsonText } from '../core/json.ts';
-import type { SettleItem, SettleRequest, TaskChange, TaskPayload } from '../queue/api.ts';
 import type { Backend } from './backend.ts';
 import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';

@@ -1,7 +1,7 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { TaskPayload } from '../api/queue.ts';
 import { type InputIssue, invalid, QueueError } from '../core/errors.ts';
 import { checkSelector } from '../core/names.ts';
-import type { TaskPayload } from '../queue/api.ts';
 
 /** Schemas of payloads, by topic. A name that ends with `*` stands for all topics that begin with the rest. */
 export type TopicSchemas = Readonly<Record<string, StandardSchemaV1>>;

@@ -3,7 +3,7 @@
  * peer abandons the call, and this server releases the leases. Otherwise each task would lose an attempt that no worker saw.
  */
 import { LRUCache } from 'lru-cache';
-import type { LeasedTask } from '../queue/api.ts';
+import type { LeasedTask } from '../api/queue.ts';
 
 /** The server remembers this many of the latest leases. An older one that is abandoned runs out. */
 const LEASES = 50_000;

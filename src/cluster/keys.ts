@@ -3,11 +3,12 @@
  * answer soon, the server reads the tables. A revocation is confirmed only when the tables have it. So a server that reaches
  * the database learns of each revocation, also without its peers.
  */
+
+import { pause, within } from '../api/environment.ts';
+import type { KeyStore } from '../api/keys.ts';
 import { QueueError } from '../core/errors.ts';
-import { KEYS_VERSION, keysIn } from '../engine/api-keys.ts';
+import { KEYS_VERSION, keysIn } from '../engine/commands/api-keys.ts';
 import { forCallers } from '../engine/errors.ts';
-import { pause, within } from '../queue/environment.ts';
-import type { KeyStore } from '../queue/keys.ts';
 import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 

@@ -5,10 +5,11 @@
  *
  * A server that fails or hangs costs no task of another server: the call answers with the tasks that it has.
  */
+
+import { type Environment, pause, whenOver, within } from '../api/environment.ts';
+import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
+import { checkLease } from '../api/validate.ts';
 import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
-import type { LeasedTask, LeaseRequest } from '../queue/api.ts';
-import { type Environment, pause, whenOver, within } from '../queue/environment.ts';
-import { checkLease } from '../queue/validate.ts';
 import { PATIENCE_MS } from './peers.ts';
 import { retryMs } from './retry.ts';
 

@@ -2,8 +2,8 @@
  * A link is the connection from this server to a peer. A peer can be alive, and commit to the database, while its link is cut.
  * So the server pings each live peer once a second.
  */
-import type { Environment } from '../queue/environment.ts';
-import type { QueueLogger } from '../queue/logger.ts';
+import type { Environment } from '../api/environment.ts';
+import type { QueueLogger } from '../api/logger.ts';
 import type { Server } from '../storage/cassandra/shards.ts';
 import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peers.ts';
 

@@ -1,16 +1,17 @@
 /** Connects this server to a keyspace, and keeps it a member. If peers presume it dead and take its shards, it joins again. */
+
+import { type Environment, pause, within } from '../api/environment.ts';
+import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
+import type { Queue, Readiness } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import type { TlsSource } from '../core/tls.ts';
 import { reasonOf } from '../engine/errors.ts';
 import { EngineQueue } from '../engine/queue.ts';
-import type { Queue, Readiness } from '../queue/api.ts';
-import { type Environment, pause, within } from '../queue/environment.ts';
-import { type QueueLogger, throttledWarnings } from '../queue/logger.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
-import { Members } from './members.ts';
+import { Members } from './ownership.ts';
 import { Peers } from './peers.ts';
 import { retryMs } from './retry.ts';
 

@@ -1,10 +1,10 @@
 /** Calls other servers on the same keyspace, over HTTP, or over HTTPS if their address says so. */
 import { Agent, buildConnector } from 'undici';
+import { type Environment, whenOver } from '../api/environment.ts';
+import type { QueueLogger } from '../api/logger.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
-import { type Environment, whenOver } from '../queue/environment.ts';
-import type { QueueLogger } from '../queue/logger.ts';
 import type { Server } from '../storage/cassandra/shards.ts';
 import { fromWire, toWire } from './wire.ts';
 

@@ -2,18 +2,11 @@
  * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its holder. This file says
  * which holders answer each call. `router.ts` reaches them, and `join.ts` puts their answers together.
  */
-import { WAIT_MS } from '../core/bounds.ts';
-import { QueueError } from '../core/errors.ts';
-import { parseLeaseToken } from '../core/lease-token.ts';
-import { shardOf } from '../core/message.ts';
-import { isPrefix } from '../core/names.ts';
-import { optionalInteger } from '../core/numbers.ts';
-import type { TlsSource } from '../core/tls.ts';
-import type { PeerAnswers } from '../core/wire.ts';
-import { joinLetters } from '../engine/commands/letters.ts';
-import { checkShape } from '../engine/commands/settle.ts';
-import { Counters } from '../engine/counters.ts';
-import type { Surroundings } from '../engine/engine.ts';
+
+import type { Environment } from '../api/environment.ts';
+import { Keyring } from '../api/keys.ts';
+import type { QueueLogger } from '../api/logger.ts';
+import { Measures } from '../api/measures.ts';
 import type {
   EnqueueOptions,
   EnqueueResult,
@@ -30,17 +23,25 @@ import type {
   TaskInput,
   TopicInfo,
   TopicPage,
-} from '../queue/api.ts';
-import type { Environment } from '../queue/environment.ts';
-import { Keyring } from '../queue/keys.ts';
-import type { QueueLogger } from '../queue/logger.ts';
-import { Measures } from '../queue/measures.ts';
-import { traceLease } from '../queue/spans.ts';
+} from '../api/queue.ts';
+import { traceLease } from '../api/spans.ts';
+import { WAIT_MS } from '../core/bounds.ts';
+import { QueueError } from '../core/errors.ts';
+import { parseLeaseToken } from '../core/lease-token.ts';
+import { shardOf } from '../core/message.ts';
+import { isPrefix } from '../core/names.ts';
+import { optionalInteger } from '../core/numbers.ts';
+import type { TlsSource } from '../core/tls.ts';
+import type { PeerAnswers } from '../core/wire.ts';
+import { checkShape } from '../engine/commands/settle.ts';
+import { Counters } from '../engine/counters.ts';
+import type { Surroundings } from '../engine/engine.ts';
+import { joinLetters } from '../engine/queries/dead-letters.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
-import { joinRedrives, joinSurveys, joinWorkers, sumOf } from './join.ts';
 import { sharedKeys } from './keys.ts';
 import { Leasing } from './lease.ts';
 import { Membership } from './membership.ts';
+import { joinRedrives, joinSurveys, joinWorkers, sumOf } from './merge-answers.ts';
 import { Router } from './router.ts';
 
 type PurgeOptions = NonNullable<Parameters<Queue['purge']>[1]>;
@@ -330,7 +331,7 @@ export class SharedQueue implements Queue {
 
   /** Listens for other servers, for a program that has no HTTP server of its own. */
   async listen(host: string, port: number): Promise<void> {
-    const { listenForPeers } = await import('./listen.ts');
+    const { listenForPeers } = await import('./peer-listener.ts');
     const { url, close } = await listenForPeers(this.peers, host, port);
     this.#closeListener = close;
     await this.reachableAt(url);

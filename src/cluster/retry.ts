@@ -1,5 +1,5 @@
+import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';
-import type { Environment } from '../queue/environment.ts';
 
 /** The longest delay is short, because calls wait for most jobs of the cluster. */
 const BACKOFF = { backoffMs: 250, maxBackoffMs: 4_000 };

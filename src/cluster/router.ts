@@ -3,14 +3,14 @@
  * for the next one.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
+import { pause, within } from '../api/environment.ts';
+import { measured } from '../api/measures.ts';
+import type { EnqueueOptions, LeasedTask, LeaseRequest, Queue, RedriveRequest, TaskInput } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { EngineQueue } from '../engine/queue.ts';
-import type { EnqueueOptions, LeasedTask, LeaseRequest, Queue, RedriveRequest, TaskInput } from '../queue/api.ts';
-import { pause, within } from '../queue/environment.ts';
-import { measured } from '../queue/measures.ts';
 import { Handouts } from './handouts.ts';
 import type { Sources } from './lease.ts';
 import type { Membership, Session } from './membership.ts';

@@ -61,7 +61,7 @@ export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
 /** The part of each budget that one key may hold, of the room that other keys leave. A confined key has prefixes. */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
-/** How keys share the time of a server. See `http/turns.ts`. */
+/** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
 export const KEY_TIME = {
   /** A key runs calls for this time in each round. */
   sliceMs: 1,

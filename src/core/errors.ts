@@ -1,6 +1,6 @@
 /**
  * All error codes, each with its title. Codes and titles are stable. The `detail` of an error, and its `errors` for bad
- * input, say what happened in the case at hand. `src/http/codes.ts` gives each code its HTTP status.
+ * input, say what happened in the case at hand. `src/http/errors/status-codes.ts` gives each code its HTTP status.
  */
 export const ERROR_CODES = {
   'invalid-input': 'The input breaks a rule.',

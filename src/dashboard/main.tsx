@@ -1,8 +1,8 @@
 /** The frame around all pages. It shows who the caller is, the menu, and the current page. */
 import { type ComponentType, render } from 'preact';
 import { useContext, useLayoutEffect, useState } from 'preact/hooks';
+import type { Readiness } from '../api/queue.ts';
 import type { Role } from '../core/api-key.ts';
-import type { Readiness } from '../queue/api.ts';
 import { isRefused, path, storedKey, storeKey, useLive } from './api.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';

@@ -1,9 +1,9 @@
 /** Small parts that several pages share. */
 import { type ComponentChildren, createContext } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
+import type { TaskState } from '../api/queue.ts';
 import type { Role } from '../core/api-key.ts';
 import { count, duration } from '../core/text.ts';
-import type { TaskState } from '../queue/api.ts';
 import { type CallError, type Live, refresh } from './api.ts';
 import { toTopic } from './route.ts';
 

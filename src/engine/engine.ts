@@ -11,28 +11,29 @@
  *
  * If the store refuses a commit, the engine undoes it and all that was decided since, and tells the callers.
  */
+
+import type { Environment } from '../api/environment.ts';
+import { Measures } from '../api/measures.ts';
+import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import type { Queue } from '../queue/api.ts';
-import type { Environment } from '../queue/environment.ts';
-import { Measures } from '../queue/measures.ts';
 import { type Change, DeposedError, type Store, type TrimmedRange } from '../storage/store.ts';
 import { type KeyOf, type LogRow, shardOfRow, type Table } from '../storage/tables.ts';
-import { AlarmClock } from './alarm.ts';
 import { Counters } from './counters.ts';
-import { type Deferred, deferred } from './deferred.ts';
-import { Following, type Listeners } from './follow.ts';
-import { type HeldTable, ROW_BYTES } from './held.ts';
-import { Looks } from './looks.ts';
 import { measuredStore } from './measured-store.ts';
-import { MemoryBudget, type MemoryLimits, MOST_ROW_BYTES } from './memory-budget.ts';
-import { openRangesOf } from './open-tasks.ts';
-import { SortedTopics } from './sorted-topics.ts';
-import { Missing, State, type Want } from './state.ts';
-import { Survey } from './survey.ts';
-import { type Log, Topic } from './topics.ts';
-import type { Waiter } from './waiters.ts';
-import { WriteAhead } from './write-ahead.ts';
+import { Looks } from './queries/scan-cache.ts';
+import { Survey } from './queries/topic-scan.ts';
+import type { Waiter } from './scheduling/lease-waiters.ts';
+import { Following, type Listeners } from './scheduling/scheduler.ts';
+import { AlarmClock } from './scheduling/timer-queue.ts';
+import { type HeldTable, ROW_BYTES } from './state/cached-row.ts';
+import { MemoryBudget, type MemoryLimits, MOST_ROW_BYTES } from './state/memory-budget.ts';
+import { openRangesOf } from './state/open-tasks.ts';
+import { SortedTopics } from './state/sorted-topics.ts';
+import { Missing, State, type Want } from './state/state.ts';
+import { type Log, Topic } from './state/topic.ts';
+import { WriteAhead } from './state/write-ahead.ts';
+import { type Deferred, deferred } from './util/deferred.ts';
 
 /** A lease that lacks tasks reads up to this many, if the cache has room for as many of each active topic. */
 const READ_AHEAD = 200;

@@ -1,5 +1,5 @@
 /** A store whose calls are measured by their names. */
-import { type Measures, measured } from '../queue/measures.ts';
+import { type Measures, measured } from '../api/measures.ts';
 import type { Store } from '../storage/store.ts';
 
 /** @param clock milliseconds since any moment */

@@ -1,4 +1,4 @@
-import type { Environment } from '../queue/environment.ts';
+import type { Environment } from '../api/environment.ts';
 import type { Store } from '../storage/store.ts';
 import { Engine } from './engine.ts';
 

@@ -4,10 +4,10 @@
  * To follow a task from here to the database, read `commands/enqueue.ts`, `tasks.ts`, `state.ts`, `follow.ts`, `engine.ts`,
  * and `storage/store.ts`. ARCHITECTURE.md explains them.
  */
-import { WAIT_MS } from '../core/bounds.ts';
-import { type ErrorCode, QueueError } from '../core/errors.ts';
-import { checkTopics, isPrefix } from '../core/names.ts';
-import { optionalInteger } from '../core/numbers.ts';
+
+import { Keyring, type KeyStore } from '../api/keys.ts';
+import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
+import type { Distribution, Measures } from '../api/measures.ts';
 import type {
   Backup,
   EnqueueOptions,
@@ -19,38 +19,39 @@ import type {
   Readiness,
   ServerInfo,
   TaskInput,
-} from '../queue/api.ts';
-import { Keyring, type KeyStore } from '../queue/keys.ts';
-import { type QueueLogger, throttledWarnings } from '../queue/logger.ts';
-import type { Distribution, Measures } from '../queue/measures.ts';
-import { traceEnqueue, traceLease, traceSettle } from '../queue/spans.ts';
-import { checkLease } from '../queue/validate.ts';
+} from '../api/queue.ts';
+import { traceEnqueue, traceLease, traceSettle } from '../api/spans.ts';
+import { checkLease } from '../api/validate.ts';
+import { WAIT_MS } from '../core/bounds.ts';
+import { type ErrorCode, QueueError } from '../core/errors.ts';
+import { checkTopics, isPrefix } from '../core/names.ts';
+import { optionalInteger } from '../core/numbers.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
 import type { PrefixRow, Table } from '../storage/tables.ts';
-import { apiKeys } from './api-keys.ts';
-import { BackgroundJob } from './background-job.ts';
+import { apiKeys } from './commands/api-keys.ts';
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
-import { delayedDue, tasksDue, trimDue, waitingDue } from './commands/due.ts';
 import { enqueue } from './commands/enqueue.ts';
-import { letters } from './commands/letters.ts';
-import { tasks } from './commands/list.ts';
+import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { finishPurge, forgetBelow, purge } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule.ts';
 import { armSchedules, deleteSchedule, fire, schedule, schedules, setSchedule } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
-import { survey } from './commands/survey.ts';
-import { task, taskByMessageId } from './commands/task.ts';
-import { busiest, cursors, topic, topics } from './commands/topics.ts';
-import { leaseOrWait, untilReady } from './commands/wait.ts';
-import { why } from './commands/why.ts';
-import { endLeases, endLeasesOfKeys, workers } from './commands/workers.ts';
-import { readLarge } from './content.ts';
 import { Engine, type Surroundings } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
-import { Signals } from './signals.ts';
-import { placeIdOf } from './task-id.ts';
+import { letters } from './queries/dead-letters.ts';
+import { task, taskByMessageId } from './queries/get-task.ts';
+import { tasks } from './queries/list-tasks.ts';
+import { survey } from './queries/top-topics.ts';
+import { busiest, cursors, topic, topics } from './queries/topic-info.ts';
+import { why } from './queries/why.ts';
+import { endLeases, endLeasesOfKeys, workers } from './queries/workers.ts';
+import { Signals } from './scheduling/event-waits.ts';
+import { BackgroundJob } from './services/background-job.ts';
+import { delayedDue, tasksDue, trimDue, waitingDue } from './services/due.ts';
+import { readLarge } from './state/large-content.ts';
+import { placeIdOf } from './state/task-id.ts';
 
 /** Topics of a prefix that are purged at the same time. */
 const PURGES = 100;

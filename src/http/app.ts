@@ -2,16 +2,16 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider } from 'fastify';
 import type { TSchema } from 'typebox';
 import type { ErrorCode } from '../core/errors.ts';
-import type { Admission, Budget } from './admission.ts';
-import type { Answers } from './answers.ts';
-import type { Budgets } from './budgets.ts';
-import type { Connections } from './connections.ts';
 import type { Wire } from './contract/schema.ts';
-import type { Metrics } from './metrics.ts';
-import type { Presence } from './presence.ts';
-import type { ReadinessCheck } from './readiness.ts';
-import type { Turns } from './turns.ts';
-import type { Waits } from './waits.ts';
+import type { Presence } from './delivery/presence.ts';
+import type { Metrics } from './observability/metrics.ts';
+import type { ReadinessCheck } from './observability/readiness.ts';
+import type { Budgets } from './overload/budgets.ts';
+import type { Connections } from './overload/connections.ts';
+import type { Turns } from './overload/key-scheduler.ts';
+import type { Waits } from './overload/long-polls.ts';
+import type { Admission, Budget } from './overload/route-budgets.ts';
+import type { Answers } from './overload/slow-readers.ts';
 
 /** Derives the types of handlers from their schemas. */
 interface ContractTypes extends FastifyTypeProvider {

@@ -8,7 +8,7 @@
  * All times are durations in milliseconds. So the clocks of queue, database and process may differ.
  */
 import { createHash } from 'node:crypto';
-import type { JsonValue, TaskPayload } from '../queue/api.ts';
+import type { JsonValue, TaskPayload } from '../api/queue.ts';
 
 /** One delivery of a message. */
 export interface Message {

@@ -1,10 +1,10 @@
 import { hostname } from 'node:os';
+import type { SettleItem, SettleRequest } from '../api/queue.ts';
 import type { Backend } from '../client/backend.ts';
 import { Connection } from '../client/connection.ts';
 import { type ReachOptions, reach } from '../client/reach.ts';
 import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
-import type { SettleItem, SettleRequest } from '../queue/api.ts';
 import type { Message, QueuePort } from './ports.ts';
 
 const WAIT_MS = 20_000;

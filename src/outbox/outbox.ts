@@ -1,9 +1,9 @@
+import type { JsonValue, TaskPayload } from '../api/queue.ts';
 import type { Backend } from '../client/backend.ts';
 import { Connection } from '../client/connection.ts';
 import { type ReachOptions, reach } from '../client/reach.ts';
 import type { Task } from '../client/task.ts';
 import { jsonText } from '../core/json.ts';
-import type { JsonValue, TaskPayload } from '../queue/api.ts';
 import type { OutboxDatabase } from './database.ts';
 import { Relay } from './relay.ts';
 import { type OutboxOptions, taskText } from './task.ts';

@@ -8,11 +8,11 @@
 import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { EnqueueResult, TaskInput } from '../api/queue.ts';
 import type { Backend } from '../client/backend.ts';
 import type { Connection } from '../client/connection.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
-import type { EnqueueResult, TaskInput } from '../queue/api.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
 

@@ -1,11 +1,11 @@
 /** Converts tasks for the outbox to JSON text and back. */
 import { trace } from '@opentelemetry/api';
+import type { TaskInput, TaskPayload } from '../api/queue.ts';
 import { PAYLOAD_BYTES } from '../core/bounds.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { checkTopic } from '../core/names.ts';
-import type { TaskInput, TaskPayload } from '../queue/api.ts';
 import { carrying, metadataOf } from '../telemetry/trace-context.ts';
 
 export type OutboxOptions = Omit<TaskInput, 'payload'>;

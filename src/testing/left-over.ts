@@ -1,4 +1,4 @@
-import type { Queue, TaskInfo } from '../queue/api.ts';
+import type { Queue, TaskInfo } from '../api/queue.ts';
 
 /** An error lists at most this many tasks. */
 const NAMED = 20;

@@ -1,7 +1,8 @@
 /** Lists all topics and tasks of a queue. */
+
+import type { ListRequest, Queue, TaskInfo, TaskPage, TaskState, TopicSummary } from '../api/queue.ts';
 import { PAGE_TASKS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import type { ListRequest, Queue, TaskInfo, TaskPage, TaskState, TopicSummary } from '../queue/api.ts';
 
 export async function* allTopics(queue: Queue): AsyncGenerator<TopicSummary> {
   let page = await queue.topics({ limit: PAGE_TASKS });

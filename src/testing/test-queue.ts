@@ -1,7 +1,5 @@
-import { invalid } from '../core/errors.ts';
-import { checkFields } from '../core/fields.ts';
-import { integer, optionalInteger } from '../core/numbers.ts';
-import { EngineQueue } from '../engine/queue.ts';
+import type { Environment } from '../api/environment.ts';
+import { silentLogger } from '../api/logger.ts';
 import type {
   EnqueueOptions,
   EnqueueResult,
@@ -14,9 +12,11 @@ import type {
   SettleRequest,
   TaskInfo,
   TaskInput,
-} from '../queue/api.ts';
-import type { Environment } from '../queue/environment.ts';
-import { silentLogger } from '../queue/logger.ts';
+} from '../api/queue.ts';
+import { invalid } from '../core/errors.ts';
+import { checkFields } from '../core/fields.ts';
+import { integer, optionalInteger } from '../core/numbers.ts';
+import { EngineQueue } from '../engine/queue.ts';
 import { MemoryStore, MemoryTables } from '../storage/memory.ts';
 import { Drain, type DrainHandler, type DrainOptions, type DrainReport } from './drain.ts';
 import { allTopics, unsettledOf } from './look.ts';

@@ -1,6 +1,6 @@
 import * as timers from 'node:timers';
 import { monotonicFactory } from 'ulid';
-import type { Environment } from '../queue/environment.ts';
+import type { Environment } from '../api/environment.ts';
 import { SeededRandom } from './seeded-random.ts';
 import { VirtualTime } from './virtual-time.ts';
 

@@ -2,10 +2,10 @@
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { expect, test } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
+import { silentLogger } from '../../src/api/logger.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { systemEnvironment } from '../../src/queue/environment.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
 import { opened, scratch } from '../storage/sqlite/support.ts';
 
 /** A store with two tasks that are ready, a leased one, a delayed one, a dead letter, and one that is done. */

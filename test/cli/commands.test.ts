@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config.ts';
 import { main } from '../../src/cli/main.ts';
 import { createProgram } from '../../src/cli/program.ts';
-import { SERVER_SETTINGS, SETTINGS } from '../../src/config.ts';
 import { startServer, type TestServer } from '../http/support/server.ts';
 import { type Run, type RunOptions, run } from './support/run.ts';
 

@@ -12,7 +12,7 @@ import {
   SETTINGS,
   settingsTable,
   unknownSettings,
-} from '../../src/config.ts';
+} from '../../src/cli/config.ts';
 
 const faultsOf = (flags: object, env: Environment): readonly string[] => {
   try {

@@ -1,10 +1,10 @@
 /** A lease call over several servers. Each server is a real queue. */
 import { expect, test } from 'vitest';
+import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { Leasing, type Source } from '../../src/cluster/lease.ts';
-import { deferred } from '../../src/engine/deferred.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
-import type { LeaseRequest } from '../../src/queue/api.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { testQueue } from '../support/queue.ts';
 
 /** @param arrival delays the answers of the peer */

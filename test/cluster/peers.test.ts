@@ -2,13 +2,13 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer as listen } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
+import { silentLogger } from '../../src/api/logger.ts';
 import { Peers, PeerUnreachableError } from '../../src/cluster/peers.ts';
 import { fromWire, toWire } from '../../src/cluster/wire.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import type { TlsCredentials } from '../../src/core/tls.ts';
 import { createServer } from '../../src/http/server.ts';
-import { systemEnvironment } from '../../src/queue/environment.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
 import { makeAuthority } from '../support/authority.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { testQueue } from '../support/queue.ts';

@@ -1,8 +1,8 @@
 /** Things that go wrong: the dashboard leads to the cause, says it, and its button helps. */
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import type { Queue, SettingsPatch } from '../../src/queue/api.ts';
-import { systemEnvironment } from '../../src/queue/environment.ts';
+import { systemEnvironment } from '../../src/api/environment.ts';
+import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
 import { startServer, type TestServer } from '../http/support/server.ts';
 import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
-import { SERVER_SETTINGS, settingsTable } from '../../src/config.ts';
+import { SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');

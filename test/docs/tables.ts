@@ -4,10 +4,10 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/config.ts';
+import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
 import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
 import { SettingsPatch } from '../../src/http/contract/topics.ts';
-import { metricsOf } from '../../src/http/metrics.ts';
+import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { TestQueue } from '../../src/testing/index.ts';
 import { parseMetrics } from '../http/support/prometheus.ts';
 import { PAGES, ROOT, readPage } from './support/markdown.ts';

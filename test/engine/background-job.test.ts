@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
-import { BackgroundJob, type JobStep } from '../../src/engine/background-job.ts';
-import { deferred } from '../../src/engine/deferred.ts';
+import { BackgroundJob, type JobStep } from '../../src/engine/services/background-job.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { Server } from './support/server.ts';
 
 function jobOf(step: JobStep) {

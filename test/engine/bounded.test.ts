@@ -1,12 +1,12 @@
 /** Q10: the work and the memory of the engine stay bounded, whatever has happened before. */
 import { afterEach, expect, test, vi } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
+import { silentLogger } from '../../src/api/logger.ts';
+import type { TaskInput } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
-import { AlarmClock } from '../../src/engine/alarm.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { State } from '../../src/engine/state.ts';
-import type { TaskInput } from '../../src/queue/api.ts';
-import { systemEnvironment } from '../../src/queue/environment.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
+import { AlarmClock } from '../../src/engine/scheduling/timer-queue.ts';
+import { State } from '../../src/engine/state/state.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { ackAll } from '../support/queue.ts';

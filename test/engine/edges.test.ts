@@ -1,6 +1,6 @@
 /** Features in combination, and calls whose cost the caller must not choose. */
 import { expect, test, vi } from 'vitest';
-import { State } from '../../src/engine/state.ts';
+import { State } from '../../src/engine/state/state.ts';
 import { Server } from './support/server.ts';
 
 const DAY_MS = 86_400_000;

@@ -1,6 +1,6 @@
 /** What the simulator has found once: a store that refuses commits, answers late, or has other rows than expected. */
 import { expect, test, vi } from 'vitest';
-import { deferred } from '../../src/engine/deferred.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { auditStore } from './support/audit.ts';

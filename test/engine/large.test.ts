@@ -1,10 +1,10 @@
 /** Large payloads, and results and progress of bytes. */
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { Client } from '../../src/client/index.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import { startServer } from '../http/support/server.ts';

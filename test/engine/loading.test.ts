@@ -1,8 +1,8 @@
 /** After a restart, memory lacks the rows of message ids. Work on many tasks must not load them one after the other. */
 import { afterEach, expect, test, vi } from 'vitest';
-import { State } from '../../src/engine/state.ts';
-import { STEP } from '../../src/engine/tasks.ts';
-import type { TaskInput } from '../../src/queue/api.ts';
+import type { TaskInput } from '../../src/api/queue.ts';
+import { State } from '../../src/engine/state/state.ts';
+import { STEP } from '../../src/engine/state/transitions.ts';
 import { Server } from './support/server.ts';
 
 const TASKS = 1_000;

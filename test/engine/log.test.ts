@@ -1,7 +1,7 @@
 /** What operators read about workers. */
 import { expect, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
 import { Server } from './support/server.ts';
 
 test('names the task of a lost worker, and one that a worker has failed, but never why', async () => {

@@ -1,6 +1,6 @@
 /** Ordered topics: a task is handed out only when all before it are settled. */
 import { expect, test } from 'vitest';
-import type { LeaseRequest, SettingsPatch } from '../../src/queue/api.ts';
+import type { LeaseRequest, SettingsPatch } from '../../src/api/queue.ts';
 import { auditStore } from './support/audit.ts';
 import { Server } from './support/server.ts';
 

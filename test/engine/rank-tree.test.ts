@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { type Ranked, RankSearch, RankTree } from '../../src/engine/rank-tree.ts';
+import { type Ranked, RankSearch, RankTree } from '../../src/engine/util/rank-tree.ts';
 
 const name = fc.string({ unit: fc.constantFrom('a', 'b', '/'), maxLength: 5 });
 

@@ -1,8 +1,8 @@
 /** Compares the engine with a reference queue, under random calls that combine its features, with restarts and an audit. */
 import { expect, test } from 'vitest';
+import { LIST_ORDERS, TASK_STATES, type TaskInfo, type TaskInput } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import type { QueueError } from '../../src/core/errors.ts';
-import { LIST_ORDERS, TASK_STATES, type TaskInfo, type TaskInput } from '../../src/queue/api.ts';
 import { Random } from '../simulation/random.ts';
 import { Reference, SETTINGS, type Task } from './support/reference.ts';
 import { Server } from './support/server.ts';

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { SortedTopics } from '../../src/engine/sorted-topics.ts';
-import type { Topic } from '../../src/engine/topics.ts';
+import { SortedTopics } from '../../src/engine/state/sorted-topics.ts';
+import type { Topic } from '../../src/engine/state/topic.ts';
 
 test('topics come in the order of their names, whatever was added and deleted', () => {
   // Many names, so that they stand in several chunks.

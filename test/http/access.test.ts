@@ -4,10 +4,10 @@
  */
 import { randomBytes } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import type { NewKey } from '../../src/api/keys.ts';
 import { formatKey, ROLES, type Role } from '../../src/core/api-key.ts';
 import type { PeerAnswers } from '../../src/core/wire.ts';
 import { createServer } from '../../src/http/server.ts';
-import type { NewKey } from '../../src/queue/keys.ts';
 import {
   type Answer,
   connectRaw,

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { expect, it, onTestFinished } from 'vitest';
-import { backupStream } from '../../src/http/backup-stream.ts';
-import type { Backup } from '../../src/queue/api.ts';
+import type { Backup } from '../../src/api/queue.ts';
+import { backupStream } from '../../src/http/delivery/backup-stream.ts';
 import { connectRaw, eventually, expectProblem, startServer } from './support/server.ts';
 
 const GET = 'GET /v1/admin/backup HTTP/1.1\r\nHost: localhost\r\n\r\n';

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { brotliCompressSync, constants, deflateSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { structureFault } from '../../src/http/json-checks.ts';
+import { structureFault } from '../../src/http/parsing/json-checks.ts';
 import {
   type CallOptions,
   connectRaw,

@@ -5,8 +5,8 @@ import { runInNewContext } from 'node:vm';
 import { gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { Answers } from '../../src/http/answers.ts';
-import { type BudgetLimits, type BudgetUsage, halfOfMemory, limitsFrom } from '../../src/http/budgets.ts';
+import { type BudgetLimits, type BudgetUsage, halfOfMemory, limitsFrom } from '../../src/http/overload/budgets.ts';
+import { Answers } from '../../src/http/overload/slow-readers.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
 import {
   connectRaw,

@@ -4,8 +4,8 @@
  */
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
 import { mayUse, ROLES } from '../../src/core/api-key.ts';
-import type { Queue } from '../../src/queue/api.ts';
 import { type ManualEnvironment, manualEnvironment } from '../support/manual-environment.ts';
 import { type Answer, startServer, type TestServer, tasksPath, topicPath } from './support/server.ts';
 

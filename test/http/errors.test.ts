@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ERROR_CODES, type ErrorCode, QueueError } from '../../src/core/errors.ts';
 import type { HttpLogger } from '../../src/http/app.ts';
-import { STATUS_OF } from '../../src/http/codes.ts';
+import { STATUS_OF } from '../../src/http/errors/status-codes.ts';
 import { expectProblem, startServer, type TestServer } from './support/server.ts';
 
 const CODES = Object.keys(ERROR_CODES) as ErrorCode[];

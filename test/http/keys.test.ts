@@ -1,6 +1,6 @@
 /** Keys over HTTP: made, listed, revoked; rates; and what a key for some topics may do beyond one call. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { RateLimits } from '../../src/http/rate-limits.ts';
+import { RateLimits } from '../../src/http/overload/rate-limits.ts';
 import { type Answer, eventually, expectProblem, startServer, type TestServer, tasksPath } from './support/server.ts';
 
 let server: TestServer;

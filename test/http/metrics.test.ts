@@ -1,9 +1,9 @@
 /** What /metrics tells: by the conventions of Prometheus, of what really happened, and never of a topic. */
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { Budgets, limitsFrom } from '../../src/http/budgets.ts';
-import { metricsOf } from '../../src/http/metrics.ts';
+import { Distribution } from '../../src/api/measures.ts';
+import { metricsOf } from '../../src/http/observability/metrics.ts';
+import { Budgets, limitsFrom } from '../../src/http/overload/budgets.ts';
 import { VERSION } from '../../src/http/version.ts';
-import { Distribution } from '../../src/queue/measures.ts';
 import { testQueue } from '../support/queue.ts';
 import { type Family, lint, parseMetrics, type Sample, sampleOf } from './support/prometheus.ts';
 import { startServer, type TestServer, tasksPath } from './support/server.ts';

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { ERROR_CODES } from '../../src/core/errors.ts';
-import { metricsOf } from '../../src/http/metrics.ts';
+import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { parseMetrics } from './support/prometheus.ts';
 import { startServer, type TestServer } from './support/server.ts';
 

@@ -2,10 +2,10 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { Client } from '../../src/client/index.ts';
 import { safeText, size } from '../../src/core/text.ts';
-import { deferred } from '../../src/engine/deferred.ts';
-import { Budgets, type BudgetUsage, limitsFrom } from '../../src/http/budgets.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { type Status, StatusDesk, statusText } from '../../src/http/observability/status-page.ts';
+import { Budgets, type BudgetUsage, limitsFrom } from '../../src/http/overload/budgets.ts';
 import { createStatusServer } from '../../src/http/server.ts';
-import { type Status, StatusDesk, statusText } from '../../src/http/status-page.ts';
 import { openQueue } from '../../src/open.ts';
 import {
   connectRaw,

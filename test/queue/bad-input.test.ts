@@ -1,8 +1,8 @@
 /** What JavaScript lets through and the types do not: it is refused in process as over HTTP. */
 import { expect, test } from 'vitest';
+import type { LeaseRequest, SettleRequest } from '../../src/api/queue.ts';
 import { Client } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
-import type { LeaseRequest, SettleRequest } from '../../src/queue/api.ts';
 import { testQueue } from '../support/queue.ts';
 
 // As a program without types would.

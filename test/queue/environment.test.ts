@@ -1,6 +1,6 @@
 import { decodeTime, isValid } from 'ulid';
 import { describe, expect, it } from 'vitest';
-import { steadyClock, systemEnvironment } from '../../src/queue/environment.ts';
+import { steadyClock, systemEnvironment } from '../../src/api/environment.ts';
 
 describe('a token', () => {
   it('is 128 bits in base64url, and no option of a command line', () => {

@@ -1,11 +1,11 @@
 /** API keys on a store whose answers the test holds back, loses or refuses, and on a clock that it moves. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
+import { type KeyInput, Keyring, type KeyStore, type StoredKeys } from '../../src/api/keys.ts';
 import type { KeyRow } from '../../src/core/api-key.ts';
 import { KEY_KEPT_MS, KEYS } from '../../src/core/bounds.ts';
 import { QueueError } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/deferred.ts';
-import { type KeyInput, Keyring, type KeyStore, type StoredKeys } from '../../src/queue/keys.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 
 const REVOKED_BY_MS = 5_000;

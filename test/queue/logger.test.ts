@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { throttledWarnings } from '../../src/queue/logger.ts';
+import { throttledWarnings } from '../../src/api/logger.ts';
 
 test('one line of each message goes out in ten seconds, and tells of the others', () => {
   const lines: unknown[] = [];

@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import type { EnqueueResult, TaskInput } from '../../src/queue/api.ts';
+import type { EnqueueResult, TaskInput } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
 
 const some = (count: number, task: Partial<TaskInput> = {}): TaskInput[] =>

@@ -1,6 +1,6 @@
 /** Who is served how often: topics by weight, tiers by share. */
 import { describe, expect, test } from 'vitest';
-import type { LeasedTask, Queue } from '../../src/queue/api.ts';
+import type { LeasedTask, Queue } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
 
 const many = (count: number, priority?: number) =>

@@ -1,7 +1,7 @@
 /** What looks at all topics: pages of names, and the busiest, where there are more than one slice of them. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
 import { openQueue } from '../../src/open.ts';
-import type { Queue } from '../../src/queue/api.ts';
 
 const TOPICS = 11_000;
 const nameOf = (nth: number): string => `t${(nth * 7_919) % TOPICS}`;

@@ -1,6 +1,6 @@
 /** Why a topic, or a task, is not being handed out. */
 import { describe, expect, test } from 'vitest';
-import type { Explanation, SettingsPatch } from '../../src/queue/api.ts';
+import type { Explanation, SettingsPatch } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
 
 const codes = ({ obstacles }: Explanation): readonly string[] => obstacles.map(({ code }) => code);

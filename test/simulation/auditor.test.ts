@@ -1,7 +1,7 @@
 /** The auditor is worth what it refuses: a bad history for each rule, and a good one it must let pass. */
 import { describe, expect, test } from 'vitest';
+import type { LeasedTask, PriorityCursors, ScheduleInfo, SettleResult, TaskInfo } from '../../src/api/queue.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../src/core/settings.ts';
-import type { LeasedTask, PriorityCursors, ScheduleInfo, SettleResult, TaskInfo } from '../../src/queue/api.ts';
 import { audit } from './auditor.ts';
 import type { Answer, AnyCall, Call, CallKind, Calls, History } from './history.ts';
 

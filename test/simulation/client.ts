@@ -1,4 +1,4 @@
-import type { LeaseRequest, Queue, SettingsPatch, SettleRequest, TaskInfo, TaskState } from '../../src/queue/api.ts';
+import type { LeaseRequest, Queue, SettingsPatch, SettleRequest, TaskInfo, TaskState } from '../../src/api/queue.ts';
 import type { Cluster } from './cluster.ts';
 import type { Answer, CallKind, Calls } from './history.ts';
 import type { Loop } from './loop.ts';

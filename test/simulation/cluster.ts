@@ -1,7 +1,8 @@
 /** The servers of a simulation on one store, and the way to them. */
+
+import type { QueueLogger } from '../../src/api/logger.ts';
+import type { Queue } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
-import type { Queue } from '../../src/queue/api.ts';
-import type { QueueLogger } from '../../src/queue/logger.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Faults, Trace } from './faults.ts';
 import type { Answer, AnyCall, Call, CallKind, Calls, Moment } from './history.ts';

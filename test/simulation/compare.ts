@@ -2,10 +2,11 @@
  * Asks a server what it knows, and a fresh one that starts on a copy of its tables. Both have to say the same: else memory
  * and the tables differ, and a crash would show it.
  */
+
+import { silentLogger } from '../../src/api/logger.ts';
+import type { Queue, TaskInfo } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import type { Queue, TaskInfo } from '../../src/queue/api.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
 import { MemoryStore, type MemoryTables } from '../../src/storage/memory.ts';
 import type { ServerProcess } from './server-process.ts';
 

@@ -1,4 +1,3 @@
-import type { TopicSettings } from '../../src/core/settings.ts';
 /** What happened, as the clients saw it: calls and answers. The auditor knows nothing else. */
 import type {
   EnqueueResult,
@@ -16,7 +15,8 @@ import type {
   TaskState,
   TopicCounts,
   TopicCursors,
-} from '../../src/queue/api.ts';
+} from '../../src/api/queue.ts';
+import type { TopicSettings } from '../../src/core/settings.ts';
 
 /** When something happened: by the simulation, and by the clock of the server that was asked. */
 export interface Moment {

@@ -1,4 +1,4 @@
-import type { TaskInput } from '../../src/queue/api.ts';
+import type { TaskInput } from '../../src/api/queue.ts';
 import { Client } from './client.ts';
 import type { SentTask } from './history.ts';
 

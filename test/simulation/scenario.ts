@@ -1,5 +1,5 @@
 /** What a seed stands for: the topics, who does what how often, and what goes wrong. */
-import type { SettingsPatch } from '../../src/queue/api.ts';
+import type { SettingsPatch } from '../../src/api/queue.ts';
 import { type FaultRates, NO_FAULTS } from './faults.ts';
 import type { Random } from './random.ts';
 

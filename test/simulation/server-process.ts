@@ -1,5 +1,5 @@
 import { monotonicFactory } from 'ulid';
-import { type Environment, steadyClock } from '../../src/queue/environment.ts';
+import { type Environment, steadyClock } from '../../src/api/environment.ts';
 import type { Loop } from './loop.ts';
 import type { Random } from './random.ts';
 

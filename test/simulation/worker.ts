@@ -1,4 +1,4 @@
-import type { LeasedTask, LeaseRequest, SettleRequest } from '../../src/queue/api.ts';
+import type { LeasedTask, LeaseRequest, SettleRequest } from '../../src/api/queue.ts';
 import { Client } from './client.ts';
 import { patchOf } from './scenario.ts';
 

@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { openQueue, saveBackup } from '../../src/open.ts';
-import type { Queue } from '../../src/queue/api.ts';
 import { type Running, run, start } from '../cli/support/run.ts';
 
 let directory: string;

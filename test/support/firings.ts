@@ -1,5 +1,5 @@
 /** What schedules have put into a topic. */
-import type { Queue } from '../../src/queue/api.ts';
+import type { Queue } from '../../src/api/queue.ts';
 
 /** For when tasks of a topic were fired, of all that are there, in the order of their times. */
 export async function firedFor(queue: Pick<Queue, 'tasks'>, topic: string): Promise<readonly number[]> {

@@ -1,4 +1,4 @@
-import { type Environment, systemEnvironment } from '../../src/queue/environment.ts';
+import { type Environment, systemEnvironment } from '../../src/api/environment.ts';
 
 /** An environment whose clock stands still until a test moves it. */
 export interface ManualEnvironment extends Environment {

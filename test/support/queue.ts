@@ -1,8 +1,8 @@
 import { expect, onTestFinished } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
+import type { LeasedTask, LeaseRequest, Queue } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import type { LeasedTask, LeaseRequest, Queue } from '../../src/queue/api.ts';
-import { silentLogger } from '../../src/queue/logger.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { type ManualEnvironment, manualEnvironment } from './manual-environment.ts';
 

@@ -1,7 +1,7 @@
 /** Working a queue off. */
 import { readFile } from 'node:fs/promises';
 import { describe, expect, test } from 'vitest';
-import type { LeasedTask } from '../../src/queue/api.ts';
+import type { LeasedTask } from '../../src/api/queue.ts';
 import { TestTimeoutError } from '../../src/testing/index.ts';
 import { payloads, started, worker } from './support/testing.ts';
 

@@ -1,6 +1,6 @@
 /** Buttons that change a task, a topic, or all topics below a prefix. */
 import type { ComponentChildren } from 'preact';
-import type { RedriveResult, TopicCounts } from '../../queue/api.ts';
+import type { RedriveResult, TopicCounts } from '../../api/queue.ts';
 import { call, path, withQuery } from '../api.ts';
 import { Action, count, counted } from '../parts.tsx';
 

@@ -1,5 +1,5 @@
 /** Shows the progress of each priority of a topic: settled, leased and ready tasks. */
-import type { PriorityCursors, TopicCursors } from '../../queue/api.ts';
+import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
 import { brief, Count, count, counted } from '../parts.tsx';
 import { rate, useRates } from '../rates.ts';

@@ -1,6 +1,6 @@
 /** The dead letters of all topics, or of those below a prefix, grouped by reason. */
 import { useContext } from 'preact/hooks';
-import type { LetterGroup, LetterSurvey, RedriveResult } from '../../queue/api.ts';
+import type { LetterGroup, LetterSurvey, RedriveResult } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, count, MeContext, Missing, useReach } from '../parts.tsx';
 import { toTask, toTopic } from '../route.ts';

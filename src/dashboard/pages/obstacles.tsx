@@ -1,5 +1,5 @@
 /** What keeps workers from a topic or a task, each with its remedy: a button, if there is one. */
-import type { Obstacle, TopicCursors, TopicInfo } from '../../queue/api.ts';
+import type { Obstacle, TopicCursors, TopicInfo } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, count } from '../parts.tsx';
 import { toTask } from '../route.ts';

@@ -1,6 +1,7 @@
 /** Servers that do not answer or are gone, and what that means for their topics. */
-import type { GoneServer } from '../../http/roster.ts';
-import type { ServerInfo } from '../../queue/api.ts';
+
+import type { ServerInfo } from '../../api/queue.ts';
+import type { GoneServer } from '../../http/observability/departed-servers.ts';
 import { Ago, count } from '../parts.tsx';
 
 export interface Cluster {

@@ -1,7 +1,7 @@
 /** Schedules, with their last and next runs. */
 import { useState } from 'preact/hooks';
+import type { ScheduleInfo, SchedulePage } from '../../api/queue.ts';
 import { scheduleInputOf } from '../../core/schedule.ts';
-import type { ScheduleInfo, SchedulePage } from '../../queue/api.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, Count, Missing, TopicLink } from '../parts.tsx';
 import { to, toTask } from '../route.ts';

@@ -1,5 +1,5 @@
 /** All servers and their shards, and details of the server that answers. */
-import type { Status } from '../../http/status-page.ts';
+import type { Status } from '../../http/observability/status-page.ts';
 import { path, useLive } from '../api.ts';
 import { brief, Count, count, Missing, size } from '../parts.tsx';
 import { type Cluster, countShards, Outages } from './outages.tsx';

@@ -1,7 +1,7 @@
 /** The settings of a topic, compared with the defaults. */
 import { useState } from 'preact/hooks';
+import type { TopicInfo } from '../../api/queue.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
-import type { TopicInfo } from '../../queue/api.ts';
 import { type CallError, call, path, refresh } from '../api.ts';
 import { brief, count, Problem, say, useMay } from '../parts.tsx';
 

@@ -1,6 +1,6 @@
 /** What happened to a task, and what it carries. */
 import { useRef } from 'preact/hooks';
-import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } from '../../queue/api.ts';
+import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, Missing, State, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';

@@ -1,6 +1,6 @@
 /** The tasks of a topic, by state or by message id. */
 import { useLayoutEffect, useState } from 'preact/hooks';
-import type { TaskInfo, TaskState, TopicCounts } from '../../queue/api.ts';
+import type { TaskInfo, TaskState, TopicCounts } from '../../api/queue.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { Ago, COUNTED, count, Missing, State } from '../parts.tsx';
 import { toTask, toTopic } from '../route.ts';

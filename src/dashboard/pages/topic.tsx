@@ -1,5 +1,5 @@
 /** What goes on in a topic, why it is not served, and what can be done about it. */
-import type { Explanation, TopicInfo } from '../../queue/api.ts';
+import type { Explanation, TopicInfo } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
 import { brief, count, Missing, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';

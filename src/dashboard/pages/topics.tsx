@@ -1,6 +1,6 @@
 /** Finds a topic among millions: by prefix, by folder, or by what hurts. */
 import type { ComponentChildren } from 'preact';
-import type { Obstacle, SurveyOrder, TopicCounts, TopicInfo, TopicPage, TopicSurvey } from '../../queue/api.ts';
+import type { Obstacle, SurveyOrder, TopicCounts, TopicInfo, TopicPage, TopicSurvey } from '../../api/queue.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { brief, COUNTED, Count, count, Missing, size, TopicLink, useReach, useSight } from '../parts.tsx';
 import { to, toFolder } from '../route.ts';

@@ -1,5 +1,5 @@
 /** Workers, their tasks, and how long they have had them. */
-import type { LeaseInfo, WorkerSurvey } from '../../queue/api.ts';
+import type { LeaseInfo, WorkerSurvey } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, Missing, TopicLink } from '../parts.tsx';
 import { toTask } from '../route.ts';

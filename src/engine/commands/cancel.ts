@@ -1,11 +1,12 @@
 /** Ends a task from outside. A worker that has it loses its lease. */
+
+import type { TaskInfo } from '../../api/queue.ts';
+import { checkReason } from '../../api/validate.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkTopic } from '../../core/names.ts';
-import type { TaskInfo } from '../../queue/api.ts';
-import { checkReason } from '../../queue/validate.ts';
 import type { Engine } from '../engine.ts';
-import { end, find, stateOf } from '../tasks.ts';
-import { describe } from './task.ts';
+import { describe } from '../queries/get-task.ts';
+import { end, find, stateOf } from '../state/transitions.ts';
 
 /** @throws QueueError `task-not-found`, `task-settled` */
 export function cancel(engine: Engine, name: string, id: string, why: unknown): Promise<TaskInfo> {

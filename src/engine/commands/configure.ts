@@ -1,13 +1,14 @@
 /** Changes the settings of a topic, or of a prefix. */
+
+import { checkSettings } from '../../api/check-settings.ts';
+import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import type { SettingsPatch, TopicInfo } from '../../queue/api.ts';
-import { checkSettings } from '../../queue/check-settings.ts';
 import type { PrefixRow, TopicRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import type { State } from '../state.ts';
-import type { Topic } from '../topics.ts';
-import { infoOf, prefix } from './topics.ts';
+import { infoOf, prefix } from '../queries/topic-info.ts';
+import type { State } from '../state/state.ts';
+import type { Topic } from '../state/topic.ts';
 
 type Own = Partial<TopicSettings>;
 

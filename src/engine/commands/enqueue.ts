@@ -1,4 +1,7 @@
 /** Puts tasks into a topic. */
+
+import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
+import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../api/validate.ts';
 import { ENQUEUE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message.ts';
@@ -6,16 +9,25 @@ import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../queue/api.ts';
-import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../queue/validate.ts';
 import { DELAYED_TIER, type KeyOf, type MessageRow } from '../../storage/tables.ts';
-import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
-import { forAll } from '../state.ts';
-import { type AnyTask, idWithMessage, placeOf, taskIdOf } from '../task-id.ts';
-import { end, expire, follow, isDelayed, isForgotten, move, place, pointByUid, stateOf, tierIn } from '../tasks.ts';
-import { type Topic, taskBytes } from '../topics.ts';
+import { replaceContent, store, withOwnBytes } from '../state/large-content.ts';
+import { forAll } from '../state/state.ts';
+import { type AnyTask, idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
+import { type Topic, taskBytes } from '../state/topic.ts';
+import {
+  end,
+  expire,
+  follow,
+  isDelayed,
+  isForgotten,
+  move,
+  place,
+  pointByUid,
+  stateOf,
+  tierIn,
+} from '../state/transitions.ts';
 
 const IDS_AHEAD = 32;
 

@@ -1,19 +1,20 @@
 /** Gives tasks to workers. It goes round the topics that have ready tasks, and takes from the highest tier of each. */
+
+import type { LeasedTask } from '../../api/queue.ts';
+import type { CheckedLease } from '../../api/validate.ts';
 import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
 import { hasLimits } from '../../core/limits.ts';
-import type { LeasedTask } from '../../queue/api.ts';
-import type { CheckedLease } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
-import { contentOf, decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
-import { isRetry } from '../follow.ts';
-import { byOrder } from '../order.ts';
-import { forAll, Missing, successor, taskIn, type Want } from '../state.ts';
-import { taskIdOf } from '../task-id.ts';
-import { end, expire, STEP } from '../tasks.ts';
-import { type Log, type Topic, taskBytes } from '../topics.ts';
+import { isRetry } from '../scheduling/scheduler.ts';
+import { contentOf, decode, metadataOf } from '../state/large-content.ts';
+import { byOrder } from '../state/ordered-topics.ts';
+import { forAll, Missing, successor, taskIn, type Want } from '../state/state.ts';
+import { taskIdOf } from '../state/task-id.ts';
+import { type Log, type Topic, taskBytes } from '../state/topic.ts';
+import { end, expire, STEP } from '../state/transitions.ts';
 
 /** A call takes from this many topics, or from more if these have too few tasks. */
 const TOPICS_PER_CALL = 32;

@@ -11,12 +11,12 @@
 import { type DelayedPage, delayedPage } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { forAll } from '../state.ts';
-import type { AnyTask } from '../task-id.ts';
-import { end, STEP, stepsOf } from '../tasks.ts';
-import type { Log } from '../topics.ts';
+import { known } from '../queries/topic-info.ts';
+import { forAll } from '../state/state.ts';
+import type { AnyTask } from '../state/task-id.ts';
+import type { Log } from '../state/topic.ts';
+import { end, STEP, stepsOf } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
-import { known } from './topics.ts';
 
 /**
  * Puts the purge of a topic in force. `finishPurge` has to follow.

@@ -1,17 +1,18 @@
 /** Puts dead letters back into their topic, in steps, so that leases go on in between. */
+
+import type { RedriveRequest, RedriveResult } from '../../api/queue.ts';
+import { checkCount } from '../../api/validate.ts';
 import { DEAD_TIER, ENQUEUE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { reasonKind } from '../../core/reason.ts';
-import type { RedriveRequest, RedriveResult } from '../../queue/api.ts';
-import { checkCount } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { FRONT_TIER } from '../order.ts';
-import { changed, forAll, type State } from '../state.ts';
-import { type AnyTask, taskIdOf } from '../task-id.ts';
-import { find, isByUid, isForgotten, move, pointersOf, STEP, stateOf, stepsOf, tierIn } from '../tasks.ts';
+import { FRONT_TIER } from '../state/ordered-topics.ts';
+import { changed, forAll, type State } from '../state/state.ts';
+import { type AnyTask, taskIdOf } from '../state/task-id.ts';
+import { find, isByUid, isForgotten, move, pointersOf, STEP, stateOf, stepsOf, tierIn } from '../state/transitions.ts';
 
 const REDRIVE_MOST = 1_000_000;
 

@@ -1,13 +1,14 @@
 /** Gives a task that waits another priority, or another time. */
+
+import type { Queue, TaskInfo } from '../../api/queue.ts';
+import { checkDue } from '../../api/validate.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopic } from '../../core/names.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { time } from '../../core/text.ts';
-import type { Queue, TaskInfo } from '../../queue/api.ts';
-import { checkDue } from '../../queue/validate.ts';
 import type { Engine } from '../engine.ts';
-import { find, move, stateOf, tierIn } from '../tasks.ts';
-import { describe } from './task.ts';
+import { describe } from '../queries/get-task.ts';
+import { find, move, stateOf, tierIn } from '../state/transitions.ts';
 
 /** @throws QueueError `task-not-found`, `task-settled`, `task-leased`, `invalid-input` */
 export function reschedule(

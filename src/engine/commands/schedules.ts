@@ -5,6 +5,10 @@
  * the schedule's row moves on. If the server dies in between, the firing is enqueued once more, and finds its id taken.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { timetableOf } from '../../api/cron.ts';
+import type { QueueLogger } from '../../api/logger.ts';
+import type { ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary, TaskInput } from '../../api/queue.ts';
+import { checkSchedule, checkScheduleName, checkScheduleTopic, scheduleNotFound } from '../../api/validate.ts';
 import { SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -19,14 +23,10 @@ import {
   stateOf,
 } from '../../core/schedule.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
-import type { ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary, TaskInput } from '../../queue/api.ts';
-import { timetableOf } from '../../queue/cron.ts';
-import type { QueueLogger } from '../../queue/logger.ts';
-import { checkSchedule, checkScheduleName, checkScheduleTopic, scheduleNotFound } from '../../queue/validate.ts';
 import { pagesOf } from '../../storage/store.ts';
-import { decode, metadataOf } from '../content.ts';
 import type { Engine } from '../engine.ts';
-import { changed } from '../state.ts';
+import { decode, metadataOf } from '../state/large-content.ts';
+import { changed } from '../state/state.ts';
 import { enqueue } from './enqueue.ts';
 
 /** Firings that are told of in advance. */

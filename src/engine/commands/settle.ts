@@ -1,4 +1,7 @@
 /** Takes reports of workers: completed, failed, given back, extended, progress. Each needs the current lease id (promise Q3). */
+
+import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../api/queue.ts';
+import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS, TIERS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
@@ -8,16 +11,14 @@ import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
-import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../queue/api.ts';
-import { checkCount, checkReason, encodePayload } from '../../queue/validate.ts';
 import type { TaskRow } from '../../storage/tables.ts';
-import { replaceContent, store, withOwnBytes } from '../content.ts';
 import type { Engine } from '../engine.ts';
-import type { Lease } from '../leases.ts';
-import { byOrder } from '../order.ts';
-import { changed, forAll, type State } from '../state.ts';
-import { bury, end, move, tierIn } from '../tasks.ts';
-import type { Topic } from '../topics.ts';
+import type { Lease } from '../scheduling/lease-index.ts';
+import { replaceContent, store, withOwnBytes } from '../state/large-content.ts';
+import { byOrder } from '../state/ordered-topics.ts';
+import { changed, forAll, type State } from '../state/state.ts';
+import type { Topic } from '../state/topic.ts';
+import { bury, end, move, tierIn } from '../state/transitions.ts';
 
 /** Reports that end a lease come last. So a position that is saved along with a nack is kept. */
 const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;

@@ -1,6 +1,6 @@
 /** Error answers, and the state of the server. */
 import Type, { type Static } from 'typebox';
-import { SERIES, SPANS, type Span } from '../history.ts';
+import { SERIES, SPANS, type Span } from '../observability/history.ts';
 import { Count, Nullable, OneOf, Strict, Time } from './schema.ts';
 import { BusyTopic } from './topics.ts';
 

@@ -1,6 +1,6 @@
-import type { Queue } from '../../queue/api.ts';
-import { OBSERVE } from '../access.ts';
+import type { Queue } from '../../api/queue.ts';
 import type { App } from '../app.ts';
+import { OBSERVE } from '../auth/access.ts';
 import { Ref } from '../contract/schema.ts';
 import { NoBody, NoQuery } from '../contract/service.ts';
 import {
@@ -18,7 +18,7 @@ import {
   WhyQuery,
   Workers,
 } from '../contract/topics.ts';
-import { orEmpty } from '../optional-body.ts';
+import { orEmpty } from '../parsing/optional-body.ts';
 
 const tags = ['admin'];
 

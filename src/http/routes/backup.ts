@@ -1,7 +1,7 @@
-import type { Queue } from '../../queue/api.ts';
+import type { Queue } from '../../api/queue.ts';
 import type { App, Surroundings } from '../app.ts';
-import { backupStream } from '../backup-stream.ts';
 import { NoQuery } from '../contract/service.ts';
+import { backupStream } from '../delivery/backup-stream.ts';
 
 const SQLITE_TYPE = 'application/vnd.sqlite3';
 

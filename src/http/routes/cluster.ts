@@ -1,7 +1,7 @@
 import { QueueError } from '../../core/errors.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, Surroundings } from '../app.ts';
-import { readsBytes } from '../body.ts';
+import { readsBytes } from '../parsing/body.ts';
 
 /** Calls from other servers on the same keyspace. */
 export function clusterRoute(app: App, { waits, isStopping }: Surroundings, peers: PeerAnswers): void {

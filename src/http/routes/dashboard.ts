@@ -1,12 +1,12 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
+import type { Queue } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
-import type { Queue } from '../../queue/api.ts';
-import { OBSERVE } from '../access.ts';
 import type { App } from '../app.ts';
+import { OBSERVE } from '../auth/access.ts';
 import { HistoryQuery, NoQuery, Recording, Servers } from '../contract/service.ts';
-import { History } from '../history.ts';
-import { Roster } from '../roster.ts';
+import { Roster } from '../observability/departed-servers.ts';
+import { History } from '../observability/history.ts';
 
 /** Where `npm run build` puts the dashboard, seen from `src` and from `dist`. */
 const FOLDER = new URL('../../../dist/dashboard/', import.meta.url);

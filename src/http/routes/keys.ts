@@ -1,8 +1,8 @@
+import type { Keyring } from '../../api/keys.ts';
 import { ROLES } from '../../core/api-key.ts';
 import { QueueError } from '../../core/errors.ts';
-import type { Keyring } from '../../queue/keys.ts';
-import { ANY_ROLE } from '../access.ts';
 import type { App, Surroundings } from '../app.ts';
+import { ANY_ROLE } from '../auth/access.ts';
 import { ApiKey, KeyBody, KeyList, KeyParams, KeysQuery, Me, NewKey } from '../contract/keys.ts';
 import { Ref } from '../contract/schema.ts';
 import { NoQuery } from '../contract/service.ts';

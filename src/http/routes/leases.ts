@@ -1,11 +1,11 @@
+import type { SettleRequest } from '../../api/queue.ts';
 import { fromWire, settlementsWith, toWire } from '../../core/wire.ts';
-import type { SettleRequest } from '../../queue/api.ts';
-import { mayLease } from '../access.ts';
 import type { App, Surroundings } from '../app.ts';
+import { mayLease } from '../auth/access.ts';
 import { LeaseAnswer, LeaseBody, PresenceAnswer, PresenceBody, SettleAnswer, SettleBody } from '../contract/leases.ts';
 import { NoQuery } from '../contract/service.ts';
-import { Leasing } from '../leasing.ts';
-import { orEmpty } from '../optional-body.ts';
+import { Leasing } from '../delivery/leasing.ts';
+import { orEmpty } from '../parsing/optional-body.ts';
 
 const tags = ['leases'];
 

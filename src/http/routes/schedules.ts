@@ -1,5 +1,5 @@
+import type { ScheduleInput } from '../../api/queue.ts';
 import { fromWire, toWire } from '../../core/wire.ts';
-import type { ScheduleInput } from '../../queue/api.ts';
 import type { App } from '../app.ts';
 import { Schedule, ScheduleBody, SchedulePage, ScheduleParams, SchedulesQuery } from '../contract/schedules.ts';
 import { Ref } from '../contract/schema.ts';

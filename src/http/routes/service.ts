@@ -1,7 +1,7 @@
-import { OBSERVE } from '../access.ts';
 import type { App, Surroundings } from '../app.ts';
+import { OBSERVE } from '../auth/access.ts';
 import { Health, NoQuery, Ready } from '../contract/service.ts';
-import { errorsPage } from '../errors-page.ts';
+import { errorsPage } from '../errors/help-page.ts';
 
 const tags = ['service'];
 

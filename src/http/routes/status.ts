@@ -1,7 +1,7 @@
-import { OBSERVE } from '../access.ts';
 import type { App } from '../app.ts';
+import { OBSERVE } from '../auth/access.ts';
 import { NoQuery, StatusAnswer } from '../contract/service.ts';
-import { type StatusDesk, statusText } from '../status-page.ts';
+import { type StatusDesk, statusText } from '../observability/status-page.ts';
 
 /** The status page: plain text for people, JSON for programs. */
 export function statusRoute(app: App, desk: StatusDesk): void {

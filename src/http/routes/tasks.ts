@@ -1,9 +1,9 @@
+import type { EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { fromWire, toWire } from '../../core/wire.ts';
-import type { EnqueueResult, TaskInput } from '../../queue/api.ts';
 import { carrying, contextOfHeaders } from '../../telemetry/trace-context.ts';
-import { ANY_ROLE } from '../access.ts';
 import type { App, Surroundings } from '../app.ts';
+import { ANY_ROLE } from '../auth/access.ts';
 import { Ref } from '../contract/schema.ts';
 import { NoQuery } from '../contract/service.ts';
 import {
@@ -21,8 +21,8 @@ import {
   TaskQuery,
 } from '../contract/tasks.ts';
 import { TopicParams } from '../contract/topics.ts';
-import { checkRepetition } from '../idempotency.ts';
-import type { TaskIssue } from '../problem.ts';
+import { checkRepetition } from '../delivery/idempotency.ts';
+import type { TaskIssue } from '../errors/problem.ts';
 
 const tags = ['tasks'];
 

@@ -1,7 +1,7 @@
 import { QueueError } from '../../core/errors.ts';
-import { ANY_ROLE } from '../access.ts';
 import type { App, Surroundings } from '../app.ts';
-import type { TopicQueue } from '../confined-queue.ts';
+import { ANY_ROLE } from '../auth/access.ts';
+import type { TopicQueue } from '../auth/scoped-queue.ts';
 import { Ref } from '../contract/schema.ts';
 import { NoQuery } from '../contract/service.ts';
 import {

@@ -1,4 +1,4 @@
-import type { TaskPayload } from '../../queue/api.ts';
+import type { TaskPayload } from '../../api/queue.ts';
 
 /** The text of a payload. Null: it is another JSON value. */
 export function textOf(payload: TaskPayload): string | null {

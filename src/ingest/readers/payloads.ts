@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream';
+import type { TaskPayload } from '../../api/queue.ts';
 import { checkFields } from '../../core/fields.ts';
-import type { TaskPayload } from '../../queue/api.ts';
 import type { Format } from '../formats/format.ts';
 import type { Inline } from '../messages/inline.ts';
 import type { Input, Reader } from '../ports.ts';

@@ -8,7 +8,7 @@ import { shardOf } from '../../core/message.ts';
 import type { KeyOf } from '../tables.ts';
 import type { Cluster, Statement } from './client.ts';
 import { compareText } from './layout.ts';
-import { together } from './together.ts';
+import { together } from './request-batcher.ts';
 import { bigint, numberOf } from './values.ts';
 import type { Write } from './writes.ts';
 

@@ -12,7 +12,7 @@ import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
 import { type Cells, contentText, hasParts, partitionName, rowName } from './layout.ts';
 import type { Tables } from './tables.ts';
-import type { Entry, Sent } from './unwritten.ts';
+import type { Entry, Sent } from './write-behind.ts';
 
 const CONTENTS = ['payload', 'result', 'progress'] as const;
 /** Content of this size is written ahead of its decision. */

@@ -2,7 +2,7 @@
 import type { Table } from '../tables.ts';
 import { compareRows, LAYOUT, type Row, rowName, valueIn } from './layout.ts';
 import { checkContent, type Tables } from './tables.ts';
-import { isWithin, type Unwritten } from './unwritten.ts';
+import { isWithin, type Unwritten } from './write-behind.ts';
 
 /** Use it only inside `Unwritten.during`. Then memory has each row that changed since the first page. */
 export class RangeRead {

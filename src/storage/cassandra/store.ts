@@ -28,7 +28,7 @@ import { partitionName, type Row, rowName } from './layout.ts';
 import { RangeRead } from './range-read.ts';
 import { type Shard, Shards } from './shards.ts';
 import { checkContent } from './tables.ts';
-import { type Draft, type Sent, Unwritten } from './unwritten.ts';
+import { type Draft, type Sent, Unwritten } from './write-behind.ts';
 import { toRecord, type Write } from './writes.ts';
 
 /** Commits share a record up to this size. A larger commit gets a record of its own. */

@@ -10,8 +10,8 @@ import { piecesOf } from '../pieces.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
 import { DELAYED_TIER, type KeyOf, type LogRow, TABLES, type Table } from '../tables.ts';
 import { ActiveLogs } from './active-logs.ts';
-import { atMost } from './at-most.ts';
 import type { Cluster, Statement } from './client.ts';
+import { atMost } from './concurrency-limit.ts';
 import {
   type Cells,
   columnsOf,
@@ -30,8 +30,8 @@ import {
   type Value,
   valueIn,
 } from './layout.ts';
+import { together } from './request-batcher.ts';
 import { GRACE_S, optionsOf } from './table-options.ts';
-import { together } from './together.ts';
 import { bigint, numberOf, numberOrNull } from './values.ts';
 import type { Write } from './writes.ts';
 

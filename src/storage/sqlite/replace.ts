@@ -11,8 +11,8 @@ import { existsSync, linkSync, realpathSync, renameSync, rmSync } from 'node:fs'
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
-import type { Compaction, CopyOptions, StagedStore } from './copies.ts';
-import { checkCopy, copyFile, partialOf, rename, sync } from './copy.ts';
+import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
+import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
 import { inUse, isBusy, storeError } from './errors.ts';
 import type { FileFormat } from './format.ts';
 import { BUSY_MS, hasLog, openFile } from './open.ts';

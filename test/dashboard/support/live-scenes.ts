@@ -1,7 +1,7 @@
 /** Servers with running workers, for pictures of the dashboard. */
 import { setTimeout as wait } from 'node:timers/promises';
+import type { Queue } from '../../../src/api/queue.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
-import type { Queue } from '../../../src/queue/api.ts';
 import { kill, startServer, untilEven, untilReady } from '../../slow/faults/support/servers.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { addCrawl, startFilled, startScene } from './scene.ts';

@@ -1,9 +1,10 @@
 /** A server in the middle of its work: a crawl of many hosts, mails, a topic that is stuck, dead letters, schedules. */
+
+import { systemEnvironment } from '../../../src/api/environment.ts';
+import type { Queue } from '../../../src/api/queue.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
 import { createServer } from '../../../src/http/server.ts';
 import { openLocalQueue } from '../../../src/open.ts';
-import type { Queue } from '../../../src/queue/api.ts';
-import { systemEnvironment } from '../../../src/queue/environment.ts';
 
 /** Starts a server. The queue's clock is `agoMs` behind while `fill` runs, so its tasks have that age afterwards. */
 export async function startFilled(fill: (queue: Queue) => Promise<unknown>, { agoMs = 0, needsKeys = false } = {}) {

@@ -1,5 +1,5 @@
 /** A reference queue for one topic: the documented rules, written as plainly as possible. It has no store and no logs. */
-import type { TaskInput, TaskState } from '../../../src/queue/api.ts';
+import type { TaskInput, TaskState } from '../../../src/api/queue.ts';
 
 export const SETTINGS = {
   leaseMs: 20_000,

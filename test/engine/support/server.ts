@@ -1,7 +1,8 @@
 /** A queue whose time stands still, on a store in memory that fails when a test says so. */
+
+import { silentLogger } from '../../../src/api/logger.ts';
 import type { Surroundings } from '../../../src/engine/engine.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
-import { silentLogger } from '../../../src/queue/logger.ts';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import { type Change, StoreUnavailableError, type TrimmedRange } from '../../../src/storage/store.ts';
 import type { KeyOf, Rows, Table } from '../../../src/storage/tables.ts';

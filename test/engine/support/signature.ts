@@ -12,8 +12,8 @@
  * logs. docs/reliability.md says what the exploration misses for that reason.
  */
 
-import type { AnyTask } from '../../../src/engine/task-id.ts';
-import { isSettled, isUntouched } from '../../../src/engine/topics.ts';
+import type { AnyTask } from '../../../src/engine/state/task-id.ts';
+import { isSettled, isUntouched } from '../../../src/engine/state/topic.ts';
 import type { LogRow, TaskRow } from '../../../src/storage/tables.ts';
 import { isPurged, type Snapshot } from './world.ts';
 

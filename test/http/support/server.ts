@@ -5,12 +5,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Dispatcher, Pool } from 'undici';
 import { expect } from 'vitest';
+import type { Environment } from '../../../src/api/environment.ts';
+import type { KeyInput, NewKey } from '../../../src/api/keys.ts';
 import { ROLES } from '../../../src/core/api-key.ts';
 import type { TlsCredentials } from '../../../src/core/tls.ts';
 import { createServer, type HttpServer, type ServerOptions } from '../../../src/http/server.ts';
 import { openLocalQueue } from '../../../src/open.ts';
-import type { Environment } from '../../../src/queue/environment.ts';
-import type { KeyInput, NewKey } from '../../../src/queue/keys.ts';
 
 export interface Answer {
   readonly status: number;

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
+import type { JsonValue } from '../../../src/api/queue.ts';
 import { s3Notification } from '../../../src/ingest/messages/s3-notification.ts';
 import type { Contents } from '../../../src/ingest/ports.ts';
-import type { JsonValue } from '../../../src/queue/api.ts';
 
 interface Made {
   readonly eventName?: unknown;

@@ -1,5 +1,5 @@
 /** Q4: both cursors only grow, and completion ≤ scan ≤ next id. */
-import type { PriorityCursors } from '../../../src/queue/api.ts';
+import type { PriorityCursors } from '../../../src/api/queue.ts';
 import type { Call } from '../history.ts';
 import { type Facts, name } from './facts.ts';
 

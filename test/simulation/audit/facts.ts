@@ -1,7 +1,7 @@
 /** The history of calls, put together by task and by lease. Knows only what clients saw. */
 
+import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
-import type { LeasedTask, TaskInfo } from '../../../src/queue/api.ts';
 import type { AnyCall, Call, CallKind, History, SentTask } from '../history.ts';
 
 export type SettleKind = 'ack' | 'nack' | 'extend' | 'progress' | 'release';

@@ -1,5 +1,5 @@
 /** Q1: what was acknowledged is delivered until it is settled, and nothing comes out of nowhere. */
-import type { TaskInfo } from '../../../src/queue/api.ts';
+import type { TaskInfo } from '../../../src/api/queue.ts';
 import type { AnyCall } from '../history.ts';
 import { type Attempt, type Facts, type Grant, name, type TaskFacts, tokenOf } from './facts.ts';
 

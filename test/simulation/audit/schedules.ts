@@ -3,7 +3,7 @@
  * deleted each at the most. Nothing was passed over, for no outage of a simulation lasts for as long as the planner lets it
  * make up for.
  */
-import type { LeasedTask, TaskInfo } from '../../../src/queue/api.ts';
+import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
 import { type Facts, name } from './facts.ts';
 
 export function firedOnce(facts: Facts): readonly string[] {

@@ -1,5 +1,5 @@
 /** Delays, attempts, and what is said of a topic as a whole. */
-import type { TaskState } from '../../../src/queue/api.ts';
+import type { TaskState } from '../../../src/api/queue.ts';
 import { type Facts, type Grant, inOrder, isOrderUnknown, mayComeBack, name, type TaskFacts } from './facts.ts';
 
 const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']);

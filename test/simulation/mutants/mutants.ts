@@ -26,17 +26,17 @@ export interface Mutant {
 }
 
 const ENGINE = 'src/engine/engine.ts';
-const STATE = 'src/engine/state.ts';
-const FOLLOW = 'src/engine/follow.ts';
-const TOPICS = 'src/engine/topics.ts';
-const TASKS = 'src/engine/tasks.ts';
-const ORDER = 'src/engine/order.ts';
-const TRIMMING = 'src/engine/trimming.ts';
-const WAITERS = 'src/engine/waiters.ts';
+const STATE = 'src/engine/state/state.ts';
+const FOLLOW = 'src/engine/scheduling/scheduler.ts';
+const TOPICS = 'src/engine/state/topic.ts';
+const TASKS = 'src/engine/state/transitions.ts';
+const ORDER = 'src/engine/state/ordered-topics.ts';
+const TRIMMING = 'src/engine/scheduling/retention.ts';
+const WAITERS = 'src/engine/scheduling/lease-waiters.ts';
 const QUEUE = 'src/engine/queue.ts';
 const LEASE = 'src/engine/commands/lease.ts';
 const SETTLE = 'src/engine/commands/settle.ts';
-const DUE = 'src/engine/commands/due.ts';
+const DUE = 'src/engine/services/due.ts';
 const JOURNAL = 'src/storage/sqlite/journal.ts';
 const ENQUEUE = 'src/engine/commands/enqueue.ts';
 const SCHEDULES = 'src/engine/commands/schedules.ts';
@@ -401,7 +401,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'job-runs-twice',
     'a background job starts again for a key that still waits for rows',
-    'src/engine/background-job.ts',
+    'src/engine/services/background-job.ts',
     'if (this.#running.has(key)) this.#running.set(key, true); else',
     '',
     { test: 'test/engine/background-job.test.ts' },
@@ -433,10 +433,10 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'one-partition-stops-all',
     'a partition that cannot be written holds up the others',
-    'src/storage/cassandra/unwritten.ts',
+    'src/storage/cassandra/write-behind.ts',
     'if (!this.#writing.has(partition)) yield',
     'if (this.#writing.size === 0) yield',
-    { test: 'test/storage/unwritten.test.ts' },
+    { test: 'test/storage/write-behind.test.ts' },
   ),
   one(
     'woken-and-forgotten',
@@ -465,7 +465,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'small-overtakes-in-log',
     'a small task overtakes a large one of the same log',
-    'src/engine/write-ahead.ts',
+    'src/engine/state/write-ahead.ts',
     'if (before.length > 0) {',
     'if (before.length < 0) {',
     { test: 'test/storage/sqlite/large.test.ts' },
@@ -489,10 +489,10 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'written-row-forgotten',
     'memory forgets a written row that a running read may have missed',
-    'src/storage/cassandra/unwritten.ts',
+    'src/storage/cassandra/write-behind.ts',
     ' || entry.missedBy >= oldest',
     '',
-    { test: 'test/storage/unwritten.test.ts' },
+    { test: 'test/storage/write-behind.test.ts' },
   ),
   one(
     'undone-topic-forgotten',

@@ -5,10 +5,10 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { LeasedTask, TaskInput, TaskPayload, TaskState } from '../../../src/api/queue.ts';
 import { auditAt } from '../../../src/audit/run.ts';
 import { isPassing } from '../../../src/client/errors.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
-import type { LeasedTask, TaskInput, TaskPayload, TaskState } from '../../../src/queue/api.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { firedFor, seconds } from '../../support/firings.ts';
 import {

@@ -1,7 +1,7 @@
 /** Workers that fetch from hosts as a crawler does, and the log of their fetches. */
 import { setTimeout as wait } from 'node:timers/promises';
+import type { LeasedTask } from '../../../src/api/queue.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
-import type { LeasedTask } from '../../../src/queue/api.ts';
 
 /** One fetch from a host, by the clock of the workers, in milliseconds. */
 export interface Fetch {

@@ -2,9 +2,9 @@
 import { copyFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { systemEnvironment } from '../../../src/api/environment.ts';
+import { silentLogger } from '../../../src/api/logger.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
-import { systemEnvironment } from '../../../src/queue/environment.ts';
-import { silentLogger } from '../../../src/queue/logger.ts';
 import { eventually } from '../../http/support/server.ts';
 import { fill, idsOf } from './fill.ts';
 import { opened, scratch } from './support.ts';

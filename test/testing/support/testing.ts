@@ -1,5 +1,5 @@
 import { onTestFinished } from 'vitest';
-import type { LeasedTask } from '../../../src/queue/api.ts';
+import type { LeasedTask } from '../../../src/api/queue.ts';
 import { TestQueue, type TestQueueOptions } from '../../../src/testing/index.ts';
 
 /** A queue that is stopped when the test is over. */

@@ -1,0 +1,49 @@
+/** The API keys of a store, as the keyring reads and changes them. All of them lie in shard 0. */
+
+import type { KeyStore, KeysChange, StoredKeys } from '../../api/keys.ts';
+import type { KeyRow } from '../../core/api-key.ts';
+import { pagesOf, type Store } from '../../storage/store.ts';
+import type { Engine } from '../engine.ts';
+import { forCallers } from '../errors.ts';
+
+/** The row that counts the changes of all keys. */
+export const KEYS_VERSION = { id: '' };
+
+const toldToCallers = <T>(call: () => Promise<T>): Promise<T> =>
+  call().catch((error: unknown) => Promise.reject(forCallers(error)));
+
+export async function keysIn(store: Store): Promise<readonly KeyRow[]> {
+  const keys: KeyRow[] = [];
+  for await (const page of pagesOf(store, 'apiKey')) {
+    for (const { id, value } of page) if (id !== KEYS_VERSION.id) keys.push(JSON.parse(value) as KeyRow);
+  }
+  return keys;
+}
+
+export function apiKeys(engine: Engine): KeyStore {
+  const { state, store } = engine;
+  const readVersion = () => engine.execute(() => state.get('apiKey', KEYS_VERSION)?.version ?? 0);
+  return {
+    readKeysVersion: () => toldToCallers(readVersion),
+    readKeys: () =>
+      toldToCallers(async (): Promise<StoredKeys> => {
+        const version = await readVersion();
+        return { version, keys: await keysIn(store) };
+      }),
+    changeKeys: ({ expect, put, drop }: KeysChange) =>
+      toldToCallers(() =>
+        engine.execute(() => {
+          const count = state.get('apiKey', KEYS_VERSION);
+          if ((count?.version ?? 0) !== expect) return false;
+          state.put('apiKey', count, { ...KEYS_VERSION, version: expect + 1, value: '' });
+          const before = state.get('apiKey', put);
+          state.put('apiKey', before, { id: put.id, version: (before?.version ?? 0) + 1, value: JSON.stringify(put) });
+          for (const id of drop) {
+            const row = state.get('apiKey', { id });
+            if (row !== null) state.put('apiKey', row, null);
+          }
+          return true;
+        }),
+      ),
+  };
+}

@@ -1,0 +1,69 @@
+/** Groups the dead letters of many topics by their reason. */
+
+import type { LetterGroup, LetterSurvey } from '../../api/queue.ts';
+import { DEAD_TIER } from '../../core/bounds.ts';
+import { reasonKind } from '../../core/reason.ts';
+import type { Engine } from '../engine.ts';
+import { taskIdOf } from '../state/task-id.ts';
+import type { Topic } from '../state/topic.ts';
+import { STEP } from '../state/transitions.ts';
+import { rankingBelow } from './rankings.ts';
+
+/** Letters that one look reads: of all topics, and of one. */
+const READ = 5_000;
+const READ_OF_TOPIC = 1_000;
+const GROUPS = 100;
+const TOPICS_OF_GROUP = 10;
+
+export async function letters(engine: Engine, prefix: string, only: readonly string[] | null): Promise<LetterSurvey> {
+  const { counts, first } = await rankingBelow(engine, prefix, only);
+  const look = async (): Promise<LetterSurvey> => {
+    const surveys: LetterSurvey[] = [];
+    for (const topic of first.dead) {
+      if (surveys.reduce((sum, { read }) => sum + read, 0) < READ) surveys.push(await lettersOf(engine, topic));
+    }
+    return { ...joinLetters(surveys), dead: counts.dead };
+  };
+  return engine.looks.share(`letters of ${prefix}`, look, only);
+}
+
+/** Groups the newest dead letters of a topic that has some. */
+async function lettersOf({ store, survey }: Engine, topic: Topic): Promise<LetterSurvey> {
+  const { completion, nextId, ready } = topic.log(DEAD_TIER);
+  const groups = new Map<string, LetterGroup>();
+  let read = 0;
+  for (let id = Math.max(completion, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
+    await survey.pause();
+    const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, Math.min(STEP, nextId - id));
+    for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era && row.id < id + STEP)) {
+      const reason = reasonKind(row.reason);
+      const count = (groups.get(reason)?.count ?? 0) + 1;
+      const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt };
+      groups.set(reason, { reason, count, topicCount: 1, topics: [{ topic: topic.name, count }], last });
+      read++;
+    }
+  }
+  return { dead: ready, read, groups: [...groups.values()] };
+}
+
+/** Joins the surveys of different topics. */
+export function joinLetters(surveys: readonly LetterSurvey[]): LetterSurvey {
+  const groups = new Map<string, LetterGroup>();
+  for (const group of surveys.flatMap((survey) => survey.groups)) {
+    const known = groups.get(group.reason);
+    groups.set(group.reason, known === undefined ? group : joinGroups(known, group));
+  }
+  return {
+    dead: surveys.reduce((sum, { dead }) => sum + dead, 0),
+    read: surveys.reduce((sum, { read }) => sum + read, 0),
+    groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
+  };
+}
+
+const joinGroups = (a: LetterGroup, b: LetterGroup): LetterGroup => ({
+  reason: a.reason,
+  count: a.count + b.count,
+  topicCount: a.topicCount + b.topicCount,
+  topics: [...a.topics, ...b.topics].sort((one, other) => other.count - one.count).slice(0, TOPICS_OF_GROUP),
+  last: a.last.at > b.last.at ? a.last : b.last,
+});

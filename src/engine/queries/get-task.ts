@@ -1,0 +1,92 @@
+/** Shows a task by its id. */
+
+import type { AttemptInfo, TaskInfo, TaskState } from '../../api/queue.ts';
+import { checkMessageId } from '../../api/validate.ts';
+import { QueueError } from '../../core/errors.ts';
+import { parseHistory } from '../../core/history.ts';
+import { messageIdKey } from '../../core/message.ts';
+import { checkTopic } from '../../core/names.ts';
+import type { Engine } from '../engine.ts';
+import { decode, metadataOf, valueIn } from '../state/large-content.ts';
+import type { State } from '../state/state.ts';
+import { type AnyTask, taskIdOf } from '../state/task-id.ts';
+import type { Topic } from '../state/topic.ts';
+import { find, follow, isForgotten, stateOf } from '../state/transitions.ts';
+
+/** @throws QueueError `task-not-found` */
+export const task = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
+  engine.execute(() => {
+    const topic = engine.state.topic(checkTopic(name));
+    const now = engine.env.now();
+    return describe(engine.state, find(engine.state, topic, id, now), now);
+  });
+
+/** The task that owns a message id. @throws QueueError `task-not-found` */
+export function taskByMessageId(engine: Engine, name: string, messageId: string): Promise<TaskInfo> {
+  checkMessageId(messageId, '/messageId');
+  return engine.execute(() => {
+    const topic = engine.state.topic(checkTopic(name));
+    const now = engine.env.now();
+    const found = follow(engine.state, topic, messageIdKey(messageId), null);
+    if (found === null || isForgotten(found, now)) throw new QueueError('task-not-found');
+    return describe(engine.state, found, now);
+  });
+}
+
+/** The task with its large values. @throws Missing */
+export const withContent = (state: State, task: AnyTask): AnyTask => ({
+  ...task,
+  payload: valueIn(state, task, 'payload')!,
+  result: valueIn(state, task, 'result'),
+});
+
+/** @throws Missing */
+export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
+  infoOf(state.topic(task.topic), withContent(state, task), now);
+
+/** Describes a task without its payload, progress and result. */
+export const outlineOf = (topic: Topic, task: AnyTask, now: number): TaskInfo =>
+  infoOf(topic, { ...task, payload: 'null', progress: null, result: null }, now);
+
+/** @param task has its values itself, also large ones */
+export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
+  const state = stateOf(topic, task, now);
+  const isSettled = state !== 'ready' && state !== 'delayed' && state !== 'leased';
+  return {
+    topic: topic.name,
+    id: taskIdOf(task),
+    messageId: task.messageId,
+    state,
+    priority: task.priority,
+    payload: decode(task.payload),
+    metadata: metadataOf(task),
+    attempt: task.attempt,
+    maxAttempts: task.maxAttempts ?? topic.settings.maxAttempts,
+    attempts: attemptsOf(task),
+    progress: decode(task.progress),
+    result: decode(task.result),
+    enqueuedAt: task.enqueuedAt,
+    dueAt: state === 'delayed' ? task.dueAt : null,
+    expiresAt: task.expiresAt,
+    leaseUntil: state === 'leased' ? task.leaseUntil : null,
+    settledAt: isSettled ? task.changedAt : null,
+    reason: isSettled ? reasonOf(task, state) : null,
+  };
+}
+
+/** A task that has ended without anybody having looked at it since has no reason of its own. */
+const reasonOf = (task: AnyTask, state: TaskState): string | null =>
+  task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? 'ttlMs is over' : 'purged';
+
+function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
+  const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;
+  const past: AttemptInfo[] = [...parseHistory(history)];
+  if (leaseUntil === null) return past;
+  const isOver = status !== 'leased';
+  const outcome = status === 'done' ? 'done' : status === 'cancelled' ? 'cancelled' : isOver ? 'lapsed' : null;
+  past.push({
+    ...{ attempt, worker, leasedAt: leasedAt!, endedAt: isOver ? changedAt : null },
+    ...{ outcome, reason: isOver ? reason : null },
+  });
+  return past;
+}

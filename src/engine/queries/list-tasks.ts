@@ -1,0 +1,223 @@
+/**
+ * Lists the tasks of a topic page by page. A page does a bounded amount of work, in steps, whatever it finds. So it can be
+ * short or empty, and still have a next one.
+ *
+ * Each task is shown as it was at one moment. The list as a whole is no snapshot: tasks can move between two steps.
+ */
+
+import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPage } from '../../api/queue.ts';
+import { invalidCursor } from '../../api/validate.ts';
+import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, TIERS } from '../../core/bounds.ts';
+import { invalid, QueueError } from '../../core/errors.ts';
+import { checkTopic } from '../../core/names.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import { delayedPage, type Store } from '../../storage/store.ts';
+import { contentBytes, DELAYED_TIER, isApart, type TaskRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { forAll } from '../state/state.ts';
+import type { AnyTask } from '../state/task-id.ts';
+import { type Log, type Topic, taskBytes } from '../state/topic.ts';
+import { isDelayed, isForgotten, STEP, stateOf } from '../state/transitions.ts';
+import { infoOf, outlineOf, withContent } from './get-task.ts';
+import { known } from './topic-info.ts';
+
+/** A page ends after this many rows, or this many bytes of rows. */
+const ROWS_PER_PAGE = 5_000;
+const BYTES_PER_PAGE = 4 * ANSWER_BYTES;
+/** The length of a payload in a preview. */
+const PREVIEW_CHARACTERS = 200;
+
+/** Highest tier first, then the dead letters, then the delayed tasks. */
+const rankOf = (tier: number): number => (tier < TIERS ? TIERS - 1 - tier : tier);
+
+interface Page extends Pick<ListRequest, 'state'> {
+  readonly topic: Topic;
+  /** The text to search for, in lower case. */
+  readonly text: string;
+  readonly preview: boolean;
+  readonly limit: number;
+  /** By uid, because a task that moves can be read twice. */
+  readonly found: Map<string, TaskInfo>;
+  foundBytes: number;
+  readRows: number;
+  readBytes: number;
+}
+
+export async function tasks(engine: Engine, name: string, request: ListRequest): Promise<TaskPage> {
+  checkTopic(name);
+  const { state, order = 'oldest', contains = '', preview = false } = request;
+  if (state !== undefined && !TASK_STATES.includes(state)) {
+    throw invalid('/state', state, `one of ${TASK_STATES.join(', ')}`, 'dead');
+  }
+  if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
+  const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
+  const start = readCursor(request.after);
+  // This waits for earlier commits, so the list is not older than any earlier answer.
+  const topic = await engine.execute(() => known(engine, name));
+  const page: Page = {
+    ...{ topic, ...(state === undefined ? {} : { state }), text: String(contains).toLowerCase(), preview, limit },
+    ...{ found: new Map(), foundBytes: 0, readRows: 0, readBytes: 0 },
+  };
+  for (const log of topic.logs.toSorted((a, b) => rankOf(a.tier) - rankOf(b.tier))) {
+    const rank = rankOf(log.tier);
+    if ((start !== null && rank < start.rank) || !mayHave(log, state)) continue;
+    const reader = readerOf(engine.store, log, order, state);
+    const at = await fill(engine, page, reader, rank === start?.rank ? start.at : reader.first);
+    if (at !== null) return { tasks: [...page.found.values()], after: `${rank}-${at}` };
+  }
+  return { tasks: [...page.found.values()] };
+}
+
+function mayHave({ tier, ready, delayed, leased }: Log, state: ListRequest['state']): boolean {
+  if (state === 'dead') return tier === DEAD_TIER;
+  if (state === 'ready') return tier !== DEAD_TIER && ready > 0;
+  if (state === 'delayed') return delayed > 0;
+  if (state === 'leased') return leased > 0;
+  return tier !== DELAYED_TIER || (delayed > 0 && state !== 'done');
+}
+
+/** Adds the tasks of one log to a page. @returns where the next page begins; null: the log has ended */
+async function fill(engine: Engine, page: Page, reader: Reader, from: string): Promise<string | null> {
+  const isFiltered = page.state !== undefined || page.text !== '';
+  for (let at: string | null = from; at !== null; ) {
+    if (page.readRows >= ROWS_PER_PAGE || page.readBytes >= BYTES_PER_PAGE) return at;
+    // An unfiltered list usually needs no more rows than its limit. It takes larger steps if many were not shown.
+    const count = isFiltered ? STEP : Math.min(STEP, Math.max(page.limit + 1, page.readRows));
+    const read = await reader.read(at, count);
+    const rows = firstBytes(page, read.rows, engine.env.now());
+    const current = await withLargeValues(engine, page, rows);
+    for (const [nth, task] of current.entries()) {
+      if (task !== null && add(page, task, engine.env.now())) return reader.behind(rows[nth]!);
+    }
+    at = rows.length < read.rows.length ? reader.behind(rows.at(-1)!) : read.next;
+    // Ids without a row count too, or a long range of deleted tasks would keep the loop going.
+    page.readRows += at === null ? rows.length : count;
+    if (at !== null) await engine.survey.pause();
+  }
+  return null;
+}
+
+const isAsked = ({ topic, state }: Page, task: AnyTask, now: number): boolean =>
+  task.status !== 'moved' && !isForgotten(task, now) && (state === undefined || stateOf(topic, task, now) === state);
+
+/** Whether the page needs a value of the task that is stored apart. */
+const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
+  ((isApart(task.payload) && (!page.preview || page.text !== '')) || (isApart(task.result) && !page.preview)) &&
+  isAsked(page, task, now);
+
+const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
+
+/** The first rows, up to the one that takes their large values beyond the size of an answer. */
+function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
+  let largeBytes = 0;
+  for (const [nth, row] of rows.entries()) {
+    const isLarge = needsLarge(page, row, now);
+    if (isLarge || !(isApart(row.payload) || isApart(row.result))) page.readBytes += sizeOf(row);
+    if (isLarge) largeBytes += sizeOf(row);
+    if (largeBytes >= ANSWER_BYTES) return rows.slice(0, nth + 1);
+  }
+  return rows;
+}
+
+/**
+ * The rows with the large values that the page needs. A value may have been replaced since its row was read, so one decision
+ * gets both anew. Null: the task has gone from its place.
+ */
+async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTask[]) {
+  const { state, env } = engine;
+  const now = env.now();
+  if (!rows.some((row) => needsLarge(page, row, now))) return rows;
+  const isLarge = rows.map((row) => needsLarge(page, row, now));
+  return engine.execute(() =>
+    forAll(rows, (row, nth): AnyTask | null => {
+      if (!isLarge[nth]) return row;
+      const task = isDelayed(row) ? state.get('delayed', row) : state.get('task', row);
+      try {
+        return task && withContent(state, task);
+      } catch (error) {
+        if (error instanceof QueueError && error.code === 'task-not-found') return null;
+        throw error;
+      }
+    }),
+  );
+}
+
+/** @returns whether the page is full */
+function add(page: Page, task: AnyTask, now: number): boolean {
+  const { topic, text, preview, found } = page;
+  if (!isAsked(page, task, now) || found.has(task.uid) || !hasText(task, text)) return false;
+  found.set(
+    task.uid,
+    preview ? { ...outlineOf(topic, task, now), payload: beginningOf(task) } : infoOf(topic, task, now),
+  );
+  page.foundBytes += preview ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' }) : sizeOf(task);
+  return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
+}
+
+/** Whether a task has this text, which is in lower case, in what people see of it. */
+const hasText = ({ payload, metadata, messageId, reason, history }: AnyTask, text: string): boolean =>
+  text === '' ||
+  [payload, metadata, messageId, reason, history].some(
+    (part) => typeof part === 'string' && part.toLowerCase().includes(text),
+  );
+
+function beginningOf({ payload }: AnyTask): string {
+  if (typeof payload === 'string' && !isApart(payload)) return payload.slice(0, PREVIEW_CHARACTERS);
+  return `${contentBytes(payload)} bytes`;
+}
+
+/** Reads the tasks of a log in some order, from one place to the next. A place is an id, or a due time and a uid. */
+interface Reader {
+  readonly first: string;
+  /** @returns the tasks from a place on, and the place where the next ones are; null: there are none */
+  read(at: string, count: number): Promise<{ readonly rows: readonly AnyTask[]; readonly next: string | null }>;
+  /** The place right behind a task. */
+  behind(row: AnyTask): string;
+}
+
+/** A reader never leaves the range in which the log has rows, whatever place a caller names. */
+function readerOf(store: Store, log: Log, order: ListRequest['order'], state: ListRequest['state']): Reader {
+  const { tier, nextId } = log;
+  const topic = log.topic.name;
+  if (tier === DELAYED_TIER) {
+    const behind: Reader['behind'] = (row) => `${row.dueAt}.${row.uid}0`;
+    const read: Reader['read'] = async (at, count) => {
+      const [dueAt, uid = ''] = at.split('.');
+      const first = log.wakeAt ?? 0;
+      const from = Number(dueAt) < first ? { topic, dueAt: first, uid: '' } : { topic, dueAt: Number(dueAt), uid };
+      const { rows, next } = await delayedPage(store, from, count);
+      return { rows, next: next && `${next.dueAt}.${next.uid}` };
+    };
+    return { first: '0', read, behind };
+  }
+  const isUnsettled = state === 'ready' || state === 'delayed' || state === 'leased' || state === 'dead';
+  const [low, high] = [isUnsettled ? log.completion : log.trimmed, state === 'leased' ? log.scan : nextId];
+  const size = store.segmentSize;
+  const isHole = (id: number): boolean => log.holes?.has(Math.floor(id / size)) ?? false;
+  const between = async (from: number, to: number): Promise<readonly TaskRow[]> =>
+    from >= to ? [] : (await store.readRange('task', { topic, tier, id: from }, to - from)).filter(({ id }) => id < to);
+  if (order !== 'newest') {
+    const read: Reader['read'] = async (at, count) => {
+      let from = Math.max(low, Number(at));
+      while (isHole(from)) from += size - (from % size);
+      const to = Math.min(high, from + count);
+      return { rows: await between(from, to), next: to < high ? String(to) : null };
+    };
+    return { first: '0', read, behind: (row) => String((row as TaskRow).id + 1) };
+  }
+  const read: Reader['read'] = async (at, count) => {
+    let to = Math.min(high, Number(at));
+    while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
+    const from = Math.max(low, to - count);
+    return { rows: (await between(from, to)).toReversed(), next: from > low ? String(from) : null };
+  };
+  return { first: String(nextId), read, behind: (row) => String((row as TaskRow).id) };
+}
+
+function readCursor(text: string | undefined): { readonly rank: number; readonly at: string } | null {
+  if (text === undefined) return null;
+  const match = /^(\d{1,2})-(\d{1,15}(\.[0-9A-Z]{27})?)$/.exec(text);
+  const rank = Number(match?.[1]);
+  if (match === null || (match[3] !== undefined && rank !== rankOf(DELAYED_TIER))) throw invalidCursor(text);
+  return { rank, at: match[2]! };
+}

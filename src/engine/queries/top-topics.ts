@@ -1,0 +1,41 @@
+/** Finds the topics that hold most, or have waited longest. */
+
+import { SURVEY_ORDERS, type SurveyedTopic, type SurveyRequest, type TopicSurvey } from '../../api/queue.ts';
+import { invalid } from '../../core/errors.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import type { Engine } from '../engine.ts';
+import type { Topic } from '../state/topic.ts';
+import { RANKED, rankingBelow, stuckSince } from './rankings.ts';
+import { areWorkersThere, summaryOf } from './topic-info.ts';
+import { readySince } from './topic-scan.ts';
+import { gateOf } from './why.ts';
+
+export async function survey(
+  engine: Engine,
+  { prefix = '', sort = 'ready', limit }: SurveyRequest,
+  only: readonly string[] | null,
+): Promise<TopicSurvey> {
+  if (!SURVEY_ORDERS.includes(sort)) throw invalid('/sort', sort, `one of ${SURVEY_ORDERS.join(', ')}`, 'oldest');
+  const shown = optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
+  const { count, counts, first, folders } = await rankingBelow(engine, prefix, only);
+  return {
+    count,
+    counts,
+    topics: first[sort].slice(0, shown).map((topic) => describe(engine, topic)),
+    folders,
+  };
+}
+
+function describe(engine: Engine, topic: Topic): SurveyedTopic {
+  const { env } = engine;
+  const isReady = topic.hasReady(null);
+  const [first] = isReady ? gateOf(engine, topic) : [];
+  return {
+    ...summaryOf(topic),
+    waitingBytes: topic.waitingBytes,
+    oldestReadyMs: isReady ? Math.max(0, env.now() - readySince(topic)) : null,
+    stuckMs: isReady ? Math.max(0, env.now() - stuckSince(topic)) : null,
+    hasWorkers: areWorkersThere(engine, topic),
+    obstacle: first === undefined ? null : { code: first.code, detail: first.detail, until: first.until },
+  };
+}

@@ -1,0 +1,136 @@
+/** Shows topics: their counts, their cursors, and which are busy. */
+
+import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, TopicSummary } from '../../api/queue.ts';
+import { DEAD_TIER, PAGE_TASKS } from '../../core/bounds.ts';
+import { QueueError } from '../../core/errors.ts';
+import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import { DELAYED_TIER } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { first } from '../scheduling/lease-index.ts';
+import { prefixesOf } from '../state/prefixes.ts';
+import { taskIdOf } from '../state/task-id.ts';
+import type { Log, Topic } from '../state/topic.ts';
+
+/** Topics of which the busiest are known. */
+const BUSIEST = 20;
+/** Open tasks of a priority that are named. */
+const OPEN_SHOWN = 100;
+/** Tasks become open in the order of their ids, unless a change was rolled back. So the lowest ids are among these. */
+const OPEN_SORTED = 10_000;
+
+/** @throws QueueError `topic-not-found` where nothing was ever put or set */
+export const topic = async (engine: Engine, name: string): Promise<TopicInfo> =>
+  isPrefix(checkTopics(name)) ? prefix(engine, name) : engine.execute(() => infoOf(engine, known(engine, name)));
+
+export function infoOf({ state }: Engine, topic: Topic): TopicInfo {
+  const { name, settings } = topic;
+  const sources = state.folders.sourcesOf(name);
+  for (const setting of Object.keys(topic.own)) sources[setting] = name;
+  return { topic: name, counts: topic.counts(), settings, sources };
+}
+
+/** All topics below a prefix. There need not be any. */
+export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
+  const { state, store } = engine;
+  const { folders } = state;
+  const keys = folders.in(name).filter((key) => engine.holds('folder', key));
+  // Of a folder that is not in memory, all tasks are settled.
+  const resident = keys.map((key) => folders.find(key));
+  const away = keys.filter((_, nth) => resident[nth] === undefined);
+  const rows = await store.read('folder', away);
+  return engine.execute(() => {
+    const sum = { ready: 0, delayed: 0, leased: 0, dead: 0 };
+    const generation = prefixesOf(name).reduce((sum, one) => sum + folders.generationOf(one), 0);
+    let done = 0;
+    for (const [nth, key] of keys.entries()) {
+      // A folder that was evicted during the read still has its last counts.
+      const folder = folders.find(key) ?? resident[nth];
+      const row = rows[away.indexOf(key)];
+      done += folder?.done ?? (row?.generation === generation ? row.done : 0);
+      for (const where of COUNTS) sum[where] += folder?.[where] ?? 0;
+    }
+    const sources = folders.sourcesOf(name.slice(0, -1));
+    return { topic: name, counts: sum, done, settings: folders.settingsOf(name), sources };
+  });
+}
+
+const COUNTS = ['ready', 'delayed', 'leased', 'dead'] as const;
+
+export function known({ state }: Engine, name: string): Topic {
+  const topic = state.topic(checkTopic(name));
+  if (!topic.isKnown) throw new QueueError('topic-not-found');
+  return topic;
+}
+
+export async function topics(
+  engine: Engine,
+  request: { readonly after?: string; readonly limit?: number; readonly prefix?: string },
+): Promise<TopicPage> {
+  const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
+  const { after = '', prefix = '' } = request;
+  const found = engine.survey.named(prefix, after, limit + 1);
+  const page = found.slice(0, limit).map(summaryOf);
+  return found.length > limit ? { topics: page, after: page.at(-1)!.topic } : { topics: page };
+}
+
+export const summaryOf = (topic: Topic): TopicSummary => ({
+  topic: topic.name,
+  counts: topic.counts(),
+  paused: topic.settings.paused,
+});
+
+export async function busiest(engine: Engine): Promise<readonly BusyTopic[]> {
+  const found = await engine.survey.first(BUSIEST, (topic) => topic.unsettled);
+  return found.map((topic) => busyOf(engine, topic));
+}
+
+export const areWorkersThere = ({ following, env }: Engine, { name }: Topic): boolean =>
+  following.workers.hasAsked(name, env.now()) || !following.waiters.of(name).next().done;
+
+function busyOf({ following, env }: Engine, topic: Topic): BusyTopic {
+  const waiting = [...following.waiters.of(topic.name)].map(({ request }) => request.worker);
+  const workers = new Set([
+    ...following.workers.recent(topic.name, env.now()),
+    ...waiting.filter((one) => one !== null),
+  ]);
+  const subscribers = workers.size + waiting.filter((one) => one === null).length;
+  return { ...summaryOf(topic), waitingBytes: topic.waitingBytes, subscribers, idle: waiting.length };
+}
+
+export const cursors = (engine: Engine, name: string): Promise<TopicCursors> =>
+  engine.execute(() => {
+    const { logs } = known(engine, name);
+    const shown = logs
+      .filter(({ tier, isKnown }) => tier !== DELAYED_TIER && isKnown)
+      .sort((a, b) => rankOf(b) - rankOf(a));
+    return { topic: name, priorities: shown.map((log) => cursorsOf(engine, log)) };
+  });
+
+const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
+
+function cursorsOf(engine: Engine, log: Log): PriorityCursors {
+  const { nextId, scan, completion, trimmed, ready, leased } = log;
+  const oldest = taskAt(engine, log, log.scan);
+  const now = engine.env.now();
+  const isHeld = completion < scan && log.open !== null;
+  const holder = isHeld ? taskAt(engine, log, completion) : null;
+  return {
+    priority: log.tier === DEAD_TIER ? 'dead' : log.tier,
+    nextId,
+    scanCursor: scan,
+    completionCursor: completion,
+    trimmed,
+    lag: scan - completion,
+    ready,
+    inFlight: leased,
+    oldestReadyMs:
+      ready === 0 || log.tier === DEAD_TIER || oldest === null ? null : Math.max(0, now - oldest.changedAt),
+    segments: engine.following.trimming.segmentsOf(log),
+    heldBy: holder === null ? null : { entry: completion, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
+    open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
+  };
+}
+
+const taskAt = ({ state }: Engine, log: Log, id: number) =>
+  id < log.nextId ? state.get('task', { topic: log.topic.name, tier: log.tier, id }) : null;

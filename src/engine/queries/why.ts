@@ -1,0 +1,194 @@
+/** Explains why workers get no tasks of a topic, or not a certain task, and what would change that. */
+
+import type { Explanation, Obstacle, TaskInfo } from '../../api/queue.ts';
+import { TIERS } from '../../core/bounds.ts';
+import type { Limit } from '../../core/limits.ts';
+import { shellWord } from '../../core/shell-word.ts';
+import { duration } from '../../core/text.ts';
+import { DELAYED_TIER, type TaskRow } from '../../storage/tables.ts';
+import { refusalToRedrive } from '../commands/redrive.ts';
+import type { Engine } from '../engine.ts';
+import { first } from '../scheduling/lease-index.ts';
+import { byOrder, waitsFor } from '../state/ordered-topics.ts';
+import { type AnyTask, taskIdOf } from '../state/task-id.ts';
+import type { Topic } from '../state/topic.ts';
+import { find, isDelayed, STEP } from '../state/transitions.ts';
+import { outlineOf } from './get-task.ts';
+import { areWorkersThere, known } from './topic-info.ts';
+
+const LEASES_SHOWN = 10;
+
+/** @throws QueueError `topic-not-found`, `task-not-found` */
+export const why = (engine: Engine, name: string, id: string | undefined): Promise<Explanation> =>
+  engine.execute(() => {
+    const topic = known(engine, name);
+    const gate = gateOf(engine, topic, true);
+    const hasWorkers = areWorkersThere(engine, topic);
+    if (id === undefined) {
+      const obstacles = [...gate, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
+      return { topic: name, task: null, servable: obstacles.length === 0, obstacles, hasWorkers };
+    }
+    const now = engine.env.now();
+    const task = find(engine.state, topic, id, now);
+    const info = outlineOf(topic, task, now);
+    const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
+    const obstacles =
+      info.state === 'ready' ? [...gate, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
+    const servable = obstacles.length === 0;
+    return { topic: name, task: { id: info.id, state: info.state }, servable, obstacles, hasWorkers };
+  });
+
+/** @param namesTasks whether the obstacles name the tasks that are in the way. Only a decision can load these */
+export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readonly Obstacle[] {
+  const { env } = engine;
+  const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
+  const limits = topic.closedBy(env).map(({ limit, until }) => ({
+    ...ofLimit(topic, engine.state.folders.sourcesOf(topic.name), limit),
+    // A conversion between the clocks can be wrong by a millisecond.
+    until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
+    leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
+  }));
+  return [...limits, ...inOrder(engine, topic, namesTasks)];
+}
+
+/** What an ordered topic waits for before it gives its next task. */
+function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Obstacle[] {
+  const name = shellWord(topic.name);
+  const what = waitsFor(topic);
+  if (what === null) return [];
+  const obstacle = (detail: string, remedy: string, rest: Partial<Obstacle> = {}): readonly Obstacle[] => [
+    { code: 'in-order', detail: `The topic is ordered, and ${detail}.`, until: null, remedy, leases: [], ...rest },
+  ];
+  if (what === 'worker') {
+    const remedy = 'It goes on when that task is settled, or its lease runs out.';
+    return obstacle('a worker has the task before', remedy, { leases: namesTasks ? leasesOf(engine, topic) : [] });
+  }
+  if (what === 'dead letter') {
+    const remedy = `Send it back to work with: ebbmark redrive ${name}; or cancel it; or: ebbmark set ${name} stopAtDead=false`;
+    return obstacle('a dead letter stops it', remedy);
+  }
+  const waiting = namesTasks ? firstRetry(engine, topic) : undefined;
+  const remedy = runNow(topic.name, waiting === undefined ? 'ID' : taskIdOf(waiting));
+  return obstacle('a task that failed waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
+}
+
+const runNow = (topic: string, id: string): string =>
+  `Wait until then, or: ebbmark reschedule ${shellWord(topic)} ${shellWord(id)} --delay 0s`;
+
+/** A task that waits for its next attempt. In an ordered topic, it is among the first open tasks. */
+function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefined {
+  const { tier, open } = logs.find((log) => log.tier < TIERS && log.delayed > 0)!;
+  const places = [...first(open ?? [], STEP)].map((id) => ({ topic: name, tier, id }));
+  return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
+}
+
+const leasesOf = ({ state, following }: Engine, topic: Topic): Obstacle['leases'] =>
+  state
+    .all('task', [...first(following.leases.of(topic), LEASES_SHOWN)])
+    .map((row) => ({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! }));
+
+function nothingReady(topic: Topic): Obstacle {
+  const { delayed, leased, dead } = topic.counts();
+  const comesUp = 'Delayed tasks come up when they are due; reschedule one to have it sooner.';
+  const comesBack =
+    dead > 0 ? `Dead letters come back with: ebbmark redrive ${shellWord(topic.name)}` : 'Enqueue tasks.';
+  return {
+    code: 'no-ready-task',
+    detail: `No task is ready; ${delayed} delayed, ${leased} leased, ${dead} dead.`,
+    until: topic.find(DELAYED_TIER)?.wakeAt ?? null,
+    remedy: delayed > 0 ? comesUp : comesBack,
+    leases: [],
+  };
+}
+
+/** Tasks that are handed out before this one: those of higher tiers, and those before it. */
+function behind(topic: Topic, task: AnyTask): readonly Obstacle[] {
+  if (isDelayed(task)) return [];
+  let count = 0;
+  const { ordered } = topic.settings;
+  for (const log of topic.logs) {
+    const { tier, ready, scan } = log;
+    if (tier === task.tier) count += Math.min(ready, Math.max(0, task.id - scan));
+    else if (tier < TIERS && (ordered ? byOrder(log, task) < 0 : tier > task.tier)) count += ready;
+  }
+  if (count === 0) return [];
+  const detail = `Some ${count} ${count === 1 ? 'task is' : 'tasks are'} handed out before it.`;
+  const remedy = ordered ? 'Wait: the topic is ordered.' : 'More workers, or a higher priority: reschedule the task.';
+  return [{ code: 'behind-others', detail, until: null, remedy, leases: [] }];
+}
+
+/** The code, the explanation and the remedy of a limit. */
+function ofLimit(
+  topic: Topic,
+  prefixes: Readonly<Record<string, string>>,
+  limit: Limit,
+): Pick<Obstacle, 'code' | 'detail' | 'remedy'> {
+  const { settings, own } = topic;
+  // Where the limit was set.
+  const name = limit in own ? topic.name : prefixes[limit]!;
+  const set = (value: string): string => `or: ebbmark set ${shellWord(name)} ${limit}=${value}`;
+  const wait = `Wait until then, ${set('null')}`;
+  switch (limit) {
+    case 'paused':
+      return {
+        code: 'paused',
+        detail: name === topic.name ? 'The topic is paused.' : `All topics of ${name} are paused.`,
+        remedy: `ebbmark resume ${shellWord(name)}`,
+      };
+    case 'blockedUntil':
+      return {
+        code: 'blocked',
+        detail: 'The topic gives no tasks before a certain time (blockedUntil).',
+        remedy: wait,
+      };
+    case 'maxInFlight':
+      return {
+        code: 'in-flight-limit',
+        detail: `The limit of tasks in flight is reached: ${topic.counts().leased} of ${settings.maxInFlight}.`,
+        remedy: `It ends when one is settled or its lease runs out, ${set(String(settings.maxInFlight! + 1))}`,
+      };
+    case 'minIntervalMs':
+      return {
+        code: 'interval',
+        detail: `The topic gives one task every ${duration(settings.minIntervalMs!)}.`,
+        remedy: wait,
+      };
+    case 'cooldownMs': {
+      const detail = `The topic rests for ${duration(settings.cooldownMs!)} after each settled task.`;
+      return { code: 'cooldown', detail, remedy: wait };
+    }
+    case 'rate': {
+      const { tasks, perMs, burst } = settings.rate!;
+      const detail = `The topic gives ${tasks === 1 ? '1 task' : `${tasks} tasks`} in ${duration(perMs)}, up to ${burst} at once, and has given them.`;
+      return { code: 'rate', detail, remedy: wait };
+    }
+  }
+}
+
+/** Why a task that is not ready is not handed out. @param refusal why a redrive would refuse it */
+function ofState({ name }: Topic, task: TaskInfo, refusal: string | null): Obstacle {
+  const { id, state, attempt, maxAttempts, dueAt, leaseUntil } = task;
+  const reason = task.reason === null ? '' : ` (${task.reason})`;
+  const obstacle = (code: Obstacle['code'], detail: string, remedy: string, until: number | null = null): Obstacle => ({
+    ...{ code, detail, until, remedy, leases: [] },
+  });
+  if (state === 'leased') {
+    const worker = task.attempts.at(-1)?.worker ?? null;
+    const detail = `A worker has it${worker === null ? '' : `: ${worker}`}, attempt ${attempt} of ${maxAttempts}.`;
+    const remedy = `It comes back when its lease runs out, unless it is settled; ebbmark cancel ${shellWord(name)} ${shellWord(id)} ends it.`;
+    return { ...obstacle('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
+  }
+  if (state === 'delayed') {
+    return obstacle('not-due', 'It is to run later.', runNow(name, id), dueAt);
+  }
+  if (state === 'dead') {
+    const detail = `It is a dead letter after ${attempt} of ${maxAttempts} attempts${reason}.`;
+    const cancel = `It cannot be redriven: ${refusal} with: ebbmark cancel ${shellWord(name)} ${shellWord(id)}`;
+    return obstacle(
+      'dead',
+      detail,
+      refusal !== null ? cancel : `ebbmark redrive ${shellWord(name)} --id ${shellWord(id)}`,
+    );
+  }
+  return obstacle('settled', `It is ${state}${reason}, for good.`, 'Enqueue it anew.');
+}

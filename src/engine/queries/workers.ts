@@ -1,0 +1,104 @@
+/** Lists workers, and the leases that they have held for longest. Ends the leases of a worker that is dead. */
+
+import type { LeaseInfo, WorkerInfo, WorkerSurvey } from '../../api/queue.ts';
+import { mayUse } from '../../core/api-key.ts';
+import { keyOfLease } from '../../core/lease-token.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import type { Lease } from '../scheduling/lease-index.ts';
+import { changed } from '../state/state.ts';
+import { taskIdOf } from '../state/task-id.ts';
+import { STEP } from '../state/transitions.ts';
+import { Best } from '../util/top-k.ts';
+
+const WORKERS = 1_000;
+const LEASES = 100;
+const LEASES_PER_STEP = 5_000;
+
+interface Counted {
+  leases: number;
+  waiting: number;
+  readonly topics: Set<string>;
+}
+
+/** Visits all leases, and lets other calls have their turn in between. */
+async function eachLease({ following, survey }: Engine, visit: (lease: Lease) => void): Promise<void> {
+  let count = 0;
+  for (const lease of following.leases.all()) {
+    visit(lease);
+    if (++count % LEASES_PER_STEP === 0) await survey.pause();
+  }
+}
+
+/** The rows of leases, unless another server holds their topics by now. @throws Missing */
+const rowsOf = ({ state }: Engine, leases: readonly Lease[]): readonly TaskRow[] =>
+  state
+    .all(
+      'task',
+      leases.filter(({ topic }) => state.topics.has(topic)),
+    )
+    .filter(({ status }) => status === 'leased');
+
+function infoOf(row: TaskRow): LeaseInfo {
+  const { topic, messageId, attempt, worker, leasedAt, leaseUntil } = row;
+  return { topic, id: taskIdOf(row), messageId, attempt, worker, leasedAt: leasedAt!, leaseUntil: leaseUntil! };
+}
+
+export const workers = (engine: Engine): Promise<WorkerSurvey> =>
+  engine.looks.share('workers', async () => {
+    const { following } = engine;
+    const found = new Map<string | null, Counted>();
+    const of = (name: string | null): Counted => {
+      const worker = found.get(name) ?? { leases: 0, waiting: 0, topics: new Set() };
+      found.set(name, worker);
+      return worker;
+    };
+    const best = new Best<Lease>(LEASES);
+    await eachLease(engine, (lease) => {
+      const worker = of(lease.worker);
+      worker.leases++;
+      worker.topics.add(lease.topic);
+      best.add(lease, -lease.leasedAt!);
+    });
+    const oldest = best.take();
+    for (const { request } of following.waiters) of(request.worker).waiting++;
+    return {
+      workers: [...found]
+        .map(([name, { leases, waiting, topics }]): WorkerInfo => ({ name, leases, waiting, topics: topics.size }))
+        .sort((a, b) => b.leases - a.leases || b.waiting - a.waiting)
+        .slice(0, WORKERS),
+      leases: await engine.execute(() => rowsOf(engine, oldest).map(infoOf)),
+    };
+  });
+
+/** Lets the leases of a worker run out now. */
+export async function endLeases(engine: Engine, worker: string, only: readonly string[] | null): Promise<void> {
+  const leased: Lease[] = [];
+  await eachLease(engine, (lease) => {
+    if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
+  });
+  await runOut(engine, leased, (row) => row.worker === worker);
+}
+
+/** Lets the leases of API keys run out now. */
+export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>): Promise<void> {
+  const { keyLeases, leases } = engine.following;
+  for (const key of keyLeases.keys().filter((id) => ids.has(id))) {
+    const topics = keyLeases.topicsOf(key).flatMap((name) => engine.state.topics.get(name) ?? []);
+    const leased = topics.flatMap((topic) => [...leases.of(topic)]);
+    await runOut(engine, leased, (row) => keyOfLease(row.leaseId!) === key);
+  }
+}
+
+/** Ends leases in steps. Then the same happens as if it were their time. */
+async function runOut(engine: Engine, leased: readonly Lease[], isTheirs: (row: TaskRow) => boolean): Promise<void> {
+  const { state, env } = engine;
+  for (let from = 0; from < leased.length; from += STEP) {
+    await engine.execute(() => {
+      for (const row of rowsOf(engine, leased.slice(from, from + STEP))) {
+        if (isTheirs(row) && row.leaseUntil! > env.now())
+          state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
+      }
+    });
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * Access control. Each route declares in its `config.access` who can call it. Without this declaration, the server does
+ * not start. Handlers reach the queue only through `request.caller`, which shows only the topics of the caller's key. So
+ * a new route cannot forget either.
+ */
+import type { FastifyRequest } from 'fastify';
+import type { Keyring } from '../../api/keys.ts';
+import { type KeyRow, mayUse, narrowPrefix, ROLES, type Role } from '../../core/api-key.ts';
+import { QueueError, show } from '../../core/errors.ts';
+import type { App, Surroundings } from '../app.ts';
+import type { Account } from '../overload/accounts.ts';
+import { RateLimits } from '../overload/rate-limits.ts';
+import { ConfinedQueue, type TopicQueue } from './scoped-queue.ts';
+
+/** Who can call a route. */
+export type Access =
+  /** Everybody. */
+  | 'open'
+  /** Other servers on the same store. The route itself checks their secret. */
+  | 'servers'
+  /** Callers with an API key. */
+  | {
+      /** The key needs one of these. */
+      readonly roles: readonly Role[];
+      /** Whether the key must be for all topics, because the answer contains data about all of them. */
+      readonly allTopics?: boolean;
+    };
+
+/** For reads that every key allows. */
+export const ANY_ROLE: Access = { roles: ROLES };
+
+/** For reads that operators and monitoring need. */
+export const OBSERVE = { roles: ['observe', 'admin'] } as const;
+
+/** Who sent a request. */
+export interface Caller {
+  /** Null: neither the server nor the route requires a key. */
+  readonly key: KeyRow | null;
+  /** Records how much of each budget the key holds. */
+  readonly account: Account;
+  /** When the key was checked, on the monotonic clock. */
+  readonly since: number;
+  /** The queue, limited to the topics of the key. */
+  readonly queue: TopicQueue;
+  /** Checks the key again, after a wait. @throws QueueError `unauthenticated` if it was revoked or has expired */
+  recheck(): Promise<void>;
+}
+
+declare module 'fastify' {
+  interface FastifyContextConfig {
+    access?: Access;
+  }
+  interface FastifyRequest {
+    caller: Caller;
+    /** Why access is denied. `admitRequests` answers with it in the caller's turn, so that a flood of refusals delays nobody. */
+    denial: QueueError | null;
+  }
+}
+
+/** If a read takes longer than this, its key is checked again before the answer: somebody may have revoked it. */
+const LONG_MS = 1_000;
+
+/**
+ * Checks every request before its body is read. Call this before adding routes.
+ * @param keys null: the server does not require keys, so everybody who can reach it can do everything
+ */
+export function controlAccess(app: App, { budgets }: Surroundings, queue: TopicQueue, keys: Keyring | null): void {
+  const { accounts } = budgets;
+  // If the server requires keys, callers without one see no topics.
+  const seen = keys === null ? queue : new ConfinedQueue(queue, []);
+  const anybody: Caller = { key: null, account: accounts.anonymous, since: 0, queue: seen, recheck: async () => {} };
+  const limits = new RateLimits();
+  const views = new WeakMap<Account, TopicQueue>();
+
+  const queueOf = (key: KeyRow): TopicQueue => {
+    if (key.prefixes === null) return queue;
+    let view = views.get(accounts.of(key));
+    if (view === undefined) {
+      view = new ConfinedQueue(queue, key.prefixes);
+      views.set(accounts.of(key), view);
+    }
+    return view;
+  };
+
+  app.addHook('onRoute', ({ url, method, config }) => {
+    if (config?.access === undefined && !isDocs(url)) {
+      throw new Error(`${method} ${url} does not declare who can call it; set config.access`);
+    }
+  });
+
+  app.decorateRequest('caller');
+  app.decorateRequest('denial', null);
+  app.addHook('onRequest', (request, _reply, done) => {
+    request.caller = anybody;
+    done();
+  });
+  if (keys === null) return;
+  app.addHook('onRequest', async (request, reply) => {
+    const access = accessOf(request);
+    if (typeof access === 'string') return;
+    const key = await keys.check(bearerOf(request.headers.authorization));
+    if (key === null) {
+      request.denial = unauthenticated();
+      return;
+    }
+    request.caller = {
+      key,
+      account: accounts.of(key),
+      since: performance.now(),
+      queue: queueOf(key),
+      recheck: async () => {
+        if (!(await keys.isValid(key))) throw unauthenticated();
+      },
+    };
+    const waitMs = limits.take(key, performance.now());
+    if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
+    request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
+  });
+  // Only reads: a caller should learn that its change was made.
+  app.addHook('preSerialization', async (request, reply, payload) => {
+    const { key, account, since, recheck } = request.caller;
+    const isLong = key !== null && performance.now() - since > LONG_MS;
+    if ((isLong || account.hasEnded) && request.method === 'GET' && reply.statusCode < 400) await recheck();
+    return payload;
+  });
+}
+
+/** Wrong addresses are open: everybody can read in the documentation which addresses exist. */
+function accessOf({ is404, routeOptions: { url, config } }: FastifyRequest): Access {
+  if (is404 || isDocs(url ?? '')) return config.access ?? 'open';
+  if (config.access === undefined) throw new QueueError('forbidden');
+  return config.access;
+}
+
+/** Routes that the documentation package adds by itself. */
+const isDocs = (url: string): boolean => url === '/docs' || url.startsWith('/docs/');
+
+/** The key of a request, or ''. An empty key takes the same path as a wrong one. */
+const bearerOf = (authorization = ''): string => /^Bearer +(\S+) *$/i.exec(authorization)?.[1] ?? '';
+
+/** The same text for each reason, so that nobody can find out which keys exist. */
+const unauthenticated = (): QueueError =>
+  new QueueError(
+    'unauthenticated',
+    'This call needs a valid API key: missing, wrong, expired and revoked keys are refused; for example: Authorization: Bearer ebb_…',
+  );
+
+function denialOf({ roles, prefixes }: KeyRow, access: Exclude<Access, string>): QueueError | null {
+  if (!access.roles.some((role) => roles.includes(role))) {
+    const wanted = access.roles.join(' or ');
+    return new QueueError(
+      'forbidden',
+      `This call needs a key with the role ${wanted}; this key has ${roles.join(', ')}`,
+    );
+  }
+  if (access.allTopics && prefixes !== null) {
+    return new QueueError('forbidden', 'This call needs a key for all topics; this key is limited by prefixes');
+  }
+  return null;
+}
+
+/**
+ * Refuses a lease for topics that the key may never see: it would wait for ever.
+ * @param topics the topics that the caller asks for. Default: all that the key allows
+ * @throws QueueError `forbidden`
+ */
+export function mayLease(key: KeyRow | null, topics: readonly string[] | undefined): void {
+  if (key === null || key.prefixes === null || topics === undefined) return;
+  const { prefixes } = key;
+  const isInside = (topic: string): boolean =>
+    topic.endsWith('*') ? narrowPrefix(prefixes, topic.slice(0, -1)).length > 0 : mayUse(prefixes, topic);
+  if (topics.some(isInside)) return;
+  throw new QueueError(
+    'forbidden',
+    `This key is for topics whose names begin with ${prefixes.map(show).join(' or ')}, and none of ${show(topics)} does`,
+  );
+}
+
+const rateText = ({ rate }: KeyRow): string =>
+  `This key allows ${rate!.perSecond} requests a second to each server, and up to ${rate!.burst} at once`;

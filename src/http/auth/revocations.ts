@@ -1,0 +1,58 @@
+/**
+ * Releases everything that a revoked or expired API key holds: its connections, and with them its waits and its memory, and
+ * its leases. The server polls, because another server or the command line can revoke a key too.
+ */
+
+import type { Keyring } from '../../api/keys.ts';
+import type { Queue } from '../../api/queue.ts';
+import type { Surroundings } from '../app.ts';
+
+const EVERY_MS = 1_000;
+const LONGEST_BACKOFF_MS = 30_000;
+
+export class Revocations {
+  readonly #surroundings: Surroundings;
+  readonly #queue: Pick<Queue, 'endLeasesOfKeys'>;
+  readonly #keys: Keyring;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(surroundings: Surroundings, queue: Pick<Queue, 'endLeasesOfKeys'>, keys: Keyring) {
+    this.#surroundings = surroundings;
+    this.#queue = queue;
+    this.#keys = keys;
+    this.#sweepAfter(EVERY_MS);
+  }
+
+  stop(): void {
+    clearTimeout(this.#timer);
+  }
+
+  #sweepAfter(ms: number): void {
+    const { isStopping, log } = this.#surroundings;
+    if (isStopping()) return;
+    const failed = (error: unknown): void => {
+      if (!isStopping()) log?.warn({ err: error }, 'failed to release the leases of revoked keys; will retry');
+      this.#sweepAfter(Math.min(2 * ms, LONGEST_BACKOFF_MS));
+    };
+    this.#timer = setTimeout(() => this.#sweep().then(() => this.#sweepAfter(EVERY_MS), failed), ms).unref();
+  }
+
+  async #sweep(): Promise<void> {
+    const { budgets, connections, presence, waits } = this.#surroundings;
+    const accounts = budgets.accounts.list();
+    const ended = await this.#keys.ended();
+    for (const account of accounts) {
+      if (!ended.has(account.key!.id)) continue;
+      waits.endAll(account);
+      // The connections stay until the next sweep, so that waiting calls get their answers.
+      if (!account.hasEnded) {
+        account.hasEnded = true;
+        continue;
+      }
+      connections.closeAll(account);
+      presence.forget(account);
+      budgets.accounts.close(account);
+    }
+    if (ended.size > 0) await this.#queue.endLeasesOfKeys(ended);
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * TLS connections, until HTTP takes over. One time limit covers the steps up to the end of the handshake:
+ *
+ *     accepted ──(the first byte is TLS)──▶ handshake ──▶ secure: HTTP takes over, with its own limits
+ *         └─────(any other byte)────▶ 400 in plain text, and closed
+ *
+ * Only this file knows connections before the end of their handshake. `server.close()` would wait for them, and HTTP cannot
+ * close them.
+ */
+import type { Server } from 'node:https';
+import type { Socket } from 'node:net';
+import type { SecureContextOptions, TLSSocket } from 'node:tls';
+import { QueueError } from '../../core/errors.ts';
+
+import { endWith, lastAnswer } from '../overload/lingering-close.ts';
+
+interface DebugLogger {
+  debug(fields: object, message: string): void;
+}
+
+/** Certificates of a server, as PEM text. */
+export interface ServerTls {
+  /** The certificate of the server, followed by intermediate certificates. */
+  readonly cert: string;
+  readonly key: string;
+  /** CA certificates for client certificates. If set, every connection must present one. */
+  readonly clientCa?: string;
+}
+
+/** Time limit for the handshake, from the start of the connection. */
+const HANDSHAKE_MS = 10_000;
+/** The first byte of every TLS connection: the record type of a handshake (RFC 8446, section 5.1). */
+const HANDSHAKE_RECORD = 0x16;
+
+export const contextOf = ({ cert, key, clientCa }: ServerTls): SecureContextOptions => ({
+  cert,
+  key,
+  ...(clientCa === undefined ? {} : { ca: clientCa }),
+  minVersion: 'TLSv1.2',
+});
+
+/** Options of an HTTPS server, in addition to those of HTTP. */
+export const httpsOptions = (tls: ServerTls, handshakeMs = HANDSHAKE_MS) => ({
+  ...contextOf(tls),
+  handshakeTimeout: handshakeMs,
+  requestCert: tls.clientCa !== undefined,
+  // Ends the handshake, so that the server reads no HTTP from clients without a valid certificate.
+  rejectUnauthorized: tls.clientCa !== undefined,
+});
+
+/** Connections before the end of their handshake. */
+export class Handshakes {
+  readonly #log: DebugLogger | null;
+  readonly #handshakeMs: number;
+  /** By remote address and port: a TLS socket does not name the raw socket beneath it. */
+  readonly #underWay = new Map<string, Socket>();
+
+  constructor(server: Server, log: DebugLogger | null, handshakeMs = HANDSHAKE_MS) {
+    this.#log = log;
+    this.#handshakeMs = handshakeMs;
+    const begin = server.listeners('connection');
+    server.removeAllListeners('connection');
+    server.on('connection', (socket: Socket) =>
+      this.#accept(socket, () => {
+        for (const listener of begin) listener.call(server, socket);
+      }),
+    );
+    server.on('secureConnection', (socket: TLSSocket) => this.#underWay.delete(otherEnd(socket)));
+    server.on('tlsClientError', (error: NodeJS.ErrnoException, socket: TLSSocket) => {
+      // After a refused client certificate, only the socket knows the reason.
+      const code = socket.authorizationError ?? error.code;
+      this.#log?.debug({ code: String(code), ip: socket.remoteAddress }, 'TLS handshake failed');
+    });
+  }
+
+  /** Closes all of them. */
+  close(): void {
+    for (const socket of this.#underWay.values()) socket.destroy();
+  }
+
+  #accept(socket: Socket, begin: () => void): void {
+    const end = otherEnd(socket);
+    this.#underWay.set(end, socket);
+    // Nobody else listens yet, and an error without a listener would end the process.
+    const ignore = (): void => {};
+    socket.on('error', ignore);
+    const timer = setTimeout(() => socket.destroy(), this.#handshakeMs);
+    socket.once('close', () => {
+      clearTimeout(timer);
+      if (this.#underWay.get(end) === socket) this.#underWay.delete(end);
+    });
+    socket.once('readable', () => {
+      const first = socket.read() as Buffer | null;
+      // The connection ended before its first byte.
+      if (first === null) socket.destroy();
+      else if (first[0] === HANDSHAKE_RECORD) {
+        clearTimeout(timer);
+        socket.unshift(first);
+        begin();
+      } else {
+        this.#log?.debug({ ip: socket.remoteAddress }, 'refused plain HTTP on a TLS port');
+        // Reads and drops the request: closing with unread bytes would reset the connection.
+        endWith(socket.resume(), PLAIN_TEXT);
+      }
+    });
+  }
+}
+
+const PLAIN_TEXT = lastAnswer(
+  new QueueError(
+    'invalid-input',
+    'This port needs HTTPS (TLS 1.2 or newer); for example: https:// in place of http:// in the address',
+  ),
+);
+
+/** Names a connection. A TLS socket and the TCP socket beneath it have the same name. */
+export const otherEnd = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`;

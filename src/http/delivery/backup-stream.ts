@@ -1,0 +1,44 @@
+import { Readable } from 'node:stream';
+import type { Backup } from '../../api/queue.ts';
+
+/** A reader must receive this many bytes in each period, or its backup ends: there can be only one at a time. */
+const LEAST_BYTES = 1024 * 1024;
+const EVERY_MS = 30_000;
+
+/**
+ * Makes a backup a stream, which reads only as fast as its reader.
+ * @param everyMs how often the progress of the reader is checked
+ */
+export function backupStream(backup: Backup, everyMs = EVERY_MS): Readable {
+  let taken = 0;
+  let takenBefore = 0;
+  const stream = new Readable({
+    highWaterMark: 1,
+    read() {
+      backup.read().then(
+        (piece) => {
+          taken += piece?.length ?? 0;
+          this.push(piece);
+        },
+        (error: Error) => this.destroy(error),
+      );
+    },
+    destroy(error, done) {
+      clearInterval(timer);
+      backup.close();
+      done(error);
+    },
+  });
+  const timer = setInterval(() => {
+    if (taken - takenBefore < LEAST_BYTES) {
+      stream.destroy(
+        new Error(
+          `the reader received only ${taken - takenBefore} bytes in ${everyMs} ms; it must receive at least ${LEAST_BYTES}`,
+        ),
+      );
+    }
+    takenBefore = taken;
+  }, everyMs);
+  timer.unref();
+  return stream;
+}

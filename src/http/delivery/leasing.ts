@@ -1,0 +1,95 @@
+import type { FastifyReply } from 'fastify';
+import type { LeasedTask, LeaseRequest } from '../../api/queue.ts';
+import type { Surroundings } from '../app.ts';
+import type { Caller } from '../auth/access.ts';
+import type { TopicQueue } from '../auth/scoped-queue.ts';
+
+/** Leases over HTTP. They stay within the budgets, and are released if the answer does not reach the client. */
+export class Leasing {
+  readonly #waits: Surroundings['waits'];
+  readonly #budgets: Surroundings['budgets'];
+  readonly #log: Surroundings['log'];
+
+  constructor({ waits, budgets, log }: Surroundings) {
+    this.#waits = waits;
+    this.#budgets = budgets;
+    this.#log = log;
+  }
+
+  /**
+   * Leases without waiting.
+   * @param queue to release the tasks if the answer is lost
+   * @param max how many tasks the client wants
+   * @param lease is called with the number of tasks that there is room for
+   * @returns null if there is no room
+   */
+  async now(
+    reply: FastifyReply,
+    queue: TopicQueue,
+    max: number,
+    lease: (max: number) => Promise<readonly LeasedTask[]>,
+  ): Promise<readonly LeasedTask[] | null> {
+    const room = this.#budgets.reserveLeases(max);
+    if (room === 0) return null;
+    let tasks: readonly LeasedTask[] = [];
+    try {
+      tasks = await lease(room);
+    } finally {
+      this.#budgets.reservationEnded(max, room, tasks.length);
+    }
+    return this.#handOut(reply, queue, tasks);
+  }
+
+  /**
+   * Leases ready tasks, or waits for some. A waiting call takes no room. If there is none left when it gets tasks, they are
+   * released.
+   * @throws QueueError `busy` if there is no room; `unauthenticated` if the key was revoked while the call waited
+   */
+  async lease(
+    reply: FastifyReply,
+    { queue, account, recheck }: Caller,
+    request: LeaseRequest,
+    signal?: AbortSignal,
+  ): Promise<readonly LeasedTask[]> {
+    const { waitMs, ...atOnce } = request;
+    const { max = 1 } = request;
+    const limit = this.#budgets.limits.tasks;
+    const holder = account.key === null ? {} : { key: { id: account.key.id, share: account.share, limit } };
+    const reserved = this.#budgets.shareOfLeases(account, max);
+    if (reserved === 0) throw this.#budgets.overShare('tasks');
+    account.add('tasks', reserved);
+    const leaseNow = (room: number) => queue.lease({ ...atOnce, ...holder, max: room });
+    const there = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
+    if (there === null) throw this.#budgets.tooManyTasks();
+    if (there.length > 0 || !waitMs || signal?.aborted) return there;
+    const room = this.#budgets.roomForLeases(max);
+    const tasks = await queue.lease({ ...request, ...holder, max: Math.max(1, room), ...(signal ? { signal } : {}) });
+    const excess = this.#budgets.excessOf(tasks.length);
+    const kept = tasks.length - excess;
+    if (excess > 0) this.#giveBack(queue, tasks.slice(kept));
+    if (excess > 0 && kept === 0) throw this.#budgets.tooManyTasks();
+    if (kept > 0) {
+      await recheck().catch((error: unknown) => {
+        this.#giveBack(queue, tasks.slice(0, kept));
+        throw error;
+      });
+    }
+    return this.#handOut(reply, queue, tasks.slice(0, kept));
+  }
+
+  #handOut(reply: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
+    if (tasks.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#giveBack(queue, tasks));
+    return tasks;
+  }
+
+  /** Releases tasks that no worker has. Otherwise they would wait for their leases to end. */
+  #giveBack(queue: TopicQueue, tasks: readonly LeasedTask[]): void {
+    const release = () => queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+    this.#budgets.returning(tasks.length, release).catch((error: unknown) => {
+      this.#log?.warn(
+        { err: error, tasks: tasks.length },
+        'failed to release tasks whose client is gone; they return when their leases end',
+      );
+    });
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * Workers that stay connected, so that the server notices when one dies. Its tasks need not wait for their leases to end then.
+ *
+ * The answer to the worker's call does not end while the worker lives. If the connection breaks, and the worker does not connect
+ * again to any server in time, its leases end. If a server stops or dies, it does not know whether the worker lives, so the
+ * leases stay.
+ */
+import { once } from 'node:events';
+import type { OutgoingHttpHeaders } from 'node:http';
+import type { FastifyReply } from 'fastify';
+import type { QueueLogger } from '../../api/logger.ts';
+import { ABSENT_WORKERS, LEASE_MS } from '../../core/bounds.ts';
+import type { TopicQueue } from '../auth/scoped-queue.ts';
+import type { Account } from '../overload/accounts.ts';
+import type { Waits } from '../overload/long-polls.ts';
+
+/** How often a byte is sent. Proxies close connections that are silent for a minute. */
+const BEAT_MS = 15_000;
+/** The first delay before the server tries again to end the leases of a worker. Each failure doubles it. */
+const AGAIN_MS = 1_000;
+
+/** The disconnected workers of one key. */
+interface Absences {
+  /** By worker, the oldest first. */
+  readonly timers: Map<string, NodeJS.Timeout>;
+  /** The server ends the leases of one worker at a time, because it scans the topics of the key for each. */
+  last: Promise<void>;
+}
+
+export class Presence {
+  readonly #waits: Waits;
+  readonly #log: QueueLogger | null;
+  readonly #present: string[];
+  readonly #absent = new Map<Account, Absences>();
+  #isStopped = false;
+
+  /** @param present gets the name of each worker, once for each connection, and once while the server waits for its return */
+  constructor(waits: Waits, log: QueueLogger | null, present: string[]) {
+    this.#waits = waits;
+    this.#log = log;
+    this.#present = present;
+  }
+
+  /** Answers the call of a worker. Resolves when the worker is gone, or the server stops. */
+  async stay(
+    reply: FastifyReply,
+    { queue, account }: { readonly queue: TopicQueue; readonly account: Account },
+    { worker, returnAfterMs }: { readonly worker: string; readonly returnAfterMs: number },
+  ): Promise<void> {
+    // Other answers must reach their clients within a time limit.
+    const { raw } = reply.hijack();
+    raw.writeHead(200, reply.type('application/json').getHeaders() as OutgoingHttpHeaders);
+    // An answer that waits behind another one would collect the bytes in memory.
+    const beat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), BEAT_MS);
+    raw.write('\n');
+    this.#present.push(worker);
+    this.#drop(account, worker);
+    await this.#waits.during(reply, async (signal) => {
+      if (!signal.aborted) await once(signal, 'abort');
+    });
+    clearInterval(beat);
+    raw.end('{}');
+    this.#leave(worker);
+    this.#awaitReturn(account, queue, worker, returnAfterMs);
+  }
+
+  /** Cancels the timers of a key. */
+  forget(account: Account): void {
+    for (const worker of this.#absent.get(account)?.timers.keys() ?? []) this.#drop(account, worker);
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    for (const account of this.#absent.keys()) this.forget(account);
+  }
+
+  #awaitReturn(account: Account, queue: TopicQueue, worker: string, ms: number): void {
+    this.#drop(account, worker);
+    if (this.#isStopped) return;
+    if (Math.min(account.room('absences', ABSENT_WORKERS), ABSENT_WORKERS - account.holds('absences')) < 1) {
+      // The tasks of a worker without a timer return when their leases end.
+      const [oldest] = this.#absent.get(account)?.timers.keys() ?? [];
+      if (oldest === undefined) return;
+      this.#drop(account, oldest);
+    }
+    const absences = this.#absent.get(account) ?? { timers: new Map(), last: Promise.resolve() };
+    const endLeases = async (): Promise<void> => {
+      if (absences.timers.get(worker) !== timer) return;
+      this.#drop(account, worker);
+      if (!this.#present.includes(worker)) await queue.endLeases(worker);
+    };
+    const failed = (error: unknown): void => {
+      this.#log?.warn({ err: error, worker }, 'failed to take back the tasks of a lost worker; will retry');
+      if (2 * ms < LEASE_MS.max) this.#awaitReturn(account, queue, worker, Math.max(AGAIN_MS, 2 * ms));
+    };
+    const timer = setTimeout(() => {
+      absences.last = absences.last.then(endLeases).catch(failed);
+    }, ms).unref();
+    this.#absent.set(account, absences);
+    absences.timers.set(worker, timer);
+    this.#present.push(worker);
+    account.add('absences', 1);
+  }
+
+  #drop(account: Account, worker: string): void {
+    const timers = this.#absent.get(account)?.timers;
+    clearTimeout(timers?.get(worker));
+    if (!timers?.delete(worker)) return;
+    if (timers.size === 0) this.#absent.delete(account);
+    account.add('absences', -1);
+    this.#leave(worker);
+  }
+
+  #leave(worker: string): void {
+    this.#present.splice(this.#present.indexOf(worker), 1);
+  }
+}

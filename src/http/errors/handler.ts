@@ -1,0 +1,96 @@
+/** Answers all failed requests with a problem document (RFC 9457). */
+import type { ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import type { FastifyReply, FastifyRequest } from 'fastify';
+import { QueueError } from '../../core/errors.ts';
+import type { App, HttpLogger } from '../app.ts';
+import type { Budgets } from '../overload/budgets.ts';
+import { endWith, lastAnswer } from '../overload/lingering-close.ts';
+import { sendProblem, toQueueError } from './problem.ts';
+
+/** Handles errors of handlers, hooks, parsers and validation, and wrong addresses. Call this before adding routes. */
+export function handleErrors(app: App, log: HttpLogger | null): void {
+  const answerMiss = missesOf(app);
+  app.setNotFoundHandler(answerMiss);
+  app.setErrorHandler((error, request, reply) => {
+    // If the address is wrong, other errors do not matter.
+    if (request.is404) answerMiss(request, reply);
+    else answerError(error, request, reply, log);
+  });
+}
+
+/** Also handles errors before a route is found. */
+export function answerError(
+  error: unknown,
+  request: FastifyRequest,
+  reply: FastifyReply,
+  log: HttpLogger | null,
+): void {
+  const known = toQueueError(error);
+  // The text of an unexpected error goes only to the log. It could reveal internals.
+  if (known.code === 'internal') {
+    log?.error({ err: error, method: request.method, route: request.routeOptions.url }, 'failed to answer a request');
+  }
+  sendProblem(reply, known);
+}
+
+/** Answers for wrong addresses, and for wrong methods. */
+function missesOf(app: App): (request: FastifyRequest, reply: FastifyReply) => void {
+  const routes: { readonly pattern: RegExp; readonly methods: Set<string> }[] = [];
+  const byUrl = new Map<string, Set<string>>();
+  app.addHook('onRoute', ({ url, method }) => {
+    let methods = byUrl.get(url);
+    if (!methods) {
+      methods = new Set();
+      byUrl.set(url, methods);
+      routes.push({ pattern: patternOf(url), methods });
+    }
+    for (const name of Array.isArray(method) ? method : [method]) methods.add(name);
+  });
+  return (request, reply) => {
+    const path = request.raw.url!.split('?', 1)[0]!;
+    const methods = new Set<string>();
+    for (const route of routes) if (route.pattern.test(path)) for (const name of route.methods) methods.add(name);
+    if (methods.size === 0) {
+      sendProblem(reply, new QueueError('not-found', 'There is nothing at this address; /docs lists all calls'));
+      return;
+    }
+    const allow = [...methods].sort().join(', ');
+    reply.header('allow', allow);
+    sendProblem(
+      reply,
+      new QueueError('method-not-allowed', `This address does not support ${request.method}; it supports ${allow}`),
+    );
+  };
+}
+
+const patternOf = (url: string): RegExp =>
+  new RegExp(
+    `^${url
+      .split('/')
+      .map((part) =>
+        part.startsWith(':') ? '[^/]+' : part === '*' ? '.*' : part.replace(/[.+?^$()[\]{}|\\]/g, '\\$&'),
+      )
+      .join('/')}$`,
+  );
+
+const NO_REQUEST = lastAnswer(new QueueError('invalid-input', 'The server cannot read this as an HTTP/1.1 request'));
+const TOO_LARGE_HEADERS = lastAnswer(new QueueError('headers-too-large'));
+const LATE = lastAnswer(new QueueError('request-timeout'));
+
+/** Answers requests that Node's parser refuses, or that do not arrive in time. Fastify does not know of them yet. */
+export function answersClientErrors(budgets: Budgets | null): (error: NodeJS.ErrnoException, socket: Socket) => void {
+  return (error, socket) => {
+    const isLate = error.code === 'ERR_HTTP_REQUEST_TIMEOUT';
+    const isOverflow = error.code === 'HPE_HEADER_OVERFLOW';
+    if (isLate) budgets?.countRefusal('slow-request');
+    if (isOverflow) budgets?.countRefusal('headers');
+    // An earlier request on this connection may still wait for its answer, and would seem to get this one.
+    const answering = (socket as Socket & { readonly _httpMessage?: ServerResponse | null })._httpMessage;
+    const isItself = isLate && answering?.headersSent === false && !answering.req.complete;
+    const isLost = error.code === 'ECONNRESET' || /^ERR_(?:SSL|TLS)_/.test(error.code ?? '');
+    if (isLost || socket.destroyed || !socket.writable || (answering && !isItself)) {
+      socket.destroy();
+    } else endWith(socket, isOverflow ? TOO_LARGE_HEADERS : isLate ? LATE : NO_REQUEST);
+  };
+}

@@ -1,0 +1,75 @@
+import type { FastifyReply } from 'fastify';
+import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../../core/errors.ts';
+import { isErrorCode, RETRY_AFTER_S, STATUS_OF } from './status-codes.ts';
+
+/** An RFC 9457 problem document. */
+export interface ProblemDocument {
+  readonly type: string;
+  readonly title: string;
+  readonly status: number;
+  readonly code: ErrorCode;
+  readonly detail: string;
+  readonly errors?: readonly InputIssue[];
+}
+
+/** Why one task was refused, if all tasks of a call were. */
+export interface TaskIssue extends InputIssue {
+  readonly code: string;
+}
+
+export const PROBLEM_TYPE = 'application/problem+json';
+
+/** Where the code is explained, relative to the address of the server (RFC 9457, section 3.1.1). */
+export const typeOf = (code: ErrorCode): string => `/docs/errors#${code}`;
+
+export function problemOf(error: QueueError): ProblemDocument {
+  const { code, detail, issues } = error;
+  const problem = { type: typeOf(code), title: ERROR_CODES[code], status: STATUS_OF[code], code, detail };
+  return issues.length === 0 ? problem : { ...problem, errors: issues };
+}
+
+/** The headers of an error answer. */
+export function problemHeaders(code: ErrorCode): Record<string, string> {
+  const headers: Record<string, string> = { 'content-type': PROBLEM_TYPE };
+  if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer realm="ebbmark"';
+  const retryAfter = RETRY_AFTER_S[code];
+  if (retryAfter !== undefined) headers['retry-after'] = String(retryAfter);
+  if (code === 'shutting-down' || code === 'request-timeout') headers.connection = 'close';
+  return headers;
+}
+
+export function sendProblem(reply: FastifyReply, error: QueueError): FastifyReply {
+  const problem = problemOf(error);
+  // Fastify would close the connection after a body that it could not read, and the answer could get lost. The rest of the body
+  // is read and dropped instead (see last-words.ts).
+  if (reply.hasHeader('connection')) reply.removeHeader('connection');
+  // As bytes: Fastify adds a charset to strings, which this content type does not have.
+  const bytes = Buffer.from(JSON.stringify(problem));
+  return reply.code(problem.status).headers(problemHeaders(error.code)).send(bytes);
+}
+
+/** Our codes for those of Fastify and Node. */
+const OURS: Readonly<Record<string, readonly [ErrorCode, string?]>> = {
+  FST_ERR_BAD_URL: [
+    'invalid-input',
+    'The path is not valid percent-encoded UTF-8; for example: "caf%C3%A9" for "café", "%25" for "%"',
+  ],
+  FST_ERR_MAX_PARAM_LENGTH: ['invalid-input', 'A part of the path is too long to be a name or an id'],
+  FST_ERR_CTP_BODY_TOO_LARGE: ['body-too-large'],
+  FST_ERR_CTP_INVALID_MEDIA_TYPE: [
+    'unsupported-media-type',
+    'The server reads only JSON; for example: Content-Type: application/json',
+  ],
+};
+
+/** Converts any error to a QueueError. An unexpected one becomes `internal`, without details. The caller must log it. */
+export function toQueueError(error: unknown): QueueError {
+  if (error instanceof QueueError && isErrorCode(error.code)) return error;
+  const { code, statusCode, message } = (error ?? {}) as { code?: unknown; statusCode?: unknown; message?: unknown };
+  const ours = typeof code === 'string' ? OURS[code] : undefined;
+  if (ours) return new QueueError(ours[0], ours[1], [], error);
+  if (typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
+    return new QueueError('invalid-input', String(message), [], error);
+  }
+  return new QueueError('internal', undefined, [], error);
+}

@@ -1,0 +1,47 @@
+import type { Queue, ServerInfo } from '../../api/queue.ts';
+
+/** A server that was stopped or has died. */
+export interface GoneServer {
+  readonly address: string;
+  /** When this server last listed it, in milliseconds since 1970. */
+  readonly lastSeenAt: number;
+}
+
+/** As long as the history reaches. */
+const KEPT_MS = 3 * 86_400_000;
+const MOST_KEPT = 100;
+
+/** Lists the servers, and remembers each server that is gone until a new server replaces it. */
+export class Roster {
+  readonly #queue: Pick<Queue, 'servers'>;
+  #last = { at: 0, addresses: new Set<string>() };
+  #gone: readonly GoneServer[] = [];
+
+  constructor(queue: Pick<Queue, 'servers'>) {
+    this.#queue = queue;
+  }
+
+  /** The latest comes first. */
+  get gone(): readonly GoneServer[] {
+    return this.#gone.filter(({ lastSeenAt }) => Date.now() - lastSeenAt < KEPT_MS);
+  }
+
+  async servers(): Promise<readonly ServerInfo[]> {
+    const servers = await this.#queue.servers();
+    const addresses = new Set(servers.flatMap(({ address }) => address ?? []));
+    // A server that has lost its store lists no address, and knows nothing about its peers.
+    if (addresses.size > 0) this.#note(addresses);
+    return servers;
+  }
+
+  #note(addresses: Set<string>): void {
+    const known = [
+      ...[...this.#last.addresses].map((address) => ({ address, lastSeenAt: this.#last.at })),
+      ...this.gone,
+    ];
+    // A replacement often has another address, so each unknown server replaces the latest loss.
+    const newcomers = [...addresses].filter((address) => known.every((one) => one.address !== address)).length;
+    this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MOST_KEPT);
+    this.#last = { at: Date.now(), addresses };
+  }
+}

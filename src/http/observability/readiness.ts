@@ -1,0 +1,51 @@
+import { systemTimers, within } from '../../api/environment.ts';
+import type { QueueLogger } from '../../api/logger.ts';
+import type { Queue, Readiness } from '../../api/queue.ts';
+
+/** A queue that does not answer within this time is not ready. */
+const ANSWER_MS = 2_000;
+/** How often the server checks by itself, so that the log tells of a change even if no probe asks. */
+const EVERY_MS = 5_000;
+
+/** Tells whether the server can serve, within a time limit, and logs each change once. */
+export class ReadinessCheck {
+  readonly #queue: Pick<Queue, 'readiness'>;
+  readonly #log: QueueLogger | null;
+  readonly #timer = setInterval(() => void this.check(), EVERY_MS).unref();
+  #asking: Promise<Readiness> | null = null;
+  /** The reasons that the log has last, without their numbers: a count or a time in a reason is no change. */
+  #logged = '';
+  #isStopped = false;
+
+  constructor(queue: Pick<Queue, 'readiness'>, log: QueueLogger | null) {
+    this.#queue = queue;
+    this.#log = log;
+  }
+
+  /** Never rejects. Checks at the same time share one question to the queue. */
+  check(): Promise<Readiness> {
+    if (this.#isStopped) return Promise.resolve(notReady('the server is shutting down'));
+    this.#asking ??= this.#ask();
+    return this.#asking;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearInterval(this.#timer);
+  }
+
+  async #ask(): Promise<Readiness> {
+    const late = notReady(`the store did not answer within ${ANSWER_MS} ms`);
+    const asked = this.#queue.readiness().catch((error: unknown) => notReady(`the check failed: ${error}`));
+    const now = await within(systemTimers, ANSWER_MS, asked, late);
+    this.#asking = null;
+    const reasons = now.ready ? '' : `${now.reasons}.`.replace(/\d+/g, '');
+    if (reasons === this.#logged || this.#isStopped) return now;
+    this.#logged = reasons;
+    if (now.ready) this.#log?.info({}, 'ready again');
+    else this.#log?.warn({ reasons: now.reasons }, 'not ready');
+    return now;
+  }
+}
+
+const notReady = (reason: string): Readiness => ({ ready: false, reasons: [reason] });

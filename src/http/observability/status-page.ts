@@ -1,0 +1,176 @@
+import type { BusyTopic, Queue, QueueStatus } from '../../api/queue.ts';
+import { QueueError } from '../../core/errors.ts';
+import { columns, count, duration, safeText, size } from '../../core/text.ts';
+import type { BudgetUsage } from '../overload/budgets.ts';
+import { VERSION } from '../version.ts';
+
+/** The content of the status page. */
+export interface Status {
+  readonly version: string;
+  readonly uptimeMs: number;
+  readonly queue: QueueStatus;
+  /** The busiest topics. */
+  readonly topics: readonly BusyTopic[];
+  /** Absent in a process that serves no requests. */
+  readonly budgets?: BudgetUsage;
+  /** Log lines that were dropped. Absent if they are not counted. */
+  readonly logLinesDropped?: number;
+}
+
+/** The parts of a status that come from the server. */
+export type ServerStatus = Pick<Status, 'budgets' | 'logLinesDropped'>;
+
+/** Reads the status of a queue. This looks at all topics, so cache the result. */
+export async function readStatus(queue: Pick<Queue, 'status' | 'busiest'>, server: ServerStatus = {}): Promise<Status> {
+  const topics = await busiestOf(queue);
+  const status = queue.status();
+  return { version: VERSION, uptimeMs: Math.max(0, Date.now() - status.startedAt), queue: status, topics, ...server };
+}
+
+/** Returns nothing if the store cannot be reached: people need the page then, too. */
+async function busiestOf(queue: Pick<Queue, 'busiest'>): Promise<readonly BusyTopic[]> {
+  try {
+    return await queue.busiest();
+  } catch (error) {
+    if (error instanceof QueueError && (error.code === 'store-unavailable' || error.code === 'shutting-down'))
+      return [];
+    throw error;
+  }
+}
+
+/** The status as plain text for people. */
+export function statusText(status: Status): string {
+  const { version, uptimeMs, queue, topics } = status;
+  const now = columns(
+    ['now', '', 'since the start', ''],
+    [
+      ['ready', queue.ready, 'published', queue.enqueued],
+      ['delayed', queue.delayed, 'deduplicated', queue.deduplicated],
+      ['leased', queue.leased, 'delivered', queue.delivered],
+      ['dead', queue.dead, 'redelivered', queue.redelivered],
+      ['waiting calls', queue.waiting, 'succeeded', queue.succeeded],
+      ['active topics', queue.activeTopics, 'failed', queue.failed],
+      ['shards held', `${queue.shards.held} of ${queue.shards.of}`, 'dead-lettered', queue.deadLettered],
+      ['servers', queue.servers, 'expired', queue.expired],
+      [
+        'oldest ready',
+        queue.oldestReadyMs === null ? '–' : duration(queue.oldestReadyMs),
+        'refused, no room',
+        queue.refused,
+      ],
+      ['', '', 'fired by schedules', queue.firings],
+    ],
+  );
+  const busiest = columns(
+    ['topic', 'queued', 'bytes', 'in flight', 'subscribers', 'idle', 'dead', ''],
+    topics.map(({ topic, counts, waitingBytes, subscribers, idle, paused }) => [
+      safeText(topic),
+      counts.ready + counts.delayed,
+      waitingBytes,
+      counts.leased,
+      subscribers,
+      idle,
+      counts.dead,
+      paused ? 'paused' : '',
+    ]),
+  );
+  const server = serverText(status);
+  const space = queue.space === null ? '' : ` (${size(queue.space.bytes)}, of it ${size(queue.space.freeBytes)} free)`;
+  return [
+    `Ebbmark ${version}, up ${duration(uptimeMs)}, store ${safeText(queue.store)}${space}`,
+    ...(server === '' ? [] : [server]),
+    now,
+    topics.length === 0 ? 'No topic is active.\n' : `${busiest}\n`,
+  ].join('\n\n');
+}
+
+function serverText({ budgets, logLinesDropped }: Status): string {
+  const facts: (readonly [string, string])[] = [];
+  if (budgets !== undefined) {
+    const { connections, tasks, memory, refused } = budgets;
+    const bytes = (some: number): string => `${size(some)} (${count(some)})`;
+    facts.push(
+      ['connections', `${count(connections.now)} of ${count(connections.limit)}`],
+      ['tasks', `${count(tasks.now)} of ${count(tasks.limit)}`],
+      ['memory, input', `${bytes(memory.input.now)} of ${bytes(memory.input.limit)}`],
+      ['memory, rest', `${bytes(memory.rest.now)} of ${bytes(memory.rest.limit)}`],
+    );
+    const reasons = Object.entries(refused)
+      .filter(([, times]) => times > 0)
+      .map(([reason, times]) => `${reason} ${count(times)}`);
+    const all = Object.values(refused).reduce((sum, times) => sum + times, 0);
+    facts.push(['requests refused', reasons.length === 0 ? '0' : `${count(all)} (${reasons.join(', ')})`]);
+  }
+  if (logLinesDropped !== undefined) facts.push(['log lines dropped', count(logLinesDropped)]);
+  return facts.map(([name, value]) => `${name.padEnd(17)}  ${value}`).join('\n');
+}
+
+/** How long a status is cached. */
+const CACHE_MS = 1_000;
+const AT_ONCE = 8;
+const ANSWER_WITHIN_MS = 2_000;
+
+/** Answers requests for the status: a few at once, within a time limit, and from a cache. */
+export class StatusDesk {
+  readonly #read: () => Promise<Status>;
+  #asking = 0;
+  #last: Promise<Status> | null = null;
+  #readAt = Number.NEGATIVE_INFINITY;
+
+  constructor(read: () => Promise<Status>) {
+    this.#read = read;
+  }
+
+  /**
+   * Admits a request.
+   * @returns call this once the answer is sent, or the client is gone
+   * @throws QueueError `busy`
+   */
+  enter(): () => void {
+    if (this.#asking >= AT_ONCE)
+      throw new QueueError(
+        'busy',
+        `The server answers at most ${AT_ONCE} requests for the status at once; try again in a moment`,
+      );
+    this.#asking++;
+    let left = false;
+    return () => {
+      if (!left) this.#asking--;
+      left = true;
+    };
+  }
+
+  /** @throws QueueError `busy` if it takes too long */
+  read(): Promise<Status> {
+    return new Promise((resolve, reject) => {
+      const late = new QueueError(
+        'busy',
+        `The server could not read its status within ${ANSWER_WITHIN_MS} ms; try again in a moment`,
+      );
+      const timer = setTimeout(() => reject(late), ANSWER_WITHIN_MS);
+      this.#cached()
+        .then(resolve, reject)
+        .finally(() => clearTimeout(timer));
+    });
+  }
+
+  /** Reads at most once in `CACHE_MS`, and never twice at the same time. */
+  #cached(): Promise<Status> {
+    const now = performance.now();
+    if (this.#last === null || now - this.#readAt >= CACHE_MS) {
+      const reading = this.#read();
+      this.#last = reading;
+      this.#readAt = Number.POSITIVE_INFINITY;
+      reading.then(
+        () => {
+          this.#readAt = now;
+        },
+        // Failures are not cached.
+        () => {
+          this.#last = null;
+        },
+      );
+    }
+    return this.#last;
+  }
+}

@@ -1,0 +1,39 @@
+import { context, propagation, type Span, SpanKind, trace } from '@opentelemetry/api';
+import type { FastifyRequest } from 'fastify';
+import { setError, tracer } from '../../telemetry/spans.ts';
+import type { App } from '../app.ts';
+
+/**
+ * Makes an OpenTelemetry span for each call under /v1/, in the trace of the request's headers. If an instrumentation of Node's
+ * http module has already made a span, this makes none. Call this before adding routes.
+ */
+export function traceRequests(app: App): void {
+  const spans = new WeakMap<FastifyRequest, Span>();
+  app.addHook('onRequest', (request, _reply, done) => {
+    const by = tracer();
+    const { url: route } = request.routeOptions;
+    const isTold = by === null || trace.getSpan(context.active()) !== undefined;
+    if (!isTold && route?.startsWith('/v1/')) {
+      const parent = propagation.extract(context.active(), request.headers);
+      const attributes = { 'http.request.method': request.method, 'http.route': route };
+      spans.set(request, by.startSpan(`${request.method} ${route}`, { kind: SpanKind.SERVER, attributes }, parent));
+    }
+    done();
+  });
+  // Not earlier: after the body is read, the code runs in the context of the connection.
+  app.addHook('preHandler', (request, _reply, done) => {
+    const span = spans.get(request);
+    if (span === undefined) done();
+    else context.with(trace.setSpan(context.active(), span), done);
+  });
+  app.addHook('onResponse', (request, reply, done) => {
+    const span = spans.get(request);
+    if (span !== undefined) {
+      span.setAttribute('http.response.status_code', reply.statusCode);
+      // A mistake of the caller is not an error of the server.
+      if (reply.statusCode >= 500) setError(span, String(reply.statusCode));
+      span.end();
+    }
+    done();
+  });
+}

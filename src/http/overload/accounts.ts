@@ -1,0 +1,87 @@
+/**
+ * An account records how much of each budget one API key holds. A key may hold only its share of the room that other keys
+ * leave. So a key never fills a budget, and the next key always finds room (Q10).
+ */
+import type { ApiKey } from '../../core/api-key.ts';
+import { KEY_SHARE } from '../../core/bounds.ts';
+
+/** Each budget, with its name in errors. */
+export const BUDGET_NAMES = {
+  connections: 'connections (EBBMARK_MAX_CONNECTIONS)',
+  input: 'memory for new tasks (EBBMARK_MAX_MEMORY_BYTES)',
+  rest: 'memory for results and other requests (EBBMARK_MAX_MEMORY_BYTES)',
+  enqueued: 'tasks that are being enqueued (EBBMARK_MAX_TASKS)',
+  tasks: 'tasks in progress (EBBMARK_MAX_TASKS)',
+  absences: 'timers of disconnected workers',
+} as const;
+export type Holding = keyof typeof BUDGET_NAMES;
+
+type Amounts = Record<Holding, number>;
+const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
+
+export class Account {
+  /** Null: the account of all callers without a key. */
+  readonly key: ApiKey | null;
+  /** The part of the free room that the key may hold, from 0 to 1. */
+  readonly share: number;
+  /** Whether the server has noticed that the key is revoked or expired. */
+  hasEnded = false;
+  readonly #own = noAmounts();
+  readonly #all: Amounts;
+
+  /** @param all the sums of all accounts */
+  constructor(key: ApiKey | null, share: number, all: Amounts) {
+    this.key = key;
+    this.share = share;
+    this.#all = all;
+  }
+
+  holds(what: Holding): number {
+    return this.#own[what];
+  }
+
+  /** How much more the key may take of a budget with this limit. Negative: it holds more than its share. */
+  room(what: Holding, limit: number): number {
+    if (this.share === 1) return Number.POSITIVE_INFINITY;
+    const others = this.#all[what] - this.#own[what];
+    return Math.ceil((limit - others) * this.share) - this.#own[what];
+  }
+
+  /** @param amount negative to release */
+  add(what: Holding, amount: number): void {
+    this.#own[what] += amount;
+    this.#all[what] += amount;
+  }
+}
+
+export class Accounts {
+  /** On a server that requires no keys, this account has all callers, and may fill each budget. */
+  readonly anonymous: Account;
+  readonly #all = noAmounts();
+  /** Other servers. They have checked the shares of their own callers. */
+  readonly peers = new Account(null, 1, this.#all);
+  /** By the id of the key. A store has a limited number of keys, and `close` removes ended ones. */
+  readonly #byKey = new Map<string, Account>();
+
+  constructor(requiresKeys: boolean) {
+    this.anonymous = new Account(null, requiresKeys ? KEY_SHARE.confined : 1, this.#all);
+  }
+
+  of(key: ApiKey): Account {
+    let account = this.#byKey.get(key.id);
+    if (account === undefined) {
+      account = new Account(key, key.prefixes === null ? KEY_SHARE.allTopics : KEY_SHARE.confined, this.#all);
+      this.#byKey.set(key.id, account);
+    }
+    return account;
+  }
+
+  /** The accounts of all keys that have called. */
+  list(): readonly Account[] {
+    return [...this.#byKey.values()];
+  }
+
+  close({ key }: Account): void {
+    this.#byKey.delete(key!.id);
+  }
+}

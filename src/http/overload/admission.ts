@@ -1,0 +1,152 @@
+/** Admits requests within the budgets, before their bodies are read. */
+import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
+import type { FastifyReply, FastifyRequest } from 'fastify';
+import { QueueError } from '../../core/errors.ts';
+import type { App, Surroundings } from '../app.ts';
+import { problemHeaders, problemOf } from '../errors/problem.ts';
+import type { Budgets } from './budgets.ts';
+import { dropRest } from './lingering-close.ts';
+import { Admission, type Budget } from './route-budgets.ts';
+
+/** Honest clients send far fewer. Node silently drops headers above 2,000. */
+const MAX_HEADERS = 100;
+/** Unanswered requests on one connection. Node goes on reading while the first one waits. */
+const MAX_PIPELINED = 64;
+/** A peer writes an admitted body anew, and it may grow: `1e20` becomes 21 digits. */
+const PEER_GROWTH = 5;
+/** While this many requests on all connections wait behind others, a connection may have only a few. Each takes memory. */
+const CROWDED = { all: 1_024, each: 4 };
+
+/** Closes connections with too many unanswered requests. Call this before adding other hooks: their refusals count as well. */
+export function limitPipelining(app: App, { budgets, waits }: Surroundings): void {
+  const unanswered = new WeakMap<Socket, number>();
+  let behindOthers = 0;
+
+  app.addHook('onRequest', ({ raw }, reply, done) => {
+    const pending = (unanswered.get(raw.socket) ?? 0) + 1;
+    const isOver = pending > (behindOthers < CROWDED.all ? MAX_PIPELINED : CROWDED.each);
+    if (isOver && !raw.socket.destroyed) budgets.countRefusal('pipelining');
+    // An answer would have to wait for the others, and use memory until then.
+    if (isOver) raw.socket.destroy();
+    unanswered.set(raw.socket, pending);
+    behindOthers += Number(pending > 1);
+    waits.whenOver(reply.raw, () => {
+      unanswered.set(raw.socket, unanswered.get(raw.socket)! - 1);
+      behindOthers -= Number(pending > 1);
+    });
+    // Node also hands over the requests that it had read before the connection closed.
+    if (raw.socket.destroyed || raw.socket.writableEnded) ignore(reply);
+    done();
+  });
+}
+
+/** Ends a request whose connection takes no further answer. */
+function ignore(reply: FastifyReply): void {
+  reply.hijack();
+  reply.request.raw.resume();
+}
+
+/**
+ * Adds the hooks that admit requests. Call this after adding access control, and before adding routes.
+ * @param maxBodyBytes the largest body of one request
+ */
+export function admitRequests(app: App, surroundings: Surroundings, maxBodyBytes: number): void {
+  const { budgets, waits, answers, connections } = surroundings;
+  app.decorateRequest('admission');
+  app.addHook('onRoute', (route) => {
+    const { handler } = route;
+    route.handler = function (request, reply) {
+      return request.admission.work(() => handler.call(this, request, reply));
+    };
+  });
+
+  app.addHook('onRequest', (request, reply, done) => {
+    const { raw, caller, denial } = request;
+    const { budget, access } = request.routeOptions.config;
+    const isProbe = budget === 'service' && access === 'open';
+    if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
+    // The route for peers checks their secret later, and admits their connections then.
+    if (access !== 'servers' && !connections.admit(raw.socket, isProbe ? 'probe' : caller.account)) {
+      ignore(reply);
+      done();
+      return;
+    }
+    const account = access === 'servers' ? budgets.accounts.peers : caller.account;
+    const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
+    const admission = new Admission(surroundings, account, budget, reply.raw, bodyBytes);
+    request.admission = admission;
+    const goOn = (): void => {
+      try {
+        if (denial !== null) throw denial;
+        // The error handler explains the wrong address. A body takes no room here: no key was checked, and a caller without one
+        // could use up the memory budget by announcing large bodies.
+        if (request.is404) throw new QueueError('not-found');
+        admit(raw, admission, budgets, budget);
+      } catch (error) {
+        done(error as Error);
+        return;
+      }
+      done();
+    };
+    if (access === 'servers') done();
+    else admission.inTurn(goOn, done);
+  });
+
+  app.addHook('preParsing', ({ raw, admission, routeOptions: { config } }, reply, _payload, done) => {
+    if (config.access === 'servers') {
+      if (connections.admit(raw.socket, 'peer')) admit(raw, admission, budgets, config.budget);
+      else ignore(reply);
+    }
+    done();
+  });
+
+  app.addHook('onSend', (request, reply, payload: unknown, done) => {
+    const { raw, admission } = request;
+    if (!raw.complete) dropRest(raw, reply.raw);
+    const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
+    // A stream takes no room, but it takes time according to its length.
+    const bytes = isWhole ? Buffer.byteLength(payload) : 0;
+    answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
+    waits.whenOver(reply.raw, () => answers.ended(reply.raw));
+    // A request that failed early has no admission.
+    const error = admission?.answers(bytes, isRefusable(request, reply)) ?? null;
+    if (error === null) {
+      done();
+      return;
+    }
+    waits.lose(reply.raw);
+    const problem = problemOf(error);
+    const refusal = Buffer.from(JSON.stringify(problem));
+    admission.answers(refusal.length, false);
+    reply.code(problem.status).headers(problemHeaders(problem.code));
+    done(null, refusal);
+  });
+}
+
+/** Whether an answer can be refused without harm: the client can ask again, and leased tasks are released. */
+const isRefusable = ({ method, routeOptions }: FastifyRequest, { statusCode }: FastifyReply): boolean => {
+  const { budget } = routeOptions.config;
+  return statusCode < 300 && (budget === 'lease' || (method === 'GET' && budget !== 'service'));
+};
+
+/** @throws QueueError if the request is refused */
+function admit(
+  { method, rawHeaders, headers }: IncomingMessage,
+  admission: Admission,
+  budgets: Budgets,
+  budget: Budget | undefined,
+): void {
+  if (rawHeaders.length > 2 * MAX_HEADERS) {
+    budgets.countRefusal('headers');
+    throw new QueueError(
+      'headers-too-large',
+      `The request has ${rawHeaders.length / 2} headers; at most ${MAX_HEADERS} are allowed`,
+    );
+  }
+  if (budget === 'lease') budgets.refuseWhenFull();
+  // At least one. The exact number is known once the body is read.
+  if (budget === 'enqueue') admission.enqueues(1);
+  // The server reads no body of these, so a caller cannot take room by announcing one.
+  if (method !== 'GET' && method !== 'HEAD') admission.hasBody(Number(headers['content-length'] ?? 0));
+}

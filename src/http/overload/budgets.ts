@@ -1,0 +1,372 @@
+/**
+ * Limits how much the server works on at once. It refuses requests over a limit early, before they cost anything, so that the
+ * accepted ones go on undisturbed. It counts refusals by reason.
+ *
+ * New work always leaves room for finishing old work:
+ *
+ * - Published payloads use at most three quarters of the memory.
+ * - Answers use at most three quarters of the rest. Otherwise settlements would wait for clients that do not read.
+ * - Enqueues use at most a quarter of the tasks, and almost none while leases find too little room. Otherwise, under overload,
+ *   accepted tasks would pile up faster than workers can lease them.
+ */
+import { totalmem } from 'node:os';
+import { getHeapStatistics } from 'node:v8';
+import { QueueError } from '../../core/errors.ts';
+import { type Account, Accounts, BUDGET_NAMES, type Holding } from './accounts.ts';
+
+/**
+ * - `connections`  too many connections;
+ * - `pipelining`   too many unanswered requests on one connection;
+ * - `tasks`        too many tasks in progress;
+ * - `input`        no memory left for published payloads;
+ * - `rest`         no memory left for answers and other requests;
+ * - `key-share`    an API key holds its share of a budget;
+ * - `key-time`     an API key has used its share of the server's time;
+ * - `too-large`    a request that can never fit;
+ * - `headers`      too many or too large headers;
+ * - `slow-request` a request that did not arrive in time;
+ * - `slow-reader`  an answer that the client did not receive in time.
+ */
+export const REFUSAL_REASONS = [
+  'connections',
+  'pipelining',
+  'tasks',
+  'input',
+  'rest',
+  'key-share',
+  'key-time',
+  'too-large',
+  'headers',
+  'slow-request',
+  'slow-reader',
+] as const;
+export type RefusalReason = (typeof REFUSAL_REASONS)[number];
+
+/** The log line for each reason. */
+export const REFUSALS: Readonly<Record<RefusalReason, string>> = {
+  connections: 'closed a connection: the server has reached its limit of connections (EBBMARK_MAX_CONNECTIONS)',
+  pipelining: 'closed a connection: the client sent too many requests without waiting for answers',
+  tasks: 'refused a call: too many tasks are in progress (EBBMARK_MAX_TASKS)',
+  input: 'refused a call: the memory for new tasks is in use (EBBMARK_MAX_MEMORY_BYTES)',
+  rest: 'refused a call: the memory for results and other requests is in use (EBBMARK_MAX_MEMORY_BYTES)',
+  'key-share': 'refused a call: its API key holds its share of connections, memory or tasks',
+  'key-time': "refused a call: its API key has used its share of the server's time",
+  'too-large': 'refused a call: it has too many bytes, or too many tasks',
+  headers: 'refused a call: its headers are too large',
+  'slow-request': 'closed a connection: the request did not arrive in time',
+  'slow-reader': 'closed a connection: the client did not receive the answer in time',
+};
+
+export interface Usage {
+  readonly now: number;
+  readonly limit: number;
+}
+
+/** How much the server works on now, and its limits. */
+export interface BudgetUsage {
+  readonly connections: Usage;
+  readonly tasks: Usage;
+  /** Bytes. */
+  readonly memory: { readonly input: Usage; readonly rest: Usage };
+  /** Since the start. */
+  readonly refused: Readonly<Record<RefusalReason, number>>;
+}
+
+export interface BudgetLimits {
+  /** Bytes of requests and answers in progress. */
+  readonly memoryBytes: number;
+  /** Tasks being enqueued, leased tasks, and waits for results. */
+  readonly tasks: number;
+  readonly connections: number;
+}
+
+const GIB = 1024 ** 3;
+const DEFAULTS: BudgetLimits = { memoryBytes: 4 * GIB, tasks: 100_000, connections: 1_024 };
+
+/** Half of the memory of the machine, or of the container if that has less, in bytes. */
+export function halfOfMemory(machineBytes = totalmem(), containerBytes = process.constrainedMemory()): number {
+  // Without a container this is 0, or larger than any machine.
+  return Math.floor(Math.min(machineBytes, containerBytes || machineBytes) / 2);
+}
+
+/** Parsed bodies and answers lie in the heap, and the engine needs the rest of it. */
+const mostMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
+
+/** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */
+export const limitsFrom = (given: Partial<BudgetLimits>, mostBytes = mostMemory()): BudgetLimits => ({
+  tasks: given.tasks ?? DEFAULTS.tasks,
+  connections: given.connections ?? DEFAULTS.connections,
+  memoryBytes: Math.min(given.memoryBytes ?? DEFAULTS.memoryBytes, mostBytes),
+});
+
+const INPUT_OF_MEMORY = 3 / 4;
+const ANSWERS_OF_REST = 3 / 4;
+const ENQUEUES_OF_TASKS = 1 / 4;
+/** Enqueues can always have this many tasks, also if the limit is low or leases find too little room. */
+const ENQUEUES_AT_LEAST = 16;
+
+/** After this time, a worker that was refused may have stopped. */
+const SHORT_MS = 1_000;
+/** While several lease calls run, each gets one of this many parts of the room. */
+const PARTS = 8;
+
+/** How many bytes of the memory are for published payloads. */
+export const inputShareOf = (memoryBytes: number): number => Math.floor(memoryBytes * INPUT_OF_MEMORY);
+
+/** A part of the memory. */
+export class Share {
+  readonly reason: 'input' | 'rest';
+  readonly limit: number;
+  #now = 0;
+
+  constructor(reason: Share['reason'], limit: number) {
+    this.reason = reason;
+    this.limit = limit;
+  }
+
+  get now(): number {
+    return this.#now;
+  }
+
+  /** @returns whether there was room */
+  take(bytes: number, limit = this.limit): boolean {
+    if (this.#now + bytes > limit) return false;
+    this.#now += bytes;
+    return true;
+  }
+
+  /** Takes bytes even if there is no room. */
+  add(bytes: number): void {
+    this.#now += bytes;
+  }
+
+  giveBack(bytes: number): void {
+    this.#now -= bytes;
+  }
+}
+
+export class Budgets {
+  readonly limits: BudgetLimits;
+  readonly accounts: Accounts;
+  /** Memory for published payloads. */
+  readonly input: Share;
+  /** Memory for other requests, and for answers. */
+  readonly rest: Share;
+  readonly #leasesHeld: () => number;
+  readonly #tell: (reason: RefusalReason) => void;
+  readonly #refused = Object.fromEntries(REFUSAL_REASONS.map((reason) => [reason, 0])) as Record<RefusalReason, number>;
+  #connections = 0;
+  #enqueued = 0;
+  #awaited = 0;
+  /** Tasks that running lease calls may still get. */
+  #reserved = 0;
+  /** Leased tasks that are being released. */
+  #returning = 0;
+  /** When the last lease call found too little room. */
+  #shortAt = Number.NEGATIVE_INFINITY;
+
+  /**
+   * @param leasesHeld tells how many tasks are leased; every enqueue and lease calls it
+   * @param refused called for each refusal
+   */
+  constructor(
+    limits: BudgetLimits,
+    leasesHeld: () => number,
+    refused: (reason: RefusalReason) => void = () => {},
+    accounts = new Accounts(false),
+  ) {
+    this.accounts = accounts;
+    this.#tell = refused;
+    const inputBytes = inputShareOf(limits.memoryBytes);
+    this.limits = limits;
+    this.input = new Share('input', inputBytes);
+    this.rest = new Share('rest', limits.memoryBytes - inputBytes);
+    this.#leasesHeld = leasesHeld;
+  }
+
+  usage(): BudgetUsage {
+    const of = ({ now, limit }: Share): Usage => ({ now, limit });
+    return {
+      connections: { now: this.#connections, limit: this.limits.connections },
+      tasks: { now: this.#tasks, limit: this.limits.tasks },
+      memory: { input: of(this.input), rest: of(this.rest) },
+      refused: { ...this.#refused },
+    };
+  }
+
+  countRefusal(reason: RefusalReason): void {
+    this.#refused[reason]++;
+    this.#tell(reason);
+  }
+
+  /** Counts the refusal of a key that holds its share of a budget. */
+  overShare(what: Holding): QueueError {
+    this.countRefusal('key-share');
+    return new QueueError('busy', `This key holds its share of the ${BUDGET_NAMES[what]}; try again in a moment`);
+  }
+
+  /**
+   * Whether a key may take more of a budget. Its only request may exceed its share; otherwise a large one would never fit.
+   * @param own how much the request holds already
+   */
+  fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
+    const limit = what === 'tasks' ? this.#unleased : what === 'enqueued' ? this.#mostEnqueued : this[what].limit;
+    return (
+      account.holds(what) <= own || amount <= account.room(what, what === 'rest' ? limit * ANSWERS_OF_REST : limit)
+    );
+  }
+
+  // ── connections ───────────────────────────────────────────────────────────────────────────────────────────────
+
+  /** @returns whether there was room for one more */
+  connect(): boolean {
+    if (this.#connections >= this.limits.connections) return false;
+    this.#connections++;
+    return true;
+  }
+
+  disconnect(): void {
+    this.#connections--;
+  }
+
+  // ── memory ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+  /** Takes memory for a request. @throws QueueError `body-too-large` if it can never fit; `busy` */
+  takeBytes(share: Share, bytes: number, known = 0): void {
+    if (known + bytes > share.limit) {
+      throw this.tooLarge(
+        `The request has ${known + bytes} bytes, but the server has only ${share.limit} for requests of this kind (EBBMARK_MAX_MEMORY_BYTES); send fewer tasks in one call`,
+      );
+    }
+    if (share.take(bytes)) return;
+    this.countRefusal(share.reason);
+    const what = share === this.input ? 'new tasks' : 'results and other requests';
+    throw new QueueError('busy', `The memory for ${what} is in use (EBBMARK_MAX_MEMORY_BYTES); try again in a moment`);
+  }
+
+  /**
+   * Takes memory for an answer. An answer always fits if it is the only one; otherwise a large one could never be sent.
+   * @param own bytes that its request has already taken from `rest`
+   * @returns whether there was room
+   */
+  takeAnswer(bytes: number, own: number): boolean {
+    const { rest } = this;
+    if (rest.now <= own) rest.add(bytes);
+    else if (!rest.take(bytes, rest.limit * ANSWERS_OF_REST)) {
+      this.countRefusal('rest');
+      return false;
+    }
+    return true;
+  }
+
+  tooLarge(detail: string): QueueError {
+    this.countRefusal('too-large');
+    return new QueueError('body-too-large', detail);
+  }
+
+  // ── tasks ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+  get #tasks(): number {
+    return this.#enqueued + this.#awaited + this.#reserved + this.#leasesHeld() - this.#returning;
+  }
+
+  /** The tasks that leases leave room for. The engine bounds the leases of each key. */
+  get #unleased(): number {
+    return this.limits.tasks - this.#leasesHeld();
+  }
+
+  get #mostEnqueued(): number {
+    return Math.max(ENQUEUES_AT_LEAST, this.limits.tasks * ENQUEUES_OF_TASKS);
+  }
+
+  /** How many of these tasks a lease call of a key may reserve. Other calls of the key still find room. */
+  shareOfLeases(account: Account, tasks: number): number {
+    const room = Math.max(0, account.room('tasks', this.#unleased));
+    return Math.min(tasks, account.holds('tasks') === 0 ? room : Math.ceil(room / PARTS));
+  }
+
+  /** Takes room for tasks to enqueue. @throws QueueError `busy`; `body-too-large` if they can never fit */
+  enqueue(tasks: number, known = 0): void {
+    const { tasks: limit } = this.limits;
+    if (known + tasks > limit) {
+      throw this.tooLarge(
+        `The call has ${known + tasks} tasks, but the server handles at most ${limit} at once (EBBMARK_MAX_TASKS); send fewer tasks in one call`,
+      );
+    }
+    // A single call can use the whole limit.
+    const isShort = performance.now() - this.#shortAt < SHORT_MS;
+    const most = isShort ? ENQUEUES_AT_LEAST : this.#mostEnqueued;
+    const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
+    if (isCrowded || this.#tasks + tasks > limit) throw this.tooManyTasks();
+    this.#enqueued += tasks;
+  }
+
+  enqueueEnded(tasks: number): void {
+    this.#enqueued -= tasks;
+  }
+
+  /** Takes room for a wait for a result. @throws QueueError `busy` */
+  awaitResult(): void {
+    this.refuseWhenFull();
+    this.#awaited++;
+  }
+
+  awaitEnded(): void {
+    this.#awaited--;
+  }
+
+  /** @throws QueueError `busy` if there is no room for another task */
+  refuseWhenFull(): void {
+    if (this.#tasks >= this.limits.tasks) throw this.tooManyTasks();
+  }
+
+  /** How many of these tasks fit. */
+  roomForLeases(tasks: number): number {
+    return Math.max(0, Math.min(tasks, this.limits.tasks - this.#tasks));
+  }
+
+  /** Reserves room for tasks to lease. @returns how many fit */
+  reserveLeases(tasks: number): number {
+    // Not all of it while other calls lease: most ask for more tasks than there are, and the next call would find no room.
+    const some = this.#reserved === 0 ? tasks : Math.min(tasks, Math.ceil(this.roomForLeases(tasks * PARTS) / PARTS));
+    const room = this.roomForLeases(some);
+    this.#reserved += room;
+    return room;
+  }
+
+  /**
+   * Ends a reservation. The leased tasks count as held from now on.
+   * @param asked how many tasks the call wanted
+   * @param room how many were reserved
+   * @param got how many it leased
+   */
+  reservationEnded(asked: number, room: number, got: number): void {
+    this.#reserved -= room;
+    this.#shortAt = room < asked && got >= room ? performance.now() : Number.NEGATIVE_INFINITY;
+  }
+
+  /** How many of these tasks, which were just leased, are over the limit. */
+  excessOf(tasks: number): number {
+    return Math.max(0, Math.min(tasks, this.#tasks - this.limits.tasks));
+  }
+
+  /** Counts leased tasks as free while they are being released. */
+  async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
+    const held = this.#leasesHeld();
+    const released = release();
+    // The queue may count them as free from the first moment on.
+    const pending = Math.max(0, leases - (held - this.#leasesHeld()));
+    this.#returning += pending;
+    await released.finally(() => {
+      this.#returning -= pending;
+    });
+  }
+
+  tooManyTasks(): QueueError {
+    this.countRefusal('tasks');
+    return new QueueError(
+      'busy',
+      `The server has reached its limit of ${this.limits.tasks} tasks in progress (EBBMARK_MAX_TASKS); try again in a moment`,
+    );
+  }
+}

@@ -1,0 +1,157 @@
+/**
+ * Limits the number of connections. A connection counts for the API key of its latest request.
+ *
+ * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full server.
+ * A guest with a valid key takes the place of the oldest connection without a key. Other guests get `busy`, and are closed.
+ */
+import type { Server } from 'node:http';
+import type { Socket } from 'node:net';
+import { Server as TlsServer } from 'node:tls';
+import { QueueError } from '../../core/errors.ts';
+import { otherEnd } from '../auth/tls.ts';
+import type { Account } from './accounts.ts';
+import type { Budgets } from './budgets.ts';
+import { endWith, lastAnswer } from './lingering-close.ts';
+
+/** Beyond this number of guests, the server closes the oldest. */
+const GUESTS = 256;
+/** The time that a guest has for its request. */
+const GUEST_MS = 1_000;
+
+interface Connection {
+  /** The TCP socket, also beneath TLS. */
+  readonly socket: Socket;
+  account: Account | null;
+  /** Whether the connection is within the limit. */
+  isCounted: boolean;
+  guestTimer?: NodeJS.Timeout;
+}
+
+export class Connections {
+  readonly #budgets: Budgets;
+  readonly #busy: QueueError;
+  readonly #isTls: boolean;
+  readonly #byAddress = new Map<string, Connection>();
+  /** Connections within the limit that have shown no key, the oldest first. */
+  readonly #anonymous = new Set<Connection>();
+  /** The oldest first. */
+  readonly #guests = new Set<Connection>();
+
+  constructor(server: Server, budgets: Budgets) {
+    this.#budgets = budgets;
+    this.#isTls = server instanceof TlsServer;
+    this.#busy = new QueueError(
+      'busy',
+      `The server has reached its limit of ${budgets.limits.connections} connections (EBBMARK_MAX_CONNECTIONS); try again in a moment`,
+    );
+    server.prependListener('connection', (socket: Socket) => this.#accept(socket));
+  }
+
+  /**
+   * Counts the connection of a request for its caller.
+   * @param caller `probe`: a health check. `peer`: another server, which has shown its secret
+   * @returns false: the connection is refused. It has its last answer, so the request must not get one
+   */
+  admit(socket: Socket, caller: Account | 'probe' | 'peer'): boolean {
+    const connection = this.#byAddress.get(otherEnd(socket));
+    // The connection is closed already, or the request did not come from the network.
+    if (connection === undefined) return true;
+    clearTimeout(connection.guestTimer);
+    const refusal = this.#refusalOf(connection, caller);
+    if (refusal === null) return true;
+    this.#refuse(connection, refusal, socket);
+    return false;
+  }
+
+  isGuest(socket: Socket): boolean {
+    return this.#byAddress.get(otherEnd(socket))?.isCounted === false;
+  }
+
+  /** Closes all connections of a key. */
+  closeAll(account: Account): void {
+    for (const connection of this.#byAddress.values()) if (connection.account === account) connection.socket.destroy();
+  }
+
+  #refusalOf(connection: Connection, caller: Account | 'probe' | 'peer'): QueueError | null {
+    if (caller === 'probe') return null;
+    const account = caller === 'peer' ? null : caller;
+    if (account?.key === null) return connection.isCounted ? null : this.#full();
+    if (account !== null && account === connection.account) return null;
+    if (!connection.isCounted && !this.#promote(connection)) return this.#full();
+    if (account !== null && account.room('connections', this.#budgets.limits.connections) < 1)
+      return this.#budgets.overShare('connections');
+    this.#anonymous.delete(connection);
+    connection.account?.add('connections', -1);
+    connection.account = account;
+    account?.add('connections', 1);
+    return null;
+  }
+
+  #full(): QueueError {
+    this.#budgets.countRefusal('connections');
+    return this.#busy;
+  }
+
+  #promote(guest: Connection): boolean {
+    if (this.#count(guest)) return true;
+    const [oldest] = this.#anonymous;
+    // Without keys, an anonymous connection belongs to an ordinary client.
+    if (oldest === undefined || this.#budgets.accounts.anonymous.share === 1) return false;
+    this.#evict(oldest);
+    return this.#count(guest);
+  }
+
+  #count(connection: Connection): boolean {
+    if (!this.#budgets.connect()) return false;
+    connection.isCounted = true;
+    this.#guests.delete(connection);
+    this.#anonymous.add(connection);
+    return true;
+  }
+
+  #accept(socket: Socket): void {
+    const address = otherEnd(socket);
+    const connection: Connection = { socket, account: null, isCounted: false };
+    this.#byAddress.set(address, connection);
+    socket.once('close', () => {
+      this.#release(connection);
+      if (this.#byAddress.get(address) === connection) this.#byAddress.delete(address);
+    });
+    if (this.#count(connection)) return;
+    this.#addGuest(connection);
+    connection.guestTimer = setTimeout(() => {
+      // The client would not understand an answer outside of TLS.
+      if (this.#isTls) this.#evict(connection);
+      else endWith(socket, lastAnswer(this.#full()));
+    }, GUEST_MS);
+  }
+
+  /** A refused connection stays open until its client has the answer. Meanwhile it counts as a guest. */
+  #refuse(connection: Connection, refusal: QueueError, socket: Socket): void {
+    this.#release(connection);
+    this.#addGuest(connection);
+    if (socket.writable) endWith(socket, lastAnswer(refusal));
+  }
+
+  #addGuest(connection: Connection): void {
+    const [oldest] = this.#guests;
+    if (this.#guests.size >= GUESTS) this.#evict(oldest!);
+    this.#guests.add(connection);
+  }
+
+  #evict(connection: Connection): void {
+    this.#budgets.countRefusal('connections');
+    this.#release(connection);
+    connection.socket.destroy();
+  }
+
+  #release(connection: Connection): void {
+    clearTimeout(connection.guestTimer);
+    if (connection.isCounted) this.#budgets.disconnect();
+    connection.account?.add('connections', -1);
+    connection.isCounted = false;
+    connection.account = null;
+    this.#anonymous.delete(connection);
+    this.#guests.delete(connection);
+  }
+}

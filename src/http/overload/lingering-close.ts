@@ -1,0 +1,46 @@
+/** Closes connections so that the last answer arrives. Closing a connection with unread bytes resets it, and the answer is lost. */
+import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http';
+import type { Socket } from 'node:net';
+import type { QueueError } from '../../core/errors.ts';
+import { problemHeaders, problemOf } from '../errors/problem.ts';
+
+/** How long the client has to receive the last answer, and to stop sending. */
+export const LINGER_MS = 5_000;
+
+/** The bytes of an error answer that closes its connection, for connections without a request. */
+export function lastAnswer(error: QueueError): string {
+  const problem = problemOf(error);
+  const body = JSON.stringify(problem);
+  const headers = {
+    ...problemHeaders(error.code),
+    'content-length': String(Buffer.byteLength(body)),
+    connection: 'close',
+  };
+  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`);
+  return `HTTP/1.1 ${problem.status} ${STATUS_CODES[problem.status]}\r\n${lines.join('')}\r\n${body}`;
+}
+
+/** Sends an answer, and closes the connection. */
+export function endWith(socket: Socket, answer: string): void {
+  socket.end(answer);
+  // Otherwise the connection would stay open until the client closes it.
+  destroyLater(socket);
+}
+
+/** Reads and drops the rest of a request that was answered early, so that its connection can be used again. */
+export function dropRest(request: IncomingMessage, response: ServerResponse): void {
+  response.once('finish', () => {
+    if (!request.complete) request.once('end', destroyLater(request.socket));
+  });
+}
+
+/** @returns cancels it */
+function destroyLater(socket: Socket): () => void {
+  const timer = setTimeout(() => socket.destroy(), LINGER_MS);
+  const callOff = (): void => clearTimeout(timer);
+  socket.once('close', callOff);
+  return () => {
+    callOff();
+    socket.off('close', callOff);
+  };
+}

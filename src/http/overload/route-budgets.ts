@@ -1,0 +1,207 @@
+import type { ServerResponse } from 'node:http';
+import { QueueError } from '../../core/errors.ts';
+import type { Account } from './accounts.ts';
+import type { Budgets, Share } from './budgets.ts';
+import type { Turns } from './key-scheduler.ts';
+import type { Waits } from './long-polls.ts';
+
+/**
+ * Which budgets a route uses, in addition to memory for its answer:
+ * - `enqueue` tasks, and memory for input;
+ * - `publish` memory for input;
+ * - `lease`   tasks;
+ * - `settle`  no other. Small calls keep leases alive, so they go on while their key is paused;
+ * - `service` none: the server always tells how it is.
+ */
+export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
+
+/** The parts of the server that admit a request. */
+interface AdmissionContext {
+  readonly budgets: Budgets;
+  readonly waits: Waits;
+  readonly turns: Turns | null;
+}
+
+/** A settlement or a presence call up to this size goes on while its key is paused. */
+const URGENT_BYTES = 64 * 1024;
+
+/**
+ * The parts of the budgets that one request holds, for the server and in the account of its key.
+ *
+ * The request releases them when its response is over and its handler is not running. No route takes part in that, so no
+ * route can leak them.
+ */
+export class Admission {
+  readonly #context: AdmissionContext;
+  readonly #budgets: Budgets;
+  readonly #account: Account;
+  readonly #share: Share;
+  readonly #response: ServerResponse;
+  readonly #maxBodyBytes: number;
+  readonly #budget: Budget | undefined;
+  #expectsContinue: boolean;
+  #bodyBytes = 0;
+  #answerBytes = 0;
+  #enqueued = 0;
+  #awaits = false;
+  #isWorking = false;
+  #isGone = false;
+  #leaveLine: (() => void) | null = null;
+
+  constructor(
+    context: AdmissionContext,
+    account: Account,
+    budget: Budget | undefined,
+    response: ServerResponse,
+    maxBodyBytes: number,
+  ) {
+    const { budgets, waits } = context;
+    this.#context = context;
+    this.#budgets = budgets;
+    this.#account = account;
+    this.#budget = budget;
+    this.#share = budget === 'enqueue' || budget === 'publish' ? budgets.input : budgets.rest;
+    this.#response = response;
+    this.#maxBodyBytes = maxBodyBytes;
+    this.#expectsContinue = response.req.headers.expect?.toLowerCase() === '100-continue';
+    waits.whenOver(response, () => {
+      this.#isGone = true;
+      this.#leaveLine?.();
+      this.#releaseIfOver();
+    });
+  }
+
+  /** Goes on with the request in a turn of its key. @param refuse called instead if the key is paused, or the client is gone */
+  inTurn(goOn: () => void, refuse: (error: Error) => void): void {
+    const { turns } = this.#context;
+    if (turns === null || this.#budget === 'service') goOn();
+    else if (this.#isGone) refuse(clientGone());
+    else {
+      const { 'content-length': announced } = this.#response.req.headers;
+      const isUrgent = this.#budget === 'settle' && Math.max(Number(announced), this.#bodyBytes) <= URGENT_BYTES;
+      // A promise keeps the asynchronous context of the request, which traces need.
+      void new Promise<Error | null>((begin) => {
+        const leave = turns.queue(this.#account, isUrgent, begin);
+        this.#leaveLine = () => leave() && begin(clientGone());
+      })
+        .then((refusal) => (refusal === null ? goOn() : refuse(refusal)))
+        .catch(refuse);
+    }
+  }
+
+  /** Call this before reading the body. A client that waits for `100 Continue` gets it now. */
+  readsBody(): void {
+    if (!this.#expectsContinue) return;
+    this.#expectsContinue = false;
+    this.#response.writeContinue();
+  }
+
+  /** Takes room for a body of this size, announced or received. @throws QueueError `body-too-large`, `busy` */
+  hasBody(bytes: number): void {
+    if (bytes <= this.#bodyBytes) return;
+    if (bytes > this.#maxBodyBytes) {
+      throw this.#budgets.tooLarge(
+        `The body is larger than ${this.#maxBodyBytes} bytes (after decompression); send fewer tasks in one call`,
+      );
+    }
+    const more = bytes - this.#bodyBytes;
+    this.#checkShare(this.#share.reason, more, this.#bodyBytes);
+    this.#budgets.takeBytes(this.#share, more, this.#bodyBytes);
+    this.#account.add(this.#share.reason, more);
+    this.#context.turns?.chargeBytes(this.#account, bytes, this.#bodyBytes);
+    this.#bodyBytes = bytes;
+    this.#releaseIfOver();
+  }
+
+  /** Takes room for tasks to enqueue. @throws QueueError `busy`, `body-too-large` */
+  enqueues(tasks: number): void {
+    const more = tasks - this.#enqueued;
+    if (more <= 0) return;
+    this.#checkShare('enqueued', more, this.#enqueued);
+    this.#checkShare('tasks', more, this.#enqueued);
+    this.#budgets.enqueue(more, this.#enqueued);
+    this.#account.add('enqueued', more);
+    this.#account.add('tasks', more);
+    this.#enqueued = tasks;
+    this.#releaseIfOver();
+  }
+
+  /** Takes room for a wait. @throws QueueError `busy` */
+  awaitsResult(): void {
+    this.#checkShare('tasks', 1, 0);
+    this.#budgets.awaitResult();
+    this.#account.add('tasks', 1);
+    this.#awaits = true;
+    this.#releaseIfOver();
+  }
+
+  /**
+   * Runs the handler. The request keeps its room meanwhile, even if its client is gone. Otherwise a client that leaves and
+   * returns could have any number of handlers running.
+   * @throws QueueError `busy` if unread answers fill the key's share: the server cannot refuse the answer to a change
+   */
+  work(handler: () => unknown): unknown {
+    if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
+    const done = (): void => {
+      this.#isWorking = false;
+      this.#releaseIfOver();
+    };
+    let result: unknown;
+    this.#isWorking = true;
+    try {
+      result = handler();
+      return result;
+    } finally {
+      if (result instanceof Promise) result.then(done, done);
+      else done();
+    }
+  }
+
+  /**
+   * Takes room for the answer. The work of the request is done.
+   * @param mayRefuse whether the answer can be refused if there is no room
+   * @returns null, or the error to send in place of the answer
+   */
+  answers(bytes: number, mayRefuse: boolean): QueueError | null {
+    const budgets = this.#budgets;
+    this.#isWorking = false;
+    this.#context.turns?.chargeBytes(this.#account, bytes);
+    if (this.#isGone || !mayRefuse) budgets.rest.add(bytes);
+    else if (!budgets.fitsShare(this.#account, 'rest', bytes, this.#ownRest)) return budgets.overShare('rest');
+    else if (!budgets.takeAnswer(bytes, this.#ownRest))
+      return new QueueError(
+        'busy',
+        'Other answers use up the memory (EBBMARK_MAX_MEMORY_BYTES); try again in a moment',
+      );
+    this.#account.add('rest', bytes);
+    this.#answerBytes += bytes;
+    this.#releaseIfOver();
+    return null;
+  }
+
+  get #ownRest(): number {
+    return this.#share === this.#budgets.rest ? this.#bodyBytes : 0;
+  }
+
+  #checkShare(what: Parameters<Budgets['fitsShare']>[1], amount: number, own: number): void {
+    if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what);
+  }
+
+  #releaseIfOver(): void {
+    if (!this.#isGone || this.#isWorking) return;
+    this.#share.giveBack(this.#bodyBytes);
+    this.#budgets.rest.giveBack(this.#answerBytes);
+    this.#budgets.enqueueEnded(this.#enqueued);
+    if (this.#awaits) this.#budgets.awaitEnded();
+    this.#account.add(this.#share.reason, -this.#bodyBytes);
+    this.#account.add('rest', -this.#answerBytes);
+    this.#account.add('enqueued', -this.#enqueued);
+    this.#account.add('tasks', -this.#enqueued - Number(this.#awaits));
+    this.#bodyBytes = 0;
+    this.#answerBytes = 0;
+    this.#enqueued = 0;
+    this.#awaits = false;
+  }
+}
+
+const clientGone = (): QueueError => new QueueError('request-timeout', 'The client has closed the connection');

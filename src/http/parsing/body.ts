@@ -1,0 +1,169 @@
+/**
+ * Reads JSON bodies: bounded, decompressed, and strict. A payload must be stored exactly as the caller sent it, so a body
+ * that JSON.parse would change is refused.
+ */
+import { isUtf8 } from 'node:buffer';
+import type { IncomingMessage } from 'node:http';
+import type { Readable } from 'node:stream';
+import zlib from 'node:zlib';
+import type { FastifyInstance, FastifyRequest } from 'fastify';
+import { QueueError } from '../../core/errors.ts';
+import { losesDigits, MAX_DEPTH, MAX_PARTS, structureFault } from './json-checks.ts';
+
+/** A compressed body may always become this large. */
+const FREE_BYTES = 1024 * 1024;
+/** Beyond that, a body may become this many times as large as what was sent. JSON seldom compresses better than 20 to 1. */
+const MAX_GROWTH = 100;
+
+type Done = (error: Error | null, body?: unknown) => void;
+type JsonParser = (request: FastifyRequest, text: string, done: Done) => void;
+
+/** Makes the server read `application/json`, and refuse every other type. */
+export function readsJson(app: FastifyInstance): void {
+  // Refuses the keys `__proto__` and `constructor.prototype`: they could change objects that a payload is copied into.
+  const parse = app.getDefaultJsonParser('error', 'error') as unknown as JsonParser;
+  app.removeAllContentTypeParsers();
+  app.addContentTypeParser('application/json', (request, _payload, done: Done) => {
+    const charset = /;\s*charset\s*=\s*"?([^";\s]+)/i.exec(request.headers['content-type'] ?? '')?.[1];
+    if (charset !== undefined && !/^utf-?8$/i.test(charset)) {
+      done(new QueueError('unsupported-media-type', `The charset is ${charset}, but JSON must be UTF-8 (RFC 8259)`));
+      return;
+    }
+    readBytes(request, (error, bytes) => {
+      if (error) done(error);
+      else request.admission.inTurn(() => parseJson(request, bytes as Buffer, parse, done), done);
+    });
+  });
+}
+
+/** Makes some routes read bodies of another type, as they are. */
+export function readsBytes(scope: FastifyInstance, type: string): void {
+  scope.addContentTypeParser(type, (request, _payload, done: Done) => readBytes(request, done));
+}
+
+function parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser, done: Done): void {
+  // An empty body is no body. Calls that need one refuse it later.
+  if (bytes.length === 0) {
+    done(null, undefined);
+    return;
+  }
+  const refusal = refusalOfBytes(bytes);
+  if (refusal !== null) {
+    done(refusal);
+    return;
+  }
+  const text = bytes.toString('utf8');
+  parse(request, text, (error, body) => {
+    if (error) done(invalidBody(faultOf(text)));
+    else if (MAYBE_INFINITE.test(text) && hasInfinity(body)) done(invalidBody(TOO_GREAT));
+    else if (losesDigits(bytes)) done(invalidBody(TOO_EXACT));
+    else done(null, body);
+  });
+}
+
+const invalidBody = (message: string): QueueError => new QueueError('invalid-input', `body: ${message}`);
+
+function refusalOfBytes(bytes: Buffer): QueueError | null {
+  if (!isUtf8(bytes)) return invalidBody('it is not valid UTF-8');
+  const fault = structureFault(bytes);
+  if (fault === 'deep') return invalidBody(`it nests arrays and objects more than ${MAX_DEPTH} levels deep`);
+  return fault === 'many' ? new QueueError('body-too-large', TOO_MANY) : null;
+}
+
+const TOO_MANY = `The body has more than ${MAX_PARTS.toLocaleString('en-US')} arrays, objects and fields; send fewer tasks in one call`;
+
+/**
+ * JSON.parse reads a number beyond the range of a float as Infinity, which JSON.stringify writes as null. The pattern looks
+ * at digits only from where they begin: from each of them, 8 MB of numbers of 300 digits would take three seconds.
+ */
+const MAYBE_INFINITE = /[eE]\+?\d{3}|(?<!\d)\d{309}/;
+const TOO_GREAT =
+  'a number is outside the range of a 64-bit float (±1.8e308); for example: send it as a string, "1e999"';
+const TOO_EXACT =
+  'an integer beyond 2^53 would lose digits in a 64-bit float; for example: send it as a string, "9007199254740993"';
+
+function hasInfinity(value: unknown): boolean {
+  if (typeof value === 'number') return !Number.isFinite(value);
+  return typeof value === 'object' && value !== null && Object.values(value).some(hasInfinity);
+}
+
+function faultOf(text: string): string {
+  try {
+    JSON.parse(text);
+    return 'the keys "__proto__" and "constructor" with "prototype" are not allowed';
+  } catch (error) {
+    return `it is not valid JSON: ${(error as Error).message}`;
+  }
+}
+
+/** Reads and decompresses a body, as far as its admission goes. */
+function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | null, bytes?: Buffer) => void): void {
+  const encoding = raw.headers['content-encoding']?.trim().toLowerCase() ?? 'identity';
+  const newDecompressor = DECOMPRESSORS.get(encoding);
+  if (newDecompressor === undefined) {
+    const detail = `The server does not read the Content-Encoding ${encoding}; send gzip, deflate, br, or none`;
+    done(new QueueError('unsupported-encoding', detail));
+    return;
+  }
+  admission.readsBody();
+  const decompressor = newDecompressor?.() ?? null;
+  const admit = (length: number): void => {
+    admission.hasBody(length);
+    if (decompressor === null || length <= Math.max(FREE_BYTES, decompressor.bytesWritten * MAX_GROWTH)) return;
+    const detail = `The decompressed body is more than ${MAX_GROWTH} times as large as what was sent; send it uncompressed, or in parts`;
+    throw new QueueError('body-too-large', detail);
+  };
+  collect(raw, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
+}
+
+/** @param admit is called with the number of bytes that have come so far, and throws if they are too many */
+function collect(
+  raw: IncomingMessage,
+  source: Readable,
+  admit: (length: number) => void,
+  done: (error: Error | null, bytes?: Buffer) => void,
+): void {
+  const chunks: Buffer[] = [];
+  let length = 0;
+  let finished = false;
+  const finish = (error: Error | null, bytes?: Buffer): void => {
+    if (finished) return;
+    finished = true;
+    source.off('data', onData);
+    if (error) {
+      if (source !== raw) {
+        raw.unpipe();
+        source.destroy();
+      }
+      // The rest is read and dropped. So the answer arrives, and the connection can be used again.
+      raw.resume();
+    }
+    done(error, bytes);
+  };
+  const fail = () => finish(invalidBody('it ended early, or does not fit its Content-Encoding'));
+  const onData = (chunk: Buffer): void => {
+    length += chunk.length;
+    try {
+      admit(length);
+      chunks.push(chunk);
+    } catch (error) {
+      finish(error as Error);
+    }
+  };
+  source.on('data', onData);
+  source.on('end', () => finish(null, chunks.length === 1 ? chunks[0] : Buffer.concat(chunks, length)));
+  source.on('error', fail);
+  // A connection that breaks does not end the stream behind the pipe.
+  if (source !== raw) raw.on('error', fail);
+}
+
+type Decompressor = zlib.Gunzip | zlib.Inflate | zlib.BrotliDecompress;
+
+/** By Content-Encoding. Null: the body is not compressed. */
+const DECOMPRESSORS: ReadonlyMap<string, (() => Decompressor) | null> = new Map([
+  ['identity', null],
+  ['gzip', () => zlib.createGunzip()],
+  ['x-gzip', () => zlib.createGunzip()],
+  ['deflate', () => zlib.createInflate()],
+  ['br', () => zlib.createBrotliDecompress()],
+]);

@@ -1,0 +1,114 @@
+import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv';
+import type { FastifySchemaCompiler } from 'fastify';
+import type { TSchema } from 'typebox';
+import { type InputIssue, QueueError } from '../../core/errors.ts';
+import { BASE64 } from '../contract/tasks.ts';
+import { issuesOf } from '../errors/validation-messages.ts';
+import { isBadQuery } from './query.ts';
+
+/** How many mistakes one answer lists. */
+const MAX_ISSUES = 20;
+/** In larger input, only the first mistake is named. */
+const LISTED_VALUES = 2_000;
+
+const BAD_QUERY =
+  'query: it is not valid percent-encoded UTF-8; for example: "after=caf%C3%A9" for "café", "%25" for "%"';
+
+/** The names of the parts of a request in messages. */
+const PART_NAMES: Readonly<Record<string, string>> = {
+  body: 'body',
+  params: 'path',
+  querystring: 'query',
+  headers: 'headers',
+};
+
+/**
+ * Compiles the schemas of the contract into checks. They refuse unknown fields, and do not change the input. Only integers and
+ * booleans in a query are converted, because a query is text.
+ *
+ * There are two validators. The first stops at the first mistake: a list of all mistakes in a large body could take more memory
+ * than the body. The second lists all mistakes in small input.
+ */
+export function validatorCompiler(named: readonly TSchema[]): FastifySchemaCompiler<TSchema> {
+  const first = newAjv(named, false);
+  const all = newAjv(named, true);
+  return ({ schema, httpPart }) => {
+    const check = first.compile(schema);
+    let list: ValidateFunction | undefined;
+    const converted = httpPart === 'querystring' ? convertedIn(schema) : [];
+    return (data: unknown) => {
+      if (httpPart === 'querystring' && isBadQuery(data)) return { error: new QueueError('invalid-input', BAD_QUERY) };
+      for (const [name, read] of converted) read(data as Record<string, unknown>, name);
+      if (check(data)) return true;
+      let errors = check.errors as ErrorObject[];
+      if (countValues(data, LISTED_VALUES) < LISTED_VALUES) {
+        list ??= all.compile(schema);
+        if (!list(data)) errors = list.errors as ErrorObject[];
+      }
+      return { error: refusal(PART_NAMES[httpPart ?? 'body'] ?? 'body', issuesOf(errors)) };
+    };
+  };
+}
+
+const BASE64_LETTERS = /^[A-Za-z0-9+/]*={0,2}$/;
+
+/** Groups as in the pattern of base64 need too much memory for a text of megabytes. */
+const regExp = Object.assign(
+  (pattern: string, flags: string) =>
+    pattern === BASE64
+      ? { test: (text: string) => text.length % 4 === 0 && BASE64_LETTERS.test(text) }
+      : new RegExp(pattern, flags),
+  { code: 'new RegExp' },
+);
+
+function newAjv(named: readonly TSchema[], allErrors: boolean): Ajv {
+  const ajv = new Ajv({
+    code: { regExp },
+    allErrors,
+    verbose: true,
+    strictTypes: false,
+    validateFormats: false,
+    validateSchema: false,
+  });
+  for (const schema of named) ajv.addSchema(schema);
+  return ajv;
+}
+
+function refusal(part: string, issues: readonly InputIssue[]): QueueError {
+  const { path, message } = issues[0]!;
+  const more = issues.length > 1 ? ` (and ${issues.length - 1} more)` : '';
+  return new QueueError(
+    'invalid-input',
+    `${part}${path === '' ? '' : ` ${path}`}: ${message}${more}`,
+    issues.slice(0, MAX_ISSUES),
+  );
+}
+
+type Read = (query: Record<string, unknown>, name: string) => void;
+
+const convertedIn = (schema: TSchema): readonly (readonly [string, Read])[] =>
+  Object.entries((schema as { properties?: Record<string, { type?: unknown }> }).properties ?? {}).flatMap(
+    ([name, { type }]) =>
+      type === 'integer' ? [[name, readInteger] as const] : type === 'boolean' ? [[name, readBoolean] as const] : [],
+  );
+
+/** Converts plain decimal integers only. Number() also accepts `0x10`, ` 5`, `-0`, `1e3` and an empty string. */
+function readInteger(query: Record<string, unknown>, name: string): void {
+  const text = query[name];
+  if (typeof text === 'string' && /^(0|-?[1-9]\d{0,15})$/.test(text)) query[name] = Number(text);
+}
+
+function readBoolean(query: Record<string, unknown>, name: string): void {
+  if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
+}
+
+/** Counts values, up to a limit. */
+function countValues(value: unknown, limit: number): number {
+  if (typeof value !== 'object' || value === null) return 1;
+  let count = 1;
+  for (const key in value) {
+    count += countValues((value as Record<string, unknown>)[key], limit - count);
+    if (count >= limit) break;
+  }
+  return count;
+}

@@ -1,0 +1,61 @@
+import { expect, test } from 'vitest';
+import { Turns } from '../../src/client/long-poll-pool.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+
+const never = new AbortController().signal;
+
+test('long waits while there is room; then one look for each new wait, and short turns in line', async () => {
+  const turns = new Turns(8, 20_000);
+  const begun: (readonly [number, number])[] = [];
+  const ends = Array.from({ length: 12 }, () => deferred<void>());
+  const take = (nth: number, isFirst: boolean) =>
+    turns.take(never, isFirst, (ms) => {
+      begun.push([nth, ms]);
+      return ends[nth]!.promise;
+    });
+  const all = [0, 1, 2, 3, 4, 5, 6].map((nth) => take(nth, true));
+  all.push(...[7, 8, 9, 10, 11].map((nth) => take(nth, false)));
+  await Promise.resolve();
+  expect(begun).toEqual([
+    ...[0, 1, 2, 3].map((nth) => [nth, 20_000]),
+    // A quarter of the places is for first looks: 6 waits for one.
+    [4, 0],
+    [5, 0],
+    [7, 1_000],
+    [8, 1_000],
+  ]);
+  ends[4]!.resolve();
+  ends[7]!.resolve();
+  await Promise.all([all[4], all[7]]);
+  // Two more are in line for two places.
+  expect(begun.slice(8).sort()).toEqual([
+    [6, 0],
+    [9, 667],
+  ]);
+  for (const { resolve } of ends) resolve();
+  await Promise.all(all);
+});
+
+test('a wait that is called off leaves the line', async () => {
+  const turns = new Turns(4, 20_000);
+  const end = deferred<void>();
+  // Two long ones, and a short one.
+  const held = [1, 2, 3].map(() => turns.take(never, false, () => end.promise));
+  const gone = new AbortController();
+  const second = turns.take(gone.signal, false, async () => 'second');
+  const third = turns.take(never, false, async () => 'third');
+  gone.abort(new Error('called off'));
+  await expect(second).rejects.toThrow('called off');
+  await expect(turns.take(gone.signal, false, async () => 'late')).rejects.toThrow('called off');
+  end.resolve();
+  await Promise.all(held);
+  expect(await third).toBe('third');
+});
+
+test('a wait that fails lets the next one in', async () => {
+  const turns = new Turns(4, 20_000);
+  for (let nth = 0; nth < 9; nth++) {
+    await expect(turns.take(never, true, () => Promise.reject(new Error('lost')))).rejects.toThrow('lost');
+  }
+  expect(await turns.take(never, true, async () => 'next')).toBe('next');
+});
