@@ -5,7 +5,7 @@
  *     open.ts
  *     cluster
  *     engine
- *     queue
+ *     api
  *     storage
  *     core
  *
@@ -47,29 +47,29 @@ module.exports = {
       to: { path: '^src/storage/[^/]+/', pathNot: '^src/storage/$1/' },
     },
     {
-      name: 'queue-is-above-storage',
+      name: 'api-is-above-storage',
       comment:
         'What every queue has: its calls, the checks of input, keys, and measures. Of the store it knows the port.',
       severity: 'error',
-      from: { path: '^src/queue/' },
-      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: ['^src/(queue|core|telemetry)/', PORT] },
+      from: { path: '^src/api/' },
+      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: ['^src/(api|core|telemetry)/', PORT] },
     },
     {
-      name: 'engine-is-above-queue',
+      name: 'engine-is-above-api',
       comment: 'The engine knows the port of the store, and no driver.',
       severity: 'error',
       from: { path: '^src/engine/' },
       to: {
         path: '^(src|crawler-example|examples|test|bench)/',
-        pathNot: ['^src/(engine|queue|core|telemetry)/', PORT, TABLES],
+        pathNot: ['^src/(engine|api|core|telemetry)/', PORT, TABLES],
       },
     },
     {
       name: 'commands-are-on-top',
       comment: 'A command uses the engine; the engine knows no command.',
       severity: 'error',
-      from: { path: '^src/engine/[^/]+$', pathNot: '^src/engine/queue\\.ts$' },
-      to: { path: '^src/engine/commands/' },
+      from: { path: '^src/engine/((state|scheduling|util)/|engine\\.ts)' },
+      to: { path: '^src/engine/(commands|services)/' },
     },
     {
       name: 'cluster-is-above-engine',
@@ -78,7 +78,7 @@ module.exports = {
       from: { path: '^src/cluster/' },
       to: {
         path: '^(src|crawler-example|examples|test|bench)/',
-        pathNot: '^src/(cluster|engine|storage|queue|core|telemetry)/',
+        pathNot: '^src/(cluster|engine|storage|api|core|telemetry)/',
       },
     },
     {
@@ -96,7 +96,7 @@ module.exports = {
       comment: 'It does not know what the queue is made of.',
       severity: 'error',
       from: { path: '^src/http/' },
-      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: '^src/(http|queue|core|telemetry)/' },
+      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: '^src/(http|api|core|telemetry)/' },
     },
     {
       name: 'testing-drags-in-no-driver',

@@ -10,7 +10,8 @@ export interface AttackOrder {
 
 const HOURS_12 = 12 * 3_600_000;
 const TASKS = '/v1/topics/evil%2Ft/tasks';
-const times = <T>(count: number, make: (nth: number) => T): T[] => Array.from({ length: count }, (_, nth) => make(nth));
+const times = <T>(count: number, make: (index: number) => T): T[] =>
+  Array.from({ length: count }, (_, index) => make(index));
 
 answerOrders<AttackOrder, null>(async ({ origin, key }) => {
   const headers = { authorization: `Bearer ${key}`, 'content-type': 'application/json' };
@@ -27,38 +28,39 @@ answerOrders<AttackOrder, null>(async ({ origin, key }) => {
     await wait(ms * (0.5 + Math.random()));
     socket.destroy();
   };
-  const presence = (nth: number) => JSON.stringify({ worker: `w${nth}`, returnAfterMs: HOURS_12 });
-  const madeUp = (nth: number, at: number) => ({
-    leaseId: `${'A'.repeat(22)}.5.0.evil/${nth}-${at}${'/'.repeat(230)}`,
+  const presence = (index: number) => JSON.stringify({ worker: `w${index}`, returnAfterMs: HOURS_12 });
+  const madeUp = (index: number, at: number) => ({
+    leaseId: `${'A'.repeat(22)}.5.0.evil/${index}-${at}${'/'.repeat(230)}`,
   });
   const numbers = `{"tasks":[{"payload":[${'0,'.repeat(4_000_000)}0]}]}`;
   const schedule = JSON.stringify({ topic: 'evil/s', pattern: '* * * * * *', payload: 'x'.repeat(100_000) });
   /** How many callers repeat each attack. */
-  const attacks: readonly (readonly [number, (nth: number) => Promise<unknown>])[] = [
+  const attacks: readonly (readonly [number, (index: number) => Promise<unknown>])[] = [
     [4, () => post(TASKS, { tasks: times(1_000, () => ({ payload: 0 })) })],
     [2, () => post('/v1/topics/evil%2Flarge/tasks', { tasks: [{ payload: 'x'.repeat(1_000_000) }] })],
-    [4, (nth) => post(`/v1/topics/evil%2F${nth}/tasks`, { tasks: [{ payload: 0 }] })],
+    [4, (index) => post(`/v1/topics/evil%2F${index}/tasks`, { tasks: [{ payload: 0 }] })],
     [4, () => post('/v1/leases', { topics: ['evil/t'], max: 1_000, leaseMs: HOURS_12 })],
     [2, () => post('/v1/leases', { topics: times(1_000, (at) => `evil/${at}x*`), order: 'priority' })],
-    [2, (nth) => post('/v1/leases/settle', { ack: times(1_000, (at) => madeUp(nth, at)) })],
-    [2, (nth) => post('/v1/leases/settle', { ack: times(200, (at) => madeUp(nth, at)) })],
+    [2, (index) => post('/v1/leases/settle', { ack: times(1_000, (at) => madeUp(index, at)) })],
+    [2, (index) => post('/v1/leases/settle', { ack: times(200, (at) => madeUp(index, at)) })],
     [2, () => send('POST', TASKS, numbers)],
     [1, () => send('GET', `${TASKS}?order=newest&after=4-999999999999999`, null)],
     [1, () => send('GET', `/v1/topics?${'a&'.repeat(7_000)}`, null)],
-    [1, (nth) => send('PUT', `/v1/schedules/evil%2F${nth}`, schedule)],
-    [1, (nth) => send('PUT', `/v1/topics/evil%2F${nth}%2F*`, '{"weight":2}')],
-    [2, (nth) => hold(request('/v1/leases/presence', presence(nth).padEnd(8_000_000)), 2_000)],
-    [4, (nth) => hold(times(60, (at) => request('/v1/leases/presence', presence(60 * nth + at))).join(''), 2_000)],
+    [1, (index) => send('PUT', `/v1/schedules/evil%2F${index}`, schedule)],
+    [1, (index) => send('PUT', `/v1/topics/evil%2F${index}%2F*`, '{"weight":2}')],
+    [2, (index) => hold(request('/v1/leases/presence', presence(index).padEnd(8_000_000)), 2_000)],
+    [4, (index) => hold(times(60, (at) => request('/v1/leases/presence', presence(60 * index + at))).join(''), 2_000)],
     [40, () => hold(head(`POST ${TASKS}`, 8_000_000), 30_000)],
     [20, () => hold(head('GET /v1/topics/evil%2Flarge/tasks?limit=1000', 0).repeat(4), 30_000)],
     [700, () => hold(request('/v1/leases', '{"topics":["evil/none"],"waitMs":60000}'), 30_000)],
     [600, () => hold('', 15_000)],
   ];
   let count = 0;
-  const repeat = async (attack: (nth: number) => Promise<unknown>, afterMs: number) => {
+  const repeat = async (attack: (index: number) => Promise<unknown>, afterMs: number) => {
     await wait(afterMs);
     for (;;) await attack(count++).catch(() => wait(100));
   };
-  for (const [callers, attack] of attacks) for (let nth = 0; nth < callers; nth++) void repeat(attack, 10 * nth);
+  for (const [callers, attack] of attacks)
+    for (let index = 0; index < callers; index++) void repeat(attack, 10 * index);
   return null;
 });

@@ -56,15 +56,15 @@ function seriesOf(runs: readonly Run[], curves: (run: Run) => readonly Curve[], 
   return runs.flatMap((run) => {
     const colours = COLOURS[run.store === 'sqlite' ? 'sqlite' : 'cassandra'];
     return curves(run).map(
-      ({ name, points }, nth): SeriesOption => ({
+      ({ name, points }, index): SeriesOption => ({
         type: 'line',
         name,
         data: points.map(([topics, value]) => [topics, value]),
         xAxisIndex: grid,
         yAxisIndex: grid,
         symbolSize: 7,
-        color: colours[nth]!,
-        lineStyle: { width: 2, type: nth === 0 ? 'solid' : 'dashed' },
+        color: colours[index]!,
+        lineStyle: { width: 2, type: index === 0 ? 'solid' : 'dashed' },
       }),
     );
   });

@@ -54,17 +54,17 @@ async function timed(
   browser: Browser,
   origin: string,
   slower: number,
-  show: (page: Page, nth: number) => Promise<void>,
+  show: (page: Page, index: number) => Promise<void>,
 ) {
   const times: number[] = [];
-  for (let nth = 0; nth < samples; nth++) {
+  for (let index = 0; index < samples; index++) {
     const context = await browser.newContext();
     await context.addInitScript(WATCH);
     const page = await context.newPage();
     const session = await context.newCDPSession(page);
     await session.send('Emulation.setCPUThrottlingRate', { rate: slower });
     await page.goto(`${origin}/healthz`);
-    await show(page, nth);
+    await show(page, index);
     times.push(await page.evaluate(SHOWN));
     await context.close();
   }
@@ -77,9 +77,9 @@ async function overview(origin: string, page: Page): Promise<void> {
   await page.goto(`${origin}/ui/`);
 }
 
-async function search(origin: string, page: Page, nth: number): Promise<void> {
+async function search(origin: string, page: Page, index: number): Promise<void> {
   await page.goto(`${origin}/ui/#/schedules`);
-  const name = `crawl/host-${Math.floor(((nth + 0.5) / samples) * topics)}.example`;
+  const name = `crawl/host-${Math.floor(((index + 0.5) / samples) * topics)}.example`;
   const box = page.getByRole('searchbox');
   await box.waitFor();
   await page.evaluate(`sought = ${JSON.stringify(name)}`);
@@ -95,7 +95,7 @@ async function lease(origin: string): Promise<number> {
     const answer = await client.request({ method: 'POST', path, headers, body: JSON.stringify(body) });
     return (await answer.body.json()) as never;
   };
-  for (let nth = 0; nth < Number(values.leases); nth++) {
+  for (let index = 0; index < Number(values.leases); index++) {
     const start = performance.now();
     const { tasks } = await post('/v1/leases', { topics: ['work'], max: 1 });
     times.add(performance.now() - start);
@@ -114,7 +114,7 @@ function watch(origin: string, dashboards: number): () => void {
       await new Promise((resolve) => setTimeout(resolve, POLL_MS * (0.8 + 0.4 * Math.random())));
     }
   };
-  for (let nth = 0; nth < dashboards; nth++) setTimeout(poll, (nth / dashboards) * POLL_MS);
+  for (let index = 0; index < dashboards; index++) setTimeout(poll, (index / dashboards) * POLL_MS);
   return () => {
     isOver = true;
   };
@@ -144,7 +144,7 @@ try {
   const slower = Number(values.slower);
   const first = await timed(browser, origin, slower, (page) => overview(origin, page));
   console.log(`overview can be read          ${first} (at most 1000)`);
-  const found = await timed(browser, origin, slower, (page, nth) => search(origin, page, nth));
+  const found = await timed(browser, origin, slower, (page, index) => search(origin, page, index));
   console.log(`a topic is found by prefix    ${found} (at most 300)`);
   await browser.close();
 

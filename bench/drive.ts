@@ -46,8 +46,8 @@ export async function drainRate(
   let leased = 0;
   let acknowledged = 0;
   const start = performance.now();
-  await together(workers, async (nth) => {
-    const names = apart && topics !== undefined ? [topics[nth % topics.length]!] : topics;
+  await together(workers, async (index) => {
+    const names = apart && topics !== undefined ? [topics[index % topics.length]!] : topics;
     while (leased < tasks) {
       const got = await queue.lease({
         ...(names === undefined ? {} : { topics: names }),

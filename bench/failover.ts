@@ -33,8 +33,8 @@ try {
   let next = 0;
   const fill = async (): Promise<void> => {
     while (next < topics) {
-      const nth = next++;
-      await servers[nth % 3]!.queue.enqueue(`tenant/${nth}`, [{ payload: nth }]);
+      const index = next++;
+      await servers[index % 3]!.queue.enqueue(`tenant/${index}`, [{ payload: index }]);
     }
   };
   await Promise.all(Array.from({ length: CALLERS }, fill));
@@ -55,11 +55,11 @@ try {
       await new Promise((resolve) => setTimeout(resolve, EVERY_MS));
     }
   };
-  const probes = Array.from({ length: PROBES }, (_, nth) => {
-    const topic = `tenant/${Math.floor((nth * topics) / PROBES)}`;
-    const { queue } = others[nth % 2]!;
+  const probes = Array.from({ length: PROBES }, (_, index) => {
+    const topic = `tenant/${Math.floor((index * topics) / PROBES)}`;
+    const { queue } = others[index % 2]!;
     return Promise.all([
-      until(async () => (await queue.enqueue(topic, [{ payload: 'new', messageId: `new/${nth}` }]))[0]!.id !== null),
+      until(async () => (await queue.enqueue(topic, [{ payload: 'new', messageId: `new/${index}` }]))[0]!.id !== null),
       until(async () => (await queue.lease({ topics: [topic], waitMs: 1_000 })).length > 0),
     ]);
   });

@@ -77,9 +77,9 @@ async function compare(checkouts: readonly string[], rounds: number, tasks: stri
   for (const name of Object.keys(SHAPES)) {
     const found = checkouts.map((): number[] => []);
     for (let round = 0; round < rounds; round++) {
-      for (const [nth, checkout] of checkouts.entries()) {
+      for (const [index, checkout] of checkouts.entries()) {
         const args = [...process.execArgv, import.meta.filename, 'measure', checkout, name, tasks];
-        found[nth]!.push(Number((await promisify(execFile)(process.execPath, args)).stdout));
+        found[index]!.push(Number((await promisify(execFile)(process.execPath, args)).stdout));
       }
     }
     const [here, other] = found.map(median) as [number, number?];

@@ -60,8 +60,8 @@ async function run(topics: number, perSecond: number, seconds: number): Promise<
       await theQueue().settle({ ack: got.map(({ leaseId }) => ({ leaseId })) });
     }
   });
-  for (let nth = 0; nth < perSecond * seconds; nth++) {
-    await wait(Math.max(0, start + (nth * 1_000) / perSecond - performance.now()));
+  for (let index = 0; index < perSecond * seconds; index++) {
+    await wait(Math.max(0, start + (index * 1_000) / perSecond - performance.now()));
     const topic = `small-${Math.floor(Math.random() * topics)}`;
     // Not waited for: who produces does not slow down because others wait.
     void theQueue().enqueue(topic, { payload: performance.now() });

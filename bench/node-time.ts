@@ -70,10 +70,10 @@ const checkouts = [join(import.meta.dirname, '..'), ...process.argv.slice(2, 3)]
 const folder = mkdtempSync(join(tmpdir(), 'ebbmark-node-time-'));
 const { nodes, options } = await startCluster(folder, 1, { heapMb: 1024 });
 try {
-  const storeOf = (nth: number) =>
-    `cassandra://${options[0]!.address}:${options[0]!.cqlPort}/bench${nth}?replication=1`;
+  const storeOf = (index: number) =>
+    `cassandra://${options[0]!.address}:${options[0]!.cqlPort}/bench${index}?replication=1`;
   for (const [name, shape] of Object.entries(SHAPES)) {
-    const series = checkouts.map((path, nth) => [path, () => measure(path, storeOf(nth), nodes[0]!.pid, shape)]);
+    const series = checkouts.map((path, index) => [path, () => measure(path, storeOf(index), nodes[0]!.pid, shape)]);
     const [here, other] = (await inRounds<number>(Object.fromEntries(series), ROUNDS, console.error)).values();
     const beside = other ? `, there ${median(other).toFixed(0)}: ${ratioOf(here!, other).toFixed(2)} of it` : '';
     console.log(`${name.padEnd(24)}${median(here!).toFixed(0).padStart(6)} µs a task${beside}`);

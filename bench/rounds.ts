@@ -31,8 +31,8 @@ function shuffled<T>(items: readonly T[]): T[] {
 }
 
 /** So many callers at once, each in a loop of its own. */
-export const together = (callers: number, run: (nth: number) => Promise<void>): Promise<unknown> =>
-  Promise.all(Array.from({ length: callers }, (_, nth) => run(nth)));
+export const together = (callers: number, run: (index: number) => Promise<void>): Promise<unknown> =>
+  Promise.all(Array.from({ length: callers }, (_, index) => run(index)));
 
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);

@@ -111,7 +111,7 @@ async function fillTopics(topics: number): Promise<void> {
   for (let first = 0; first < topics; first += 1_000) {
     const some = Array.from(
       { length: Math.min(1_000, topics - first) },
-      (_, nth) => `crawl/host-${first + nth}.example`,
+      (_, index) => `crawl/host-${first + index}.example`,
     );
     await Promise.all(some.map((topic) => queue?.enqueue(topic, task!)));
   }

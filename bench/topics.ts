@@ -45,7 +45,7 @@ const theQueue = (): Queue => {
 const storeCalls = (): number =>
   [...theQueue().measures().storeCalls.values()].reduce((sum, { seconds }) => sum + seconds.count, 0);
 
-const nameOf = (nth: number): string => `tenant-${nth}`;
+const nameOf = (index: number): string => `tenant-${index}`;
 
 function fill(topics: number, tasks: number): Promise<number> {
   const input = tasksOf(1);
@@ -67,16 +67,16 @@ async function passOne(topic: string, leasedFrom: readonly string[] | null, time
 
 async function pass(topics: number, samples: number): Promise<Times> {
   const times = new Times();
-  for (let nth = 0; nth < samples; nth++) await passOne(nameOf(Math.floor(Math.random() * topics)), null, times);
+  for (let index = 0; index < samples; index++) await passOne(nameOf(Math.floor(Math.random() * topics)), null, times);
   return times;
 }
 
 async function pace(topics: number, perSecond: number, seconds: number): Promise<Times> {
   const times = new Times();
   const start = performance.now();
-  for (let nth = 0; nth < perSecond * seconds; nth++) {
-    await wait(Math.max(0, start + (nth * 1_000) / perSecond - performance.now()));
-    const topic = nameOf(nth % topics);
+  for (let index = 0; index < perSecond * seconds; index++) {
+    await wait(Math.max(0, start + (index * 1_000) / perSecond - performance.now()));
+    const topic = nameOf(index % topics);
     await passOne(topic, [topic], times);
   }
   return times;

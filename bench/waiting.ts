@@ -22,7 +22,10 @@ function usedBytes(): number {
 async function fill(): Promise<void> {
   const queue = await openBuiltQueue(store);
   for (let from = 0; from < topics; from += CALLS_AT_ONCE) {
-    const names = Array.from({ length: Math.min(CALLS_AT_ONCE, topics - from) }, (_, nth) => `tenant-${from + nth}`);
+    const names = Array.from(
+      { length: Math.min(CALLS_AT_ONCE, topics - from) },
+      (_, index) => `tenant-${from + index}`,
+    );
     await Promise.all(names.map((name) => queue.enqueue(name, { payload: name })));
   }
   await queue.stop();

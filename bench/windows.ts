@@ -15,7 +15,7 @@ export const WINDOW_COLUMNS = ['time', 'second', 'rate', 'p50', 'p99', 'errors',
 const KINDS: Readonly<Partial<Record<ErrorCode, CallError>>> = {
   'store-unavailable': 'unavailable',
   'shutting-down': 'unavailable',
-  'not-holder': 'unavailable',
+  'not-owner': 'unavailable',
   'outcome-unknown': 'unavailable',
   busy: 'broker_busy',
   'request-timeout': 'timeouts',
@@ -90,8 +90,8 @@ export class Windows {
   }
 
   /** How long it is until a window is over. */
-  leftMs(nth: number): number {
-    return this.#start + (nth + 1) * this.#windowMs - this.#now();
+  leftMs(index: number): number {
+    return this.#start + (index + 1) * this.#windowMs - this.#now();
   }
 
   roundTrip(ms: number): void {
@@ -108,12 +108,12 @@ export class Windows {
   }
 
   /** The line of a window that is over, under WINDOW_COLUMNS; percentiles are empty where there were no round trips. */
-  close(nth: number): string {
-    const tally = this.#tallies.get(nth) ?? new Tally();
-    this.#tallies.delete(nth);
+  close(index: number): string {
+    const tally = this.#tallies.get(index) ?? new Tally();
+    this.#tallies.delete(index);
     const { p50, p99 } = tally.percentiles();
     const times = tally.roundTrips === 0 ? ['', ''] : [p50, p99];
-    const startMs = nth * this.#windowMs;
+    const startMs = index * this.#windowMs;
     return [
       new Date(this.#startedAt + startMs).toISOString(),
       startMs / 1_000,
@@ -125,10 +125,10 @@ export class Windows {
   }
 
   #current(): readonly Tally[] {
-    const nth = Math.floor((this.#now() - this.#start) / this.#windowMs);
-    if (nth < 0 || nth >= this.count) return [];
-    const tally = this.#tallies.get(nth) ?? new Tally();
-    this.#tallies.set(nth, tally);
+    const index = Math.floor((this.#now() - this.#start) / this.#windowMs);
+    if (index < 0 || index >= this.count) return [];
+    const tally = this.#tallies.get(index) ?? new Tally();
+    this.#tallies.set(index, tally);
     return [tally, this.total];
   }
 }

@@ -84,14 +84,14 @@ CREATE TABLE IF NOT EXISTS ebbmark.message (
   AND gc_grace_seconds = 864000
   AND bloom_filter_fp_chance = 0.01;
 
-CREATE TABLE IF NOT EXISTS ebbmark.log (
+CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   segment bigint,
   topic text,
   tier bigint,
   version bigint,
   next_id bigint,
-  scan bigint,
-  completion bigint,
+  scan_cursor bigint,
+  completion_cursor bigint,
   trimmed bigint,
   ready bigint,
   delayed bigint,
@@ -119,7 +119,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
-CREATE TABLE IF NOT EXISTS ebbmark.folder (
+CREATE TABLE IF NOT EXISTS ebbmark.prefix_count (
   prefix text,
   shard bigint,
   version bigint,
@@ -169,18 +169,18 @@ CREATE TABLE IF NOT EXISTS ebbmark.api_key (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
-ALTER TABLE ebbmark.log ADD IF NOT EXISTS settings text;
+ALTER TABLE ebbmark.checkpoint ADD IF NOT EXISTS settings text;
 
-ALTER TABLE ebbmark.log ADD IF NOT EXISTS era bigint;
+ALTER TABLE ebbmark.checkpoint ADD IF NOT EXISTS era bigint;
 
-ALTER TABLE ebbmark.log ADD IF NOT EXISTS purging bigint;
+ALTER TABLE ebbmark.checkpoint ADD IF NOT EXISTS purging bigint;
 
-ALTER TABLE ebbmark.log ADD IF NOT EXISTS generation bigint;
+ALTER TABLE ebbmark.checkpoint ADD IF NOT EXISTS generation bigint;
 
 CREATE TABLE IF NOT EXISTS ebbmark.shard (
   part text,
   shard int,
-  holder text,
+  owner text,
   since bigint,
   PRIMARY KEY (part, shard)
 ) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'

@@ -82,13 +82,13 @@ CREATE TABLE "content" (
   PRIMARY KEY ("topic", "uid", "name")
 ) STRICT;
 
-CREATE TABLE "log" (
+CREATE TABLE "checkpoint" (
   "topic" TEXT NOT NULL,
   "tier" INTEGER NOT NULL,
   "version" INTEGER NOT NULL,
   "next_id" INTEGER NOT NULL,
-  "scan" INTEGER NOT NULL,
-  "completion" INTEGER NOT NULL,
+  "scan_cursor" INTEGER NOT NULL,
+  "completion_cursor" INTEGER NOT NULL,
   "trimmed" INTEGER NOT NULL,
   "ready" INTEGER NOT NULL,
   "delayed" INTEGER NOT NULL,
@@ -121,7 +121,7 @@ CREATE TABLE "prefix" (
   PRIMARY KEY ("prefix")
 ) STRICT, WITHOUT ROWID;
 
-CREATE TABLE "folder" (
+CREATE TABLE "prefixCount" (
   "prefix" TEXT NOT NULL,
   "shard" INTEGER NOT NULL,
   "version" INTEGER NOT NULL,
@@ -185,4 +185,4 @@ CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FR
 
 CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL;
 
-CREATE INDEX log_active ON log (topic, tier) WHERE trimmed < next_id OR delayed > 0;
+CREATE INDEX checkpoint_active ON checkpoint (topic, tier) WHERE trimmed < next_id OR delayed > 0;

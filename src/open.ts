@@ -5,7 +5,7 @@ import { type Environment, systemEnvironment } from './api/environment.ts';
 import { Keyring } from './api/keys.ts';
 import { type QueueLogger, silentLogger } from './api/logger.ts';
 import type { Queue } from './api/queue.ts';
-import type { SharedQueue } from './cluster/queue.ts';
+import type { ClusterQueue } from './cluster/queue.ts';
 import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES } from './core/bounds.ts';
 import { invalid, QueueError } from './core/errors.ts';
 import { checkFields } from './core/fields.ts';
@@ -89,7 +89,7 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
 export async function openQueue(options: OpenOptions): Promise<Queue> {
   const queue = await openLocalQueue(options);
   // Peers call this process.
-  if ('listen' in queue) await (queue as unknown as SharedQueue).listen(...hostAndPort(options.peerAddress));
+  if ('listen' in queue) await (queue as unknown as ClusterQueue).listen(...hostAndPort(options.peerAddress));
   return queue;
 }
 
@@ -102,7 +102,7 @@ function hostAndPort(address = '127.0.0.1:0'): [host: string, port: number] {
 }
 
 /** Like `openQueue`, but does not listen for peers. For servers, which answer peers on their own port. */
-export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue | SharedQueue> {
+export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue | ClusterQueue> {
   const example = '{"store": "sqlite:./ebbmark.db"}';
   if (typeof options !== 'object' || options === null) {
     throw invalid('options', options, 'an object with the address of the store', example);
@@ -113,14 +113,14 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
   const memory = memoryLimitsOf(getHeapStatistics().heap_size_limit);
-  const surroundings = { ...environment, ...memory, maxPayloadBytes, soon: setImmediate };
+  const context = { ...environment, ...memory, maxPayloadBytes, soon: setImmediate };
   if (isCassandra(options.store)) {
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');
     }
-    const [{ openKeyspace }, { SharedQueue }] = await Promise.all([cassandraDriver(), import('./cluster/queue.ts')]);
+    const [{ openKeyspace }, { ClusterQueue }] = await Promise.all([cassandraDriver(), import('./cluster/queue.ts')]);
     const { tls, reachMs } = options;
-    return SharedQueue.start(() => openKeyspace(cassandraOptions(options)), surroundings, log, { tls, reachMs });
+    return ClusterQueue.start(() => openKeyspace(cassandraOptions(options)), context, log, { tls, reachMs });
   }
   const store = new SqliteStore(pathOf(options.store), {
     now: environment.now,
@@ -128,7 +128,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     ...(migrate === undefined ? {} : { migrate }),
     ...(maxBytes === null ? {} : { maxBytes }),
   });
-  return EngineQueue.start(store, surroundings, log);
+  return EngineQueue.start(store, context, log);
 }
 
 const isCassandra = (address: string): boolean => address.startsWith('cassandra:');

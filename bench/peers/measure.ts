@@ -19,7 +19,7 @@ export interface Order {
 
 answerOrders(async ({ queue, load, servers }: Order) => {
   const { topics, measure } = LOADS[load]!;
-  const names = Array.from({ length: topics }, (_, nth) => `topic-${nth}`);
+  const names = Array.from({ length: topics }, (_, index) => `topic-${index}`);
   const { open } = await import(`./queues/${queue}.mjs`);
   const contender: Contender = await open(servers, names);
   await measure(contender, names);

@@ -56,9 +56,9 @@ async function compare(servers: Servers): Promise<void> {
   for (const [load, { unit }] of Object.entries(LOADS)) {
     const figures = queues.map((): number[] => []);
     for (let round = 1; round <= Number(rounds); round++) {
-      for (const [nth, queue] of queues.entries()) {
+      for (const [index, queue] of queues.entries()) {
         if (process.stderr.isTTY) process.stderr.write(`\x1b[Kround ${round} of ${rounds}: ${queue}\r`);
-        figures[nth]!.push(await measure(queue, load, servers));
+        figures[index]!.push(await measure(queue, load, servers));
       }
     }
     console.log(line(`${load} (${unit})`, figures.map(median).map(shown)));

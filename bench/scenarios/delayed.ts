@@ -15,7 +15,7 @@ import { Times, together } from '../rounds.ts';
 import type { ServerOrder, ServerReport } from '../server.ts';
 import { figure, type Row, type ValueTarget } from '../table.ts';
 
-const TOPICS = Array.from({ length: 16 }, (_, nth) => `delayed-${nth}`);
+const TOPICS = Array.from({ length: 16 }, (_, index) => `delayed-${index}`);
 const BATCH = 200;
 const CALLERS = 8;
 const WORKERS = 4;
@@ -112,7 +112,7 @@ class Delayed {
   async atOneInstant(): Promise<readonly Row[]> {
     const count = Math.round(this.#options.tasks * INSTANT_SHARE);
     const rows: Row[] = [];
-    for (const topics of [['instant'], TOPICS.map((_, nth) => `instant-${nth}`)]) {
+    for (const topics of [['instant'], TOPICS.map((_, index) => `instant-${index}`)]) {
       const name = topics.length === 1 ? 'one topic' : `${topics.length} topics`;
       this.#options.progress(`delayed: enqueueing ${count} that fall due at one instant, ${name}`);
       const began = Date.now();
@@ -164,7 +164,7 @@ class Delayed {
         for (const { payload } of got) deliveries.add(deliveryOf(payload), at);
         if (got.length === 0) continue;
         const { ack } = await queue.settle({ ack: got.map(({ leaseId }) => ({ leaseId })) });
-        for (const [nth, { ok }] of ack!.entries()) if (ok) deliveries.settle(deliveryOf(got[nth]!.payload));
+        for (const [index, { ok }] of ack!.entries()) if (ok) deliveries.settle(deliveryOf(got[index]!.payload));
       } catch {
         // The server is down, and another one will be there.
         await wait(RETRY_MS);

@@ -30,7 +30,7 @@ export async function manyTopics(place: CassandraPlace, options: BenchOptions): 
 
 async function sixteen(queue: Queue, floors: CqlFloors, options: BenchOptions): Promise<readonly Row[]> {
   const tasks = options.quick ? 16_000 : 32_000;
-  const names = (group: string) => Array.from({ length: TOPICS }, (_, nth) => `${group}-${nth}`);
+  const names = (group: string) => Array.from({ length: TOPICS }, (_, index) => `${group}-${index}`);
   const input = tasksOf(BATCH);
   let round = 0;
   const run = async (apart: boolean): Promise<readonly [enqueue: number, drain: number]> => {
@@ -51,9 +51,9 @@ async function sixteen(queue: Queue, floors: CqlFloors, options: BenchOptions): 
     options.rounds,
     (text) => options.progress(`${TOPICS} topics, ${text}`),
   );
-  const of = (series: string, nth: number) => (rates.get(series) ?? []).map((round) => round[nth] ?? Number.NaN);
-  const row = (metric: string, series: string, nth: number): Row =>
-    rateRow('many-topics', metric, of(series, nth), { name: 'F1', values: of('F1', 0) }, null);
+  const of = (series: string, index: number) => (rates.get(series) ?? []).map((round) => round[index] ?? Number.NaN);
+  const row = (metric: string, series: string, index: number): Row =>
+    rateRow('many-topics', metric, of(series, index), { name: 'F1', values: of('F1', 0) }, null);
   return [
     row(`${TOPICS} topics: enqueue, batches of ${BATCH}`, 'apart', 0),
     row(`${TOPICS} topics: drain, a worker each`, 'apart', 1),
@@ -63,7 +63,7 @@ async function sixteen(queue: Queue, floors: CqlFloors, options: BenchOptions): 
 
 /** Each topic is used for the first time, which costs reads and rows that a topic in use has behind it. */
 async function tenThousand(queue: Queue, floors: CqlFloors, options: BenchOptions): Promise<readonly Row[]> {
-  const topics = Array.from({ length: options.quick ? 1_000 : 10_000 }, (_, nth) => `small-${nth}`);
+  const topics = Array.from({ length: options.quick ? 1_000 : 10_000 }, (_, index) => `small-${index}`);
   const tasks = topics.length * SMALL_TASKS;
   const input = tasksOf(SMALL_TASKS);
   const say = (text: string) => options.progress(`${topics.length} topics of ${SMALL_TASKS}: ${text}`);

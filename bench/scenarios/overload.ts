@@ -109,7 +109,7 @@ class Workers {
         const ack = tasks.map(({ leaseId }) => ({ leaseId }));
         const settled = await this.#post(client, '/v1/leases/settle', { ack });
         const items = (settled?.ack ?? []) as readonly { readonly ok: boolean }[];
-        for (const [nth, { ok }] of items.entries()) if (ok) this.#settled.add(tasks[nth]!.id);
+        for (const [index, { ok }] of items.entries()) if (ok) this.#settled.add(tasks[index]!.id);
       }
       await client.close();
     });

@@ -22,10 +22,10 @@ export async function politeness(place: CassandraPlace, options: BenchOptions): 
     await fleet.growTo(SERVERS);
     const { queues } = fleet;
     options.progress(`politeness: ${HOSTS} hosts of ${pages} pages`);
-    for (let nth = 0; nth < HOSTS; nth++) {
-      const host = `host-${nth}.example`;
-      await queues[nth % SERVERS]!.configure(host, { maxInFlight: 1, cooldownMs: REST_MS });
-      await queues[nth % SERVERS]!.enqueue(
+    for (let index = 0; index < HOSTS; index++) {
+      const host = `host-${index}.example`;
+      await queues[index % SERVERS]!.configure(host, { maxInFlight: 1, cooldownMs: REST_MS });
+      await queues[index % SERVERS]!.enqueue(
         host,
         Array.from({ length: pages }, (_, page) => ({ payload: `/${page}` })),
       );

@@ -45,7 +45,7 @@ async function measure(fleet: Fleet, options: BenchOptions): Promise<Statements>
   const unit = options.quick ? 8_000 : 40_000;
   const tasks = { [BATCH]: unit, 1: unit / 4 } as const;
   const anyOf = fleet.inTurn();
-  const topics = Array.from({ length: TOPICS }, (_, nth) => `busy-${nth}`);
+  const topics = Array.from({ length: TOPICS }, (_, index) => `busy-${index}`);
   const counted = async (of: number, run: () => Promise<unknown>): Promise<number> => {
     const before = await fleet.statements();
     await run();

@@ -114,11 +114,11 @@ async function showWindows(
   options: BenchOptions,
   pause: (ms: number) => Promise<void>,
 ): Promise<void> {
-  for (let nth = 0; nth < windows.count; nth++) {
-    options.progress(`soak: window ${nth + 1}/${windows.count}`);
+  for (let index = 0; index < windows.count; index++) {
+    options.progress(`soak: window ${index + 1}/${windows.count}`);
     // A timer may be early, by less than a millisecond.
-    for (let left = windows.leftMs(nth); left > 0; left = windows.leftMs(nth)) await pause(left);
-    const line = windows.close(nth);
+    for (let left = windows.leftMs(index); left > 0; left = windows.leftMs(index)) await pause(left);
+    const line = windows.close(index);
     if (options.output === 'csv') console.log(line);
   }
 }
@@ -161,8 +161,8 @@ class Load {
     this.#publishers = rate === null ? publishers : MOST_UNDER_WAY;
     setMaxListeners(this.#publishers, this.#over.signal);
     const start = performance.now();
-    let nth = 0;
-    this.#next = rate === null ? () => performance.now() : () => start + (nth++ * 1_000) / rate;
+    let index = 0;
+    this.#next = rate === null ? () => performance.now() : () => start + (index++ * 1_000) / rate;
   }
 
   stop(): void {

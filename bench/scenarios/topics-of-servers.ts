@@ -55,11 +55,11 @@ async function measure(fleet: Fleet, topics: number, options: BenchOptions): Pro
     },
   };
   const input = tasksOf(TASKS_EACH);
-  let nth = 0;
+  let index = 0;
   const before = await fleet.statements();
   options.progress(`topics: ${topics}, enqueueing ${tasks} tasks`);
   const enqueue = await enqueueRate(anyOf, CALLERS, () =>
-    nth < topics ? { topic: `of-${topics}-${nth++}`, tasks: input } : null,
+    index < topics ? { topic: `of-${topics}-${index++}`, tasks: input } : null,
   );
   const between = await fleet.statements();
   options.progress(`topics: ${topics}, draining`);

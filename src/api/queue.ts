@@ -277,7 +277,7 @@ export interface SurveyedTopic extends TopicSummary {
 }
 
 /** The topics whose names are the same up to the next `/` behind the prefix. */
-export interface TopicFolder {
+export interface TopicPrefix {
   readonly prefix: string;
   readonly topics: number;
   readonly counts: TopicCounts;
@@ -290,7 +290,7 @@ export interface TopicSurvey {
   readonly counts: TopicCounts;
   readonly topics: readonly SurveyedTopic[];
   /** The 100 with most topics. */
-  readonly folders: readonly TopicFolder[];
+  readonly prefixes: readonly TopicPrefix[];
 }
 
 /** Dead letters that died for the same reason. */
@@ -635,12 +635,12 @@ export interface Queue {
    * Finds the topics that hold most, or have waited longest. The order is some seconds old if there are very many topics.
    * @param only for callers that see only topics with one of these prefixes
    */
-  survey(request?: SurveyRequest, only?: readonly string[]): Promise<TopicSurvey>;
+  topTopics(request?: SurveyRequest, only?: readonly string[]): Promise<TopicSurvey>;
   /**
    * Sorts dead letters by why they died, over all topics whose names begin with a prefix.
    * @param only for callers that see only topics with one of these prefixes
    */
-  letters(prefix?: string, only?: readonly string[]): Promise<LetterSurvey>;
+  deadLetterSummary(prefix?: string, only?: readonly string[]): Promise<LetterSurvey>;
   /** Lists workers and their leases. */
   workers(): Promise<WorkerSurvey>;
   /**
@@ -663,7 +663,7 @@ export interface Queue {
   /**
    * Creates or replaces a schedule. It enqueues exactly one task at each time of its pattern, also if servers crash. Runs
    * that were due before a change happen first, as they were defined.
-   * @throws QueueError `invalid-input`, `topic-invalid`, `payload-too-large`, `not-holder`
+   * @throws QueueError `invalid-input`, `topic-invalid`, `payload-too-large`, `not-owner`
    * @throws QueueError `outcome-unknown`. It is safe to repeat the call
    */
   setSchedule(name: string, schedule: ScheduleInput): Promise<ScheduleInfo>;

@@ -17,11 +17,11 @@ import { isDelayed } from '../engine/state/transitions.ts';
 import type { Scanned, ScannedStore } from '../storage/scan.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
 import {
+  type CheckpointRow,
   DELAYED_TIER,
   isActive,
   isApart,
   type KeyOf,
-  type LogRow,
   type MessageRow,
   type Rows,
   shardOfRow,
@@ -60,7 +60,7 @@ export const auditStore = (store: ScannedStore, options: AuditOptions = {}): Pro
   new StoreAudit(store, options).run();
 
 /** The counts and cursors of a log, as they follow from its tasks. */
-type Tally = Pick<LogRow, 'ready' | 'delayed' | 'leased' | 'bytes' | 'wakeAt' | 'readySince'> & {
+type Tally = Pick<CheckpointRow, 'ready' | 'delayed' | 'leased' | 'bytes' | 'wakeAt' | 'readySince'> & {
   /** The id after the last task. */
   readonly end: number;
   /** The first task that was never leased, and the first that is not settled. Null: none. */
@@ -83,7 +83,7 @@ class StoreAudit {
   }
 
   async run(): Promise<AuditReport> {
-    for await (const log of this.#all('log')) {
+    for await (const log of this.#all('checkpoint')) {
       await this.#lookAtIndex(log);
       await (log.tier === DELAYED_TIER ? this.#lookAtDelayed(log) : this.#lookAtLog(log));
     }
@@ -102,30 +102,33 @@ class StoreAudit {
   }
 
   /** Checks that a server finds an active log at its start. A later repair of the log's row updates the index itself. */
-  async #lookAtIndex(log: LogRow): Promise<void> {
+  async #lookAtIndex(log: CheckpointRow): Promise<void> {
     if (!isActive(log)) return;
     const { topic, tier } = log;
-    const shard = shardOfRow('log', log, this.#store.shards);
-    const [listed] = await this.#store.readPage('log', shard, { topic, tier: tier - 1 }, 1);
+    const shard = shardOfRow('checkpoint', log, this.#store.shards);
+    const [listed] = await this.#store.readPage('checkpoint', shard, { topic, tier: tier - 1 }, 1);
     if (listed?.topic === topic && listed.tier === tier) return;
     this.#tell('unlisted-log', { topic, tier }, 'the index does not have it', null);
     if (this.#options.repair) await this.#store.reindex?.(log);
   }
 
-  async #lookAtLog(log: LogRow): Promise<void> {
-    const { topic, tier, nextId, scan, completion, trimmed } = log;
+  async #lookAtLog(log: CheckpointRow): Promise<void> {
+    const { topic, tier, nextId, scanCursor, completionCursor, trimmed } = log;
     const tally = await this.#count(log);
     const faults: [Rule, string][] = [];
-    if (!(trimmed <= completion && completion <= scan && scan <= nextId)) {
-      faults.push(['cursor-order', `they are ${trimmed}, ${completion}, ${scan}, ${nextId}`]);
+    if (!(trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId)) {
+      faults.push(['cursor-order', `they are ${trimmed}, ${completionCursor}, ${scanCursor}, ${nextId}`]);
     }
     if (tally.end > nextId)
       faults.push(['cursor-order', `there is a task ${tally.end - 1}, but the next id is ${nextId}`]);
-    if (tally.untouched !== null && tally.untouched < scan) {
-      faults.push(['wrong-cursor', `task ${tally.untouched} was never leased, but the scan cursor is ${scan}`]);
+    if (tally.untouched !== null && tally.untouched < scanCursor) {
+      faults.push(['wrong-cursor', `task ${tally.untouched} was never leased, but the scan cursor is ${scanCursor}`]);
     }
-    if (tally.unsettled !== null && tally.unsettled < completion) {
-      faults.push(['wrong-cursor', `task ${tally.unsettled} is open, but the completion cursor is ${completion}`]);
+    if (tally.unsettled !== null && tally.unsettled < completionCursor) {
+      faults.push([
+        'wrong-cursor',
+        `task ${tally.unsettled} is open, but the completion cursor is ${completionCursor}`,
+      ]);
     }
     faults.push(...countFaults(log, tally));
     if (tally.gap !== null) {
@@ -136,11 +139,16 @@ class StoreAudit {
     const end = Math.max(nextId, tally.end);
     const untouched = Math.min(tally.untouched ?? end, end);
     const unsettled = Math.min(tally.unsettled ?? untouched, untouched);
-    const cursors = { nextId: end, scan: untouched, completion: unsettled, trimmed: Math.min(trimmed, unsettled) };
+    const cursors = {
+      nextId: end,
+      scanCursor: untouched,
+      completionCursor: unsettled,
+      trimmed: Math.min(trimmed, unsettled),
+    };
     await this.#write(log, { ...cursors, ...countsOf(tally) }, faults);
   }
 
-  async #lookAtDelayed(log: LogRow): Promise<void> {
+  async #lookAtDelayed(log: CheckpointRow): Promise<void> {
     const { topic } = log;
     const tally = { ready: 0, delayed: 0, leased: 0, bytes: 0, wakeAt: null as number | null, readySince: null };
     for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
@@ -161,10 +169,21 @@ class StoreAudit {
   }
 
   async #lookForLog(topic: string, tier: number): Promise<void> {
-    const [known] = await this.#store.read('log', [{ topic, tier }]);
+    const [known] = await this.#store.read('checkpoint', [{ topic, tier }]);
     if (known !== null) return;
-    const row: LogRow = {
-      ...{ topic, tier, version: 1, nextId: 0, scan: 0, completion: 0, trimmed: 0, ready: 0, delayed: 0, leased: 0 },
+    const row: CheckpointRow = {
+      ...{
+        topic,
+        tier,
+        version: 1,
+        nextId: 0,
+        scanCursor: 0,
+        completionCursor: 0,
+        trimmed: 0,
+        ready: 0,
+        delayed: 0,
+        leased: 0,
+      },
       ...{
         bytes: 0,
         wakeAt: null,
@@ -177,11 +196,11 @@ class StoreAudit {
     };
     this.#tell('missing-log', { topic, tier }, 'it has no row', null);
     if (!this.#options.repair) return;
-    await this.#mend({ table: 'log', before: null, after: row });
+    await this.#mend({ table: 'checkpoint', before: null, after: row });
     await (tier === DELAYED_TIER ? this.#lookAtDelayed(row) : this.#lookAtLog(row));
   }
 
-  async #count({ topic, tier, trimmed, scan, nextId }: LogRow): Promise<Tally> {
+  async #count({ topic, tier, trimmed, scanCursor, nextId }: CheckpointRow): Promise<Tally> {
     const tally = { ready: 0, delayed: 0, leased: 0, bytes: 0, wakeAt: null as number | null };
     let readySince: number | null = null;
     let untouched: number | null = null;
@@ -191,7 +210,7 @@ class StoreAudit {
     const { segmentSize } = this.#store;
     const expect = (id: number): void => {
       // Whole segments below the completion cursor may be deleted.
-      const isDeleted = id <= scan && end > 0 && (end === trimmed || end % segmentSize === 0);
+      const isDeleted = id <= scanCursor && end > 0 && (end === trimmed || end % segmentSize === 0);
       if (id > end && !isDeleted) gap ??= [end, id];
     };
     for (let id = 0; ; ) {
@@ -220,12 +239,16 @@ class StoreAudit {
     }
   }
 
-  async #write(log: LogRow, patch: Partial<LogRow>, faults: readonly (readonly [Rule, string])[]): Promise<void> {
+  async #write(
+    log: CheckpointRow,
+    patch: Partial<CheckpointRow>,
+    faults: readonly (readonly [Rule, string])[],
+  ): Promise<void> {
     if (faults.length === 0) return;
     const { topic, tier } = log;
     for (const [rule, detail] of faults) this.#tell(rule, { topic, tier }, detail, null);
     await this.#mend({
-      table: 'log',
+      table: 'checkpoint',
       before: log,
       after: { ...log, ...patch, openRanges: null, version: log.version + 1 },
     });
@@ -242,8 +265,8 @@ class StoreAudit {
     }));
     for (const task of tasks) await this.#lookAtContent(task);
     const rows = await this.#store.read('message', keys);
-    for (const [nth, task] of named.entries()) {
-      const row = rows[nth]!;
+    for (const [index, task] of named.entries()) {
+      const row = rows[index]!;
       const isDead = !isDelayed(task) && task.tier === DEAD_TIER;
       // Another task may have taken over the id of a dead letter, or an id that was forgotten.
       if (row?.uid !== task.uid && (isDead || (row?.generation ?? 0) > 0)) continue;
@@ -255,7 +278,7 @@ class StoreAudit {
         ? { settledAt: task.changedAt, keepUntil: task.keepUntil }
         : { settledAt: null, keepUntil: null };
       const after: MessageRow = {
-        ...keys[nth]!,
+        ...keys[index]!,
         uid: task.uid,
         place,
         version: (row?.version ?? 0) + 1,
@@ -340,13 +363,13 @@ class StoreAudit {
 const isOver = ({ status }: AnyTask): boolean => status !== 'ready' && status !== 'leased';
 
 const COUNTS = ['ready', 'delayed', 'leased', 'bytes'] as const;
-type Counts = Pick<LogRow, (typeof COUNTS)[number] | 'wakeAt' | 'readySince'>;
+type Counts = Pick<CheckpointRow, (typeof COUNTS)[number] | 'wakeAt' | 'readySince'>;
 
 const countsOf = ({ ready, delayed, leased, bytes, wakeAt, readySince }: Counts): Counts => ({
   ...{ ready, delayed, leased, bytes, wakeAt, readySince },
 });
 
-function countFaults(log: LogRow, found: Counts): readonly [Rule, string][] {
+function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string][] {
   const faults = COUNTS.filter((name) => log[name] !== found[name]).map((name): [Rule, string] => [
     'wrong-count',
     `${name} is ${found[name]}, but the log says ${log[name]}`,

@@ -6,7 +6,7 @@ import { EXIT, exitOf } from './failure.ts';
 import type { OutputOptions } from './output.ts';
 
 /** What commands take from their surroundings. */
-export interface Surroundings {
+export interface CliContext {
   readonly env: Environment;
 }
 
@@ -61,7 +61,7 @@ export const withWide = (command: Command): Command =>
 /** Makes a command work with a queue: adds its options, connects before its work, and disconnects afterwards. */
 export function withQueue<O extends QueueOptions, A extends readonly unknown[]>(
   command: Command,
-  { env }: Surroundings,
+  { env }: CliContext,
   work: (connection: Connection, options: O, ...args: A) => Promise<unknown>,
 ): Command {
   return withConnectionFlags(command).action(async (...all: unknown[]) => {

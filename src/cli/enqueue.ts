@@ -6,7 +6,7 @@ import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, 
 import { show } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
 import { durationMs, instant, integer, json, pair, positive, topicName } from './arguments.ts';
-import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue } from './command.ts';
+import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './command.ts';
 import type { Connection } from './connect.ts';
 import { CommandError, usage } from './failure.ts';
 import { note, print, word } from './output.ts';
@@ -34,7 +34,7 @@ const CALL_CHARACTERS = 1024 * 1024;
 /** The command lists at most this many refused lines, and counts the others. */
 const TOLD_REFUSALS = 20;
 
-export function addEnqueueCommand(program: Command, surroundings: Surroundings): void {
+export function addEnqueueCommand(program: Command, context: CliContext): void {
   const command = program
     .command('enqueue')
     .description('Put a task into a topic. The first task creates the topic.')
@@ -61,7 +61,7 @@ export function addEnqueueCommand(program: Command, surroundings: Surroundings):
     )
     .option('--idempotency-key <key>', 'Repeating the command with the same key adds no second task.')
     .option('--metadata <name=value>', 'Metadata for the worker. Repeat it for more.', pair);
-  withQueue(command, surroundings, enqueue);
+  withQueue(command, context, enqueue);
   examples(
     command,
     'ebbmark enqueue mail/welcome \'{"to": "ada@example.org"}\'',

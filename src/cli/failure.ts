@@ -41,7 +41,7 @@ export const usage = (message: string): CommandError => new CommandError(message
 /** What to do after an error of the queue. */
 const NEXT_STEPS: Partial<Record<ErrorCode, string>> = {
   unauthenticated: 'Give an API key:       export EBBMARK_KEY=ebb_…, or EBBMARK_KEY_FILE=PATH',
-  'not-holder': 'Ask another server:    --url URL, or EBBMARK_URL',
+  'not-owner': 'Ask another server:    --url URL, or EBBMARK_URL',
   'topic-not-found': 'See what there is:     ebbmark topics',
   'task-not-found': 'See what there is:     ebbmark tasks TOPIC',
   'schedule-not-found': 'See what there is:     ebbmark schedule list',

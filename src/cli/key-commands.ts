@@ -6,12 +6,12 @@ import { type ApiKey, endOf, keyIdOf, ROLES, type Role } from '../core/api-key.t
 import { QueueError } from '../core/errors.ts';
 import { duration, safeText } from '../core/text.ts';
 import { durationMs, positive, several, topicName } from './arguments.ts';
-import { examples, flagsOf, type QueueOptions, type Surroundings, withConnectionFlags, withWide } from './command.ts';
+import { type CliContext, examples, flagsOf, type QueueOptions, withConnectionFlags, withWide } from './command.ts';
 import { connectKeys, type KeyConnection } from './connect.ts';
 import { keysAreOff, usage } from './failure.ts';
 import { note, print, shortTime, table } from './output.ts';
 
-export function addKeyCommands(program: Command, surroundings: Surroundings): void {
+export function addKeyCommands(program: Command, context: CliContext): void {
   const keys = program.command('keys').description('Manage API keys: create, list, revoke.').helpCommand(false);
 
   const create = keys
@@ -35,7 +35,7 @@ export function addKeyCommands(program: Command, surroundings: Surroundings): vo
     .option('--rate <n>', 'Most requests a second to each server (default: no limit).', positive)
     .option('--burst <n>', 'With --rate: most requests at once (default: as --rate).', positive)
     .option('--description <text>', 'Notes for people.');
-  withKeys(create, surroundings, 'create', createKey);
+  withKeys(create, context, 'create', createKey);
   examples(
     create,
     'ebbmark keys create me --role admin --role produce --role consume --store sqlite:./ebbmark.db',
@@ -53,14 +53,14 @@ For that, put an admin key for all topics into EBBMARK_KEY, or the path of its f
     .description('List API keys, also those that ended in the last month.')
     .option('--limit <n>', 'Most keys to list.', positive, 100)
     .option('--after <id>', 'Continue the list behind this key.');
-  withKeys(withWide(list), surroundings, 'look', listKeys);
+  withKeys(withWide(list), context, 'look', listKeys);
   examples(list, 'ebbmark keys list');
 
   const revoke = keys
     .command('revoke')
     .description('Revoke an API key. It ends at once on this server, and within five seconds on others.')
     .argument('<id>', 'Id of the key, as ebbmark keys list shows it; or the key itself.');
-  withKeys(revoke, surroundings, 'look', async (calls, options: QueueOptions, id: string) => {
+  withKeys(revoke, context, 'look', async (calls, options: QueueOptions, id: string) => {
     const revoked = await calls.revokeKey(keyIdOf(id) ?? id);
     print(options, revoked, () => `${revoked.id} (${safeText(revoked.name)}) is revoked.`);
   });
@@ -70,7 +70,7 @@ For that, put an admin key for all topics into EBBMARK_KEY, or the path of its f
 /** Makes a command work with API keys, by way of a running server or in a store. */
 function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
   command: Command,
-  { env }: Surroundings,
+  { env }: CliContext,
   purpose: 'create' | 'look',
   work: (keys: KeyCalls, options: O, ...args: A) => Promise<unknown>,
 ): void {
@@ -88,7 +88,7 @@ function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
 }
 
 /** Without a key, only a server that works without keys refuses with `forbidden`. */
-async function toldOf(error: unknown, { server }: KeyConnection, env: Surroundings['env']): Promise<unknown> {
+async function toldOf(error: unknown, { server }: KeyConnection, env: CliContext['env']): Promise<unknown> {
   const isOff = error instanceof QueueError && error.code === 'forbidden' && keyFromEnvironment(env) === null;
   return isOff && server !== null ? keysAreOff(server.url, (await server.status()).queue.store) : error;
 }

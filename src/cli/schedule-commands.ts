@@ -4,7 +4,7 @@ import type { JsonValue, ScheduleInfo, ScheduleInput, ScheduleSummary } from '..
 import { scheduleInputOf } from '../core/schedule.ts';
 import { safeText, time } from '../core/text.ts';
 import { durationMs, durationText, integer, json, pair, positive, topicName } from './arguments.ts';
-import { examples, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
+import { type CliContext, examples, type QueueOptions, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';
 import { payloadOf } from './enqueue.ts';
 import { usage } from './failure.ts';
@@ -16,7 +16,7 @@ const NAME = 'Name of the schedule.';
 /** Characters of a payload that are shown. */
 const BRIEF = 200;
 
-export function addScheduleCommands(program: Command, surroundings: Surroundings): void {
+export function addScheduleCommands(program: Command, context: CliContext): void {
   const schedule = program
     .command('schedule')
     .description('Enqueue tasks at the times of a cron pattern: set, show, list, pause, resume, delete.')
@@ -48,7 +48,7 @@ export function addScheduleCommands(program: Command, surroundings: Surroundings
       'After downtime, make up for runs that are late by up to this time (default: 1m).',
       durationMs,
     );
-  withQueue(set, surroundings, setSchedule);
+  withQueue(set, context, setSchedule);
   examples(
     set,
     'ebbmark schedule set nightly-report reports \'30 8 * * MON-FRI\' \'{"kind": "daily"}\' --time-zone Europe/Berlin',
@@ -59,7 +59,7 @@ export function addScheduleCommands(program: Command, surroundings: Surroundings
     .command('show')
     .description('Show when a schedule runs next, when it ran last, and what it missed.')
     .argument('<name>', NAME);
-  withQueue(show, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(show, context, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.schedule(name);
     print(options, info, () => scheduleText(info));
   });
@@ -70,7 +70,7 @@ export function addScheduleCommands(program: Command, surroundings: Surroundings
     .description('List all schedules.')
     .option('--limit <n>', 'Most schedules to list.', positive, 100)
     .option('--after <name>', 'Continue the list behind this schedule.');
-  withQueue(withWide(list), surroundings, listSchedules);
+  withQueue(withWide(list), context, listSchedules);
   examples(list, 'ebbmark schedule list');
 
   for (const verb of ['pause', 'resume'] as const) {
@@ -82,7 +82,7 @@ export function addScheduleCommands(program: Command, surroundings: Surroundings
           : 'Go on with a paused schedule. Runs in between are not made up for.',
       )
       .argument('<name>', NAME);
-    withQueue(change, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+    withQueue(change, context, async ({ queue }, options: QueueOptions, name: string) => {
       const input = scheduleInputOf(await queue.schedule(name));
       const info = await queue.setSchedule(name, { ...input, paused: verb === 'pause' });
       print(options, info, () => scheduleText(info));
@@ -94,7 +94,7 @@ export function addScheduleCommands(program: Command, surroundings: Surroundings
     .command('delete')
     .description('Delete a schedule. The tasks that it has enqueued stay.')
     .argument('<name>', NAME);
-  withQueue(remove, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(remove, context, async ({ queue }, options: QueueOptions, name: string) => {
     await queue.deleteSchedule(name);
     print(options, { name, deleted: true }, () => `${safeText(name)} is deleted.`);
   });
@@ -181,7 +181,7 @@ function scheduleText(info: ScheduleInfo): string {
     ['topic', safeText(info.topic)],
     ['pattern', safeText(info.pattern)],
     ['time zone', safeText(info.timeZone)],
-    ...info.next.map((at, nth) => [nth === 0 ? 'next runs' : '', time(at)] as const),
+    ...info.next.map((at, index) => [index === 0 ? 'next runs' : '', time(at)] as const),
     ['paused', info.paused ? 'yes' : null],
     ['last run', info.lastFiredFor === null ? null : time(info.lastFiredFor)],
     ['its task', info.lastTask === null ? null : shortId(info.lastTask)],

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { positive } from './arguments.ts';
 import type { AuditFlags } from './audit.ts';
-import { examples, flagsOf, type Surroundings, withSettings } from './command.ts';
+import { type CliContext, examples, flagsOf, withSettings } from './command.ts';
 import { COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config.ts';
 import type { FileFlags } from './store-work.ts';
 
@@ -14,7 +14,7 @@ const FILE_HELP = { about: { store: 'The SQLite store, such as sqlite:./ebbmark.
 
 const work = () => import('./store-work.ts');
 
-export function addStoreCommands(program: Command, { env }: Surroundings): void {
+export function addStoreCommands(program: Command, { env }: CliContext): void {
   const migrate = withSettings(
     program.command('migrate').description('Create a store, or upgrade it to this version.'),
     STORE_SETTINGS,

@@ -13,7 +13,7 @@ import {
 import { QueueError } from '../core/errors.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { durationMs, integer, json, positive, several, topicName, topicSelector } from './arguments.ts';
-import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
+import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';
 import { queueFailure, usage } from './failure.ts';
 import { brief, facts, note, print, shortTime, table, word } from './output.ts';
@@ -25,7 +25,7 @@ const BRIEF = 60;
 const TASK = 'Id of the task, as ebbmark tasks shows it.';
 const LEASE = 'Lease id, as ebbmark lease shows it.';
 
-export function addTaskCommands(program: Command, surroundings: Surroundings): void {
+export function addTaskCommands(program: Command, context: CliContext): void {
   const tasks = program
     .command('tasks')
     .description('List the tasks of a topic.')
@@ -33,7 +33,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .option('--state <state>', `Only tasks in this state: ${TASK_STATES.join(', ')}.`, taskState)
     .option('--limit <n>', 'Most tasks to list.', positive, 100)
     .option('--after <cursor>', 'Continue an earlier list.');
-  withQueue(withWide(tasks), surroundings, listTasks);
+  withQueue(withWide(tasks), context, listTasks);
   examples(tasks, 'ebbmark tasks mail/welcome', 'ebbmark tasks mail/welcome --state dead');
 
   const task = program
@@ -43,7 +43,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .argument('[id]', TASK)
     .option('--message-id <id>', 'Find the task by its message id instead.')
     .option('--wait <time>', 'Wait for its result, at most 60s (default: do not wait).', durationMs);
-  withQueue(withWide(task), surroundings, showTask);
+  withQueue(withWide(task), context, showTask);
   examples(
     task,
     'ebbmark task mail/welcome 01JC3V5H8N6N3Q0QAZ0S9QF6YD --wait 30s',
@@ -75,7 +75,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
       durationMs,
     )
     .option('--worker <name>', 'Your name, which others see beside the task.', 'ebbmark-cli');
-  withQueue(withWide(lease), surroundings, leaseTasks);
+  withQueue(withWide(lease), context, leaseTasks);
   examples(lease, 'ebbmark lease mail/welcome --lease 5m', "ebbmark lease 'mail/*' --max 10 --wait 30s --json");
 
   const ack = program
@@ -85,7 +85,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .option('--result <json>', 'Result to keep with the task.', json);
   withQueue(
     ack,
-    surroundings,
+    context,
     async (connection, options: QueueOptions & { result?: JsonValue }, ids: readonly string[]) => {
       const result = options.result === undefined ? {} : { result: options.result };
       settled(options, (await connection.queue.settle({ ack: ids.map((leaseId) => ({ leaseId, ...result })) })).ack);
@@ -100,7 +100,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .option('--delay <time>', "Retry after this time (default: the topic's back-off).", durationMs)
     .option('--reason <text>', 'Why the task failed.')
     .option('--dead', 'Do not retry: make the tasks dead letters.');
-  withQueue(withChange(nack), surroundings, nackTasks);
+  withQueue(withChange(nack), context, nackTasks);
   examples(nack, "ebbmark nack kq0Zr1….5.0.mail/welcome --reason 'mailbox full' --delay 10m");
 
   const extend = program
@@ -110,7 +110,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .requiredOption('--lease <time>', 'Time to work on the tasks, from now on.', durationMs);
   withQueue(
     extend,
-    surroundings,
+    context,
     async ({ queue }, options: QueueOptions & { readonly lease: number }, ids: readonly string[]) => {
       const items = ids.map((leaseId) => ({ leaseId, leaseMs: options.lease }));
       settled(options, (await queue.settle({ extend: items })).extend);
@@ -122,7 +122,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .command('release')
     .description('Give leased tasks back without counting an attempt.')
     .argument('<lease-id...>', LEASE);
-  withQueue(withChange(release), surroundings, async ({ queue }, options: ChangeOptions, ids: readonly string[]) => {
+  withQueue(withChange(release), context, async ({ queue }, options: ChangeOptions, ids: readonly string[]) => {
     const items = ids.map((leaseId) => ({ leaseId, ...changeOf(options) }));
     settled(options, (await queue.settle({ release: items })).release);
   });
@@ -136,7 +136,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .option('--reason <text>', 'Why you cancel it.');
   withQueue(
     cancel,
-    surroundings,
+    context,
     async ({ queue }, options: QueueOptions & { reason?: string }, topic: string, id: string) => {
       const info = await queue.cancel(topic, await wholeId(queue, topic, id), options.reason);
       print(options, info, () => `${shortId(info.id)} is ${info.state}.`);
@@ -151,7 +151,7 @@ export function addTaskCommands(program: Command, surroundings: Surroundings): v
     .argument('<id>', TASK)
     .option('--priority <n>', '0–9; 9 is the most urgent.', integer)
     .option('--delay <time>', 'Start after this time; 0s starts it now.', durationMs);
-  withQueue(reschedule, surroundings, rescheduleTask);
+  withQueue(reschedule, context, rescheduleTask);
   examples(reschedule, 'ebbmark reschedule mail/welcome 01JC3V5H8N6N3Q0QAZ0S9QF6YD --priority 9 --delay 0s');
 }
 

@@ -4,7 +4,7 @@ import type { Explanation, Obstacle, TopicCursors, TopicInfo, TopicSummary } fro
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
-import { examples, partlyRefused, type QueueOptions, type Surroundings, withQueue, withWide } from './command.ts';
+import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';
 import { facts, note, print, shortTime, table, word } from './output.ts';
 import { shortId, wholeId } from './task-id.ts';
@@ -14,21 +14,21 @@ import { parseChanges, settingsHelp, settingsText, withUnit } from './topic-sett
 export const TOPIC = 'Name of the topic, such as mail/welcome.';
 const TOPICS = `${TOPIC} 'mail/*' stands for all topics that begin with mail/.`;
 
-export function addTopicCommands(program: Command, surroundings: Surroundings): void {
+export function addTopicCommands(program: Command, context: CliContext): void {
   const topics = program
     .command('topics')
     .description('List topics by name.')
     .option('--prefix <text>', 'Only topics whose names begin with this.')
     .option('--limit <n>', 'Most topics to list.', positive, 100)
     .option('--after <topic>', 'Continue the list behind this topic.');
-  withQueue(withWide(topics), surroundings, listTopics);
+  withQueue(withWide(topics), context, listTopics);
   examples(topics, 'ebbmark topics', 'ebbmark topics --prefix mail/');
 
   const topic = program
     .command('topic')
     .description('Show the task counts and the settings of a topic, or of all topics below a prefix.')
     .argument('<topic>', TOPICS, topicSelector);
-  withQueue(topic, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(topic, context, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.topic(name);
     print(options, info, () => topicText(info));
   });
@@ -42,7 +42,7 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
       '<setting=value...>',
       'Durations take a unit (500ms, 30s, 5m, 2h, 1d); a plain number is milliseconds. null removes a limit. default takes a setting back.',
     );
-  withQueue(set, surroundings, async ({ queue }, options: QueueOptions, name: string, changes: readonly string[]) => {
+  withQueue(set, context, async ({ queue }, options: QueueOptions, name: string, changes: readonly string[]) => {
     const info = await queue.configure(name, parseChanges(changes)).catch((error) => {
       throw withUnit(error, changes);
     });
@@ -64,7 +64,7 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
     .description('Explain why workers get no task of a topic, or not a certain one, and what to do about it.')
     .argument('<topic>', TOPIC, topicName)
     .argument('[task]', 'Id of a task.');
-  withQueue(why, surroundings, async ({ queue }, options: QueueOptions, name: string, task: string | undefined) => {
+  withQueue(why, context, async ({ queue }, options: QueueOptions, name: string, task: string | undefined) => {
     const answer = await queue.why(name, task === undefined ? undefined : await wholeId(queue, name, task));
     print(options, answer, () => whyText(answer));
   });
@@ -74,7 +74,7 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
     .command('pause')
     .description('Hand out no more tasks of a topic. Tasks that workers have go on.')
     .argument('<topic>', TOPICS, topicSelector);
-  withQueue(pause, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(pause, context, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.pause(name);
     print(options, info, () => `${safeText(name)} is paused. To go on: ebbmark resume ${word(name)}`);
   });
@@ -84,7 +84,7 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
     .command('resume')
     .description('Hand out tasks of a paused topic again.')
     .argument('<topic>', TOPICS, topicSelector);
-  withQueue(resume, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(resume, context, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.resume(name);
     const { paused: by } = info.settings.paused ? (info.sources ?? {}) : {};
     print(options, info, () =>
@@ -102,14 +102,10 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
     )
     .argument('<topic>', TOPICS, topicSelector)
     .option('--forget', 'Free all message ids, so that the same tasks can be enqueued anew.');
-  withQueue(
-    purge,
-    surroundings,
-    async ({ queue }, options: QueueOptions & { readonly forget?: boolean }, name: string) => {
-      await queue.purge(name, { forget: options.forget === true });
-      print(options, { topic: name, purged: true }, () => `All waiting tasks of ${safeText(name)} are cancelled.`);
-    },
-  );
+  withQueue(purge, context, async ({ queue }, options: QueueOptions & { readonly forget?: boolean }, name: string) => {
+    await queue.purge(name, { forget: options.forget === true });
+    print(options, { topic: name, purged: true }, () => `All waiting tasks of ${safeText(name)} are cancelled.`);
+  });
   examples(purge, 'ebbmark purge mail/welcome', "ebbmark purge 'crawl/*' --forget");
 
   const redrive = program
@@ -118,7 +114,7 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
     .argument('<topic>', TOPIC, topicName)
     .option('--id <id>', 'Only this task. Repeat it for more.', several(String))
     .option('--limit <n>', 'Most tasks to retry, the oldest first (default: all).', positive);
-  withQueue(redrive, surroundings, redriveTopic);
+  withQueue(redrive, context, redriveTopic);
   examples(redrive, 'ebbmark tasks mail/welcome --state dead', 'ebbmark redrive mail/welcome --limit 100');
 
   const cursors = program
@@ -126,16 +122,16 @@ export function addTopicCommands(program: Command, surroundings: Surroundings): 
     .summary('Show how far a topic is worked off, for operators.')
     .description('Show how far each priority of a topic was handed out and completed, for operators.')
     .argument('<topic>', TOPIC, topicName);
-  withQueue(cursors, surroundings, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(cursors, context, async ({ queue }, options: QueueOptions, name: string) => {
     const answer = await queue.cursors(name);
     print(options, answer, () => cursorsText(answer));
   });
   examples(cursors, 'ebbmark cursors mail/welcome');
 }
 
-export function addStatusCommand(program: Command, surroundings: Surroundings): void {
+export function addStatusCommand(program: Command, context: CliContext): void {
   const status = program.command('status').description('Show the state of the server and its busiest topics.');
-  withQueue(status, surroundings, async (connection, options: QueueOptions) => {
+  withQueue(status, context, async (connection, options: QueueOptions) => {
     const now = await connection.status();
     print(options, now, () => statusText(now).trimEnd());
   });

@@ -10,7 +10,7 @@ import { ClientClosedError, DrainInHandlerError, handled } from './errors.ts';
 import { isInHandlerOf } from './handler-context.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
-import { Turns } from './long-poll-pool.ts';
+import { LongPollPool } from './long-poll-pool.ts';
 import { Publisher } from './publisher.ts';
 import { Subscriber, type SubscriberOptions } from './subscriber.ts';
 import type { TaskOf } from './task.ts';
@@ -99,7 +99,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
       backend: isRemote ? remote! : checkBackend(queue),
       connection,
       topics: new TopicBook(options.topics ?? null),
-      resultTurns: new Turns(isRemote ? RESULTS_AT_ONCE : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
+      resultTurns: new LongPollPool(isRemote ? RESULTS_AT_ONCE : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,
       retryMs,
       report,

@@ -1,6 +1,6 @@
 import type { Backend } from './backend.ts';
 import type { Connection } from './connection.ts';
-import type { Turns } from './long-poll-pool.ts';
+import type { LongPollPool } from './long-poll-pool.ts';
 import type { TopicBook } from './topics.ts';
 
 /** Where a failure in the background happened. */
@@ -21,7 +21,7 @@ export interface ClientContext {
   readonly backend: Backend;
   readonly connection: Connection;
   readonly topics: TopicBook;
-  readonly resultTurns: Turns;
+  readonly resultTurns: LongPollPool;
   readonly requestTimeoutMs: number;
   readonly retryMs: number;
   report(error: unknown, trouble: Trouble): void;

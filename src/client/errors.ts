@@ -105,7 +105,7 @@ export function handled<T>(promise: Promise<T>): Promise<T> {
 
 const PASSING: ReadonlySet<ErrorCode> = new Set([
   'busy',
-  'not-holder',
+  'not-owner',
   'outcome-unknown',
   'rate-limited',
   'request-timeout',

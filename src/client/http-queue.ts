@@ -32,8 +32,8 @@ export type QueueCalls = Omit<
   Queue,
   | 'enqueue'
   | 'drained'
-  | 'survey'
-  | 'letters'
+  | 'topTopics'
+  | 'deadLetterSummary'
   | 'workers'
   | 'endLeases'
   | 'endLeasesOfKeys'

@@ -11,7 +11,7 @@ const SHORTEST_MS = 100;
  *   whatever the other waits are waiting for.
  * - A quarter is for short waits, in turn. The longer the line, the shorter the turns.
  */
-export class Turns {
+export class LongPollPool {
   readonly #longMs: number;
   readonly #longMost: number;
   readonly #long: Limiter;

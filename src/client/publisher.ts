@@ -223,9 +223,9 @@ class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
   }
 
   #withKey(task: TaskInput): TaskInput {
-    const nth = this.#count++ % ENQUEUE_TASKS;
-    if (nth === 0) this.#key = randomUUID();
-    const messageId = messageIdFromKey(this.#key, nth);
+    const index = this.#count++ % ENQUEUE_TASKS;
+    if (index === 0) this.#key = randomUUID();
+    const messageId = messageIdFromKey(this.#key, index);
     return Object.assign(task, task.onDuplicate === undefined ? { messageId } : { messageId, onDuplicate: 'keep' });
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The API keys of a keyspace, as each server reads and changes them. The holder of shard 0 has the latest keys. If it does not
+ * The API keys of a keyspace, as each server reads and changes them. The owner of shard 0 has the latest keys. If it does not
  * answer soon, the server reads the tables. A revocation is confirmed only when the tables have it. So a server that reaches
  * the database learns of each revocation, also without its peers.
  */
@@ -13,7 +13,7 @@ import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 
 /** A refresh makes up to two reads, and the keyring waits two seconds for both. */
-const HOLDER_MS = 400;
+const OWNER_MS = 400;
 /** The tables get a change after about a second. */
 const WRITTEN_MS = 15_000;
 const POLL_MS = 100;
@@ -24,9 +24,9 @@ export function sharedKeys(self: Membership, router: Router): KeyStore {
     const [row] = await self.joined.keyspace.tables.find('apiKey', [KEYS_VERSION]);
     return (row as { readonly version: number } | undefined)?.version ?? 0;
   };
-  const read = async <T>(fromHolder: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {
-    const answer = fromHolder?.catch(() => null);
-    const found = answer === undefined ? null : await within(env, HOLDER_MS, answer, null);
+  const read = async <T>(fromOwner: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {
+    const answer = fromOwner?.catch(() => null);
+    const found = answer === undefined ? null : await within(env, OWNER_MS, answer, null);
     return found ?? fromTables().catch((error: unknown) => Promise.reject(forCallers(error)));
   };
   const untilWritten = async (version: number): Promise<void> => {

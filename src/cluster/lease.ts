@@ -34,7 +34,7 @@ export interface LeaseHere {
   /** Waits no longer once it is interrupted, and then answers with what it has. */
   lease(request: LeaseRequest, interrupt?: AbortSignal): Promise<readonly LeasedTask[]>;
   ready(request: LeaseRequest): Promise<readonly number[]>;
-  /** Releases leases at their holders, in the background. */
+  /** Releases leases at their owners, in the background. */
   release(leaseIds: readonly string[]): void;
 }
 
@@ -73,7 +73,7 @@ export class Leasing {
   readonly #waiting = new Set<() => void>();
   #turn = 0;
 
-  /** @param sourcesOf finds the servers that hold these topics; without topics: all holders */
+  /** @param sourcesOf finds the servers that hold these topics; without topics: all owners */
   constructor(env: Env, here: LeaseHere, sourcesOf: (topics: readonly string[] | undefined) => Sources) {
     this.#env = env;
     this.#here = here;
@@ -105,7 +105,7 @@ export class Leasing {
     }
   }
 
-  /** Shards have changed hands: calls that wait ask the new holders. */
+  /** Shards have changed hands: calls that wait ask the new owners. */
   changed(): void {
     for (const wake of [...this.#waiting]) wake();
   }
@@ -117,8 +117,8 @@ export class Leasing {
     const sources = isHere ? [here, ...others] : others;
     if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, sources, request);
     const first = this.#turn++;
-    for (let nth = 0; nth < sources.length; nth++) {
-      if (await this.#takeFrom(round, sources[(first + nth) % sources.length]!, request)) return;
+    for (let index = 0; index < sources.length; index++) {
+      if (await this.#takeFrom(round, sources[(first + index) % sources.length]!, request)) return;
     }
   }
 
@@ -127,8 +127,8 @@ export class Leasing {
     const ready = await Promise.all(sources.map((source) => source.readyNow(request)));
     const givers = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
-      for (const [nth, source] of sources.entries()) {
-        if (!ready[nth]![tier] || round.errors.has(source.name)) continue;
+      for (const [index, source] of sources.entries()) {
+        if (!ready[index]![tier] || round.errors.has(source.name)) continue;
         // A server counts the tasks of a topic for each call. A second call could exceed the limit.
         if (request.maxPerTopic !== undefined && givers.has(source)) return;
         const before = round.tasks.length;

@@ -11,12 +11,12 @@ import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
-import { Members } from './ownership.ts';
+import { Ownership } from './ownership.ts';
 import { Peers } from './peers.ts';
 import { retryMs } from './retry.ts';
 
 const OPEN_AGAIN_MS = 1_000;
-/** A start waits this long until all topics have a holder. After that, calls wait for it. */
+/** A start waits this long until all topics have a owner. After that, calls wait for it. */
 const START_MS = 10_000;
 /** A server is not ready if its store takes longer to answer. */
 const READY_MS = 3_000;
@@ -26,7 +26,7 @@ export interface Session {
   readonly keyspace: Keyspace;
   readonly store: CassandraStore;
   readonly queue: EngineQueue;
-  readonly members: Members;
+  readonly members: Ownership;
 }
 
 export class Membership {
@@ -120,12 +120,12 @@ export class Membership {
 
   async #join(keyspace: Keyspace): Promise<void> {
     const store = await joinKeyspace(keyspace);
-    const surroundings = { ...this.env, soon: setImmediate, everywhere: this.#everywhere };
-    const queue = await EngineQueue.start(store, surroundings, this.#log).catch((error: unknown) => {
+    const context = { ...this.env, soon: setImmediate, everywhere: this.#everywhere };
+    const queue = await EngineQueue.start(store, context, this.#log).catch((error: unknown) => {
       store.close().catch(() => {});
       throw error;
     });
-    const members = new Members({
+    const members = new Ownership({
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
       enter: (shards) => queue.enter(shards),
       leave: (letGo) => queue.leave(letGo),
@@ -146,7 +146,7 @@ export class Membership {
   }
 
   /** Another server has taken the shards of this one, which forgets all and takes part again. */
-  async #renew(members: Members): Promise<void> {
+  async #renew(members: Ownership): Promise<void> {
     const { keyspace, queue, members: present } = this.joined;
     if (members !== present || this.isStopped) return;
     this.#isRejoining = true;
@@ -173,7 +173,7 @@ export class Membership {
   /** The shards that this server holds. */
   held(): readonly number[] {
     const { store } = this.joined;
-    return Array.from({ length: store.shards }, (_, shard) => shard).filter((shard) => store.holds(shard));
+    return Array.from({ length: store.shards }, (_, shard) => shard).filter((shard) => store.owns(shard));
   }
 
   async readiness(): Promise<Readiness> {

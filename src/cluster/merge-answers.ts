@@ -5,7 +5,7 @@ import type {
   SurveyOrder,
   SurveyRequest,
   TopicCounts,
-  TopicFolder,
+  TopicPrefix,
   TopicSurvey,
   WorkerInfo,
   WorkerSurvey,
@@ -35,11 +35,11 @@ export function joinSurveys(
   { sort = 'ready', limit = 20 }: SurveyRequest,
 ): TopicSurvey {
   const rankOf = RANKS[sort];
-  const folders = new Map<string, TopicFolder>();
-  for (const { prefix, topics, counts } of surveys.flatMap((survey) => survey.folders)) {
-    const known = folders.get(prefix);
+  const prefixes = new Map<string, TopicPrefix>();
+  for (const { prefix, topics, counts } of surveys.flatMap((survey) => survey.prefixes)) {
+    const known = prefixes.get(prefix);
     const sums = known === undefined ? counts : sumOf([known.counts, counts]);
-    folders.set(prefix, { prefix, topics: topics + (known?.topics ?? 0), counts: sums });
+    prefixes.set(prefix, { prefix, topics: topics + (known?.topics ?? 0), counts: sums });
   }
   return {
     count: surveys.reduce((sum, { count }) => sum + count, 0),
@@ -48,7 +48,7 @@ export function joinSurveys(
       .flatMap(({ topics }) => topics)
       .sort((a, b) => rankOf(b) - rankOf(a))
       .slice(0, limit),
-    folders: [...folders.values()]
+    prefixes: [...prefixes.values()]
       .sort((a, b) => b.topics - a.topics || (a.prefix < b.prefix ? -1 : 1))
       .slice(0, FOLDERS),
   };

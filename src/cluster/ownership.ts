@@ -13,7 +13,7 @@ import { type Environment, pause } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Server, Shard, View } from '../storage/cassandra/shards.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
-import { DeposedError } from '../storage/store.ts';
+import { FencedError } from '../storage/store.ts';
 import { Links } from './links.ts';
 import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peers.ts';
 import { plan } from './plan.ts';
@@ -27,7 +27,7 @@ const DEAD_MS = 6_000;
 /** The same, if nothing listens at its address any more. */
 const GONE_MS = 2_500;
 const TIDY_MS = 60_000;
-/** A take-over does not make servers unready, unless a shard has no holder for this time. */
+/** A take-over does not make servers unready, unless a shard has no owner for this time. */
 const ORPHANED_MS = 10_000;
 
 const JOIN =
@@ -42,7 +42,7 @@ interface Pulse {
   isSilent: boolean;
 }
 
-export interface MembersContext {
+export interface OwnershipContext {
   readonly store: CassandraStore;
   readonly env: Pick<Environment, 'monotonic' | 'timer' | 'random'>;
   readonly peers: Peers;
@@ -57,10 +57,10 @@ export interface MembersContext {
   deposed(): void;
 }
 
-export class Members {
+export class Ownership {
   readonly secret = randomUUID();
   readonly links: Links;
-  readonly #context: MembersContext;
+  readonly #context: OwnershipContext;
   readonly #warn: QueueLogger['warn'];
   readonly #pulses = new Map<string, Pulse>();
   #view: View = { servers: [], shards: [] };
@@ -71,7 +71,7 @@ export class Members {
   /** The server has withdrawn its address at some time. */
   #hasWithdrawn = false;
   #wasComplete = false;
-  /** When all shards last had a live holder, and when this server last saw a new commit of its own. */
+  /** When all shards last had a live owner, and when this server last saw a new commit of its own. */
   #heldAt: number;
   #committed: { readonly revision: number | null; readonly at: number };
   /** Shards whose last load has failed. */
@@ -94,7 +94,7 @@ export class Members {
   #lastLook: Promise<void> = Promise.resolve();
   #isStopped = false;
 
-  constructor(context: MembersContext) {
+  constructor(context: OwnershipContext) {
     this.#context = context;
     this.#tidiedAt = this.#heldAt = context.env.monotonic();
     this.#committed = { revision: null, at: this.#heldAt };
@@ -125,14 +125,14 @@ export class Members {
   }
 
   /** The server that holds a shard. Null: this server knows none that is alive. */
-  holderOf(shard: number): Server | null {
-    const holder = this.#view.shards[shard]?.holder;
-    return this.#alive.find(({ name }) => name === holder) ?? null;
+  ownerOf(shard: number): Server | null {
+    const owner = this.#view.shards[shard]?.owner;
+    return this.#alive.find(({ name }) => name === owner) ?? null;
   }
 
   /** Servers that hold shards. */
-  get holders(): readonly Server[] {
-    const names = new Set(this.#view.shards.map(({ holder }) => holder));
+  get owners(): readonly Server[] {
+    const names = new Set(this.#view.shards.map(({ owner }) => owner));
     return this.#alive.filter(({ name }) => names.has(name));
   }
 
@@ -150,10 +150,10 @@ export class Members {
     return this.#loading.size > 0;
   }
 
-  /** Whether every shard has a holder, and this server has loaded its own. */
+  /** Whether every shard has a owner, and this server has loaded its own. */
   get isComplete(): boolean {
     if (this.#isChanging || this.isLoading) return false;
-    return this.#view.shards.length > 0 && this.#view.shards.every(({ shard }) => this.holderOf(shard) !== null);
+    return this.#view.shards.length > 0 && this.#view.shards.every(({ shard }) => this.ownerOf(shard) !== null);
   }
 
   /** Why this server cannot serve all topics. Null: it can. */
@@ -220,10 +220,10 @@ export class Members {
       if (this.#isStopped) return;
       this.#view = view;
       this.links.ping(this.#others);
-      if (view.shards.every(({ shard }) => this.holderOf(shard) !== null)) this.#heldAt = env.monotonic();
+      if (view.shards.every(({ shard }) => this.ownerOf(shard) !== null)) this.#heldAt = env.monotonic();
       const given = store.shardTable.accept(view);
       if (given.length > 0) void this.#enter(given);
-      const haveMoved = before.shards.some(({ holder }, nth) => holder !== view.shards[nth]!.holder);
+      const haveMoved = before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner);
       if (haveMoved || isBack) this.#context.changed();
       if (!this.#isAnnounced) this.#job(JOIN, () => this.#announce());
       else if (this.links.isInMinority(this.name))
@@ -268,7 +268,7 @@ export class Members {
 
   #failed(error: unknown, message: string): void {
     if (this.#isStopped) return;
-    if (error instanceof DeposedError) this.#context.deposed();
+    if (error instanceof FencedError) this.#context.deposed();
     else this.#warn({ err: error }, message);
   }
 
@@ -337,13 +337,13 @@ export class Members {
     const { store, peers } = this.#context;
     const others = this.#others;
     // If all servers have withdrawn, only one may come back unasked.
-    if (this.#address === null || (this.#hasWithdrawn && others.length === 0 && !store.holds(0))) return;
+    if (this.#address === null || (this.#hasWithdrawn && others.length === 0 && !store.owns(0))) return;
     const self = { name: this.name, address: this.#address, secret: this.secret };
     await Promise.all(others.map((other) => peers.call(other, 'greet', [self], 2 * PATIENCE_MS)));
     if (this.#isStopped) return;
     await store.shardTable.announce(this.#address, this.secret);
     this.#isAnnounced = true;
-    // The former holders may have been presumed dead meanwhile. Then a new server is ready only after the take-over.
+    // The former owners may have been presumed dead meanwhile. Then a new server is ready only after the take-over.
     this.#wasComplete = false;
     void this.look();
   }
@@ -356,7 +356,7 @@ export class Members {
     this.#hasWithdrawn = true;
   }
 
-  /** Takes shards that have no holder, or gives some away. */
+  /** Takes shards that have no owner, or gives some away. */
   async #change(): Promise<void> {
     const { store, leave, log } = this.#context;
     const { take, give } = plan(this.name, this.#view.shards, this.#alive);
@@ -364,7 +364,7 @@ export class Members {
     this.#isChanging = true;
     try {
       for (const shards of take) {
-        const from = shards[0]!.holder;
+        const from = shards[0]!.owner;
         if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
         const taken = await store.shardTable.take(shards);
         if (taken.length > 0) await this.#enter(taken);
@@ -385,7 +385,7 @@ export class Members {
     }
   }
 
-  /** These shards have no holder until the row names the heir. So this is repeated until it is certain. */
+  /** These shards have no owner until the row names the heir. So this is repeated until it is certain. */
   async #give(left: readonly Shard[], heir: string): Promise<void> {
     const { store, env } = this.#context;
     for (let failures = 1; !this.#isStopped; failures++) {
@@ -393,7 +393,7 @@ export class Members {
         await store.give(left, heir);
         return;
       } catch (error) {
-        if (error instanceof DeposedError) throw error;
+        if (error instanceof FencedError) throw error;
         this.#failed(error, 'failed to give topics to another server; will retry');
         await pause(env, retryMs(env, failures));
       }

@@ -1,6 +1,6 @@
 /**
- * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its holder. This file says
- * which holders answer each call. `router.ts` reaches them, and `join.ts` puts their answers together.
+ * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its owner. This file says
+ * which owners answer each call. `router.ts` reaches them, and `join.ts` puts their answers together.
  */
 
 import type { Environment } from '../api/environment.ts';
@@ -35,7 +35,7 @@ import type { TlsSource } from '../core/tls.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { checkShape } from '../engine/commands/settle.ts';
 import { Counters } from '../engine/counters.ts';
-import type { Surroundings } from '../engine/engine.ts';
+import type { EngineOptions } from '../engine/engine.ts';
 import { joinLetters } from '../engine/queries/dead-letters.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { sharedKeys } from './keys.ts';
@@ -47,7 +47,7 @@ import { Router } from './router.ts';
 type PurgeOptions = NonNullable<Parameters<Queue['purge']>[1]>;
 type DrainedOptions = NonNullable<Parameters<Queue['drained']>[1]>;
 
-export class SharedQueue implements Queue {
+export class ClusterQueue implements Queue {
   readonly keys: Keyring;
   /** Answers calls of other servers. */
   readonly peers: PeerAnswers;
@@ -75,11 +75,11 @@ export class SharedQueue implements Queue {
   /** Starts a queue on a keyspace, which it closes when it stops. @throws the errors of `open` */
   static async start(
     open: () => Promise<Keyspace>,
-    env: Environment & Pick<Surroundings, 'maxPayloadBytes'>,
+    env: Environment & Pick<EngineOptions, 'maxPayloadBytes'>,
     log: QueueLogger,
     { tls = {}, reachMs }: { readonly tls?: TlsSource | undefined; readonly reachMs?: number | undefined },
-  ): Promise<SharedQueue> {
-    const queue = new SharedQueue(env, log, tls);
+  ): Promise<ClusterQueue> {
+    const queue = new ClusterQueue(env, log, tls);
     await queue.#self.start(open, reachMs);
     return queue;
   }
@@ -102,7 +102,7 @@ export class SharedQueue implements Queue {
     return tasks;
   }
 
-  /** Releases leases that no worker has received. `settle` waits for their holders, also through a take-over. */
+  /** Releases leases that no worker has received. `settle` waits for their owners, also through a take-over. */
   readonly #release = (leaseIds: readonly string[]): void => {
     if (leaseIds.length === 0) return;
     this.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }).catch((error: unknown) =>
@@ -115,26 +115,26 @@ export class SharedQueue implements Queue {
     return this.#router.untilHeld('settle', [request], ({ members }) => {
       const parts = this.#partsOf(request);
       if (parts.size > 1) return this.#settleEach(request, parts);
-      const [holder = members.name] = parts.keys();
-      return this.#router.named(holder, 'settle', [request]);
+      const [owner = members.name] = parts.keys();
+      return this.#router.named(owner, 'settle', [request]);
     });
   }
 
-  /** The items by their holders. Those without a sound lease id are refused here. */
+  /** The items by their owners. Those without a sound lease id are refused here. */
   #partsOf(request: SettleRequest): ReadonlyMap<string, SettleRequest> {
     const { members, store } = this.#self.joined;
-    const holderOf = (leaseId: unknown): string => {
+    const ownerOf = (leaseId: unknown): string => {
       const token = typeof leaseId === 'string' ? parseLeaseToken(leaseId) : null;
       return token === null
         ? members.name
-        : (members.holderOf(shardOf(token.place.topic, store.shards))?.name ?? 'nobody');
+        : (members.ownerOf(shardOf(token.place.topic, store.shards))?.name ?? 'nobody');
     };
     const parts = new Map<string, Record<string, unknown[]>>();
     for (const [kind, items] of Object.entries(request)) {
       for (const item of items ?? []) {
-        const holder = holderOf(item.leaseId);
-        const part = parts.get(holder) ?? {};
-        parts.set(holder, part);
+        const owner = ownerOf(item.leaseId);
+        const part = parts.get(owner) ?? {};
+        parts.set(owner, part);
         part[kind] ??= [];
         part[kind].push(item);
       }
@@ -230,10 +230,10 @@ export class SharedQueue implements Queue {
     return isMore && topics.length > 0 ? { topics, after: topics.at(-1)!.topic } : { topics };
   }
 
-  survey: Queue['survey'] = async (request = {}, only) =>
-    joinSurveys(await this.#router.each('survey', only === undefined ? [request] : [request, only]), request);
-  letters: Queue['letters'] = async (prefix = '', only) =>
-    joinLetters(await this.#router.each('letters', only === undefined ? [prefix] : [prefix, only]));
+  topTopics: Queue['topTopics'] = async (request = {}, only) =>
+    joinSurveys(await this.#router.each('topTopics', only === undefined ? [request] : [request, only]), request);
+  deadLetterSummary: Queue['deadLetterSummary'] = async (prefix = '', only) =>
+    joinLetters(await this.#router.each('deadLetterSummary', only === undefined ? [prefix] : [prefix, only]));
   workers: Queue['workers'] = async () => joinWorkers(await this.#router.each('workers', []));
 
   async endLeases(worker: string, only?: readonly string[]): Promise<void> {
@@ -243,7 +243,7 @@ export class SharedQueue implements Queue {
         others.map((server) => this.#router.askSoon<boolean>(server, 'isPresent', [worker])),
       );
       // The worker may be connected to a server that gives no answer.
-      if (answers.includes(null)) throw new QueueError('not-holder');
+      if (answers.includes(null)) throw new QueueError('not-owner');
       return answers.includes(true);
     });
     if (!isPresent) await this.#router.each('endLeases', only === undefined ? [worker] : [worker, only]);
@@ -308,11 +308,11 @@ export class SharedQueue implements Queue {
   async servers(): Promise<readonly ServerInfo[]> {
     if (this.#self.session === null) return [{ name: 'this server', address: null, shards: [], status: this.status() }];
     const { members, store } = this.#self.joined;
-    const holders = Array.from({ length: store.shards }, (_, shard) => members.holderOf(shard)?.name);
+    const owners = Array.from({ length: store.shards }, (_, shard) => members.ownerOf(shard)?.name);
     return Promise.all(
       members.servers.map(async (server) => ({
         ...{ name: server.name, address: server.address },
-        shards: holders.flatMap((name, shard) => (name === server.name ? [shard] : [])),
+        shards: owners.flatMap((name, shard) => (name === server.name ? [shard] : [])),
         status:
           server.name === members.name ? this.status() : await this.#router.askSoon<QueueStatus>(server, 'status', []),
       })),

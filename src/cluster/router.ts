@@ -1,5 +1,5 @@
 /**
- * Takes a call to the server that holds its topic, and answers such calls of peers. If the holder has died, the call waits
+ * Takes a call to the server that holds its topic, and answers such calls of peers. If the owner has died, the call waits
  * for the next one.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
@@ -18,8 +18,8 @@ import { PATIENCE_MS, type Peer, PeerUnreachableError } from './peers.ts';
 import { retryMs } from './retry.ts';
 import { fromWire, toWire } from './wire.ts';
 
-/** A call waits this long until its topic has a holder that answers. */
-const HOLDER_MS = 30_000;
+/** A call waits this long until its topic has a owner that answers. */
+const OWNER_MS = 30_000;
 /** The time-out of a call to a peer. The peer itself gives up on a commit after 20 seconds. */
 const ANSWER_MS = 30_000;
 /** The time-out of a call that works through many tasks. A cut link or a dead peer ends it earlier. */
@@ -38,7 +38,7 @@ const METHODS: ReadonlySet<string> = new Set([
   ...OF_KEYS,
   ...(['enqueue', 'ready', 'settle', 'task', 'taskByMessageId', 'tasks', 'cancel'] satisfies Method[]),
   ...(['reschedule', 'topic', 'configure', 'prefix', 'learn', 'purge', 'redrive', 'topics'] satisfies Method[]),
-  ...(['survey', 'letters', 'workers', 'endLeases', 'cursors', 'why', 'drained'] satisfies Method[]),
+  ...(['topTopics', 'deadLetterSummary', 'workers', 'endLeases', 'cursors', 'why', 'drained'] satisfies Method[]),
   ...(['setSchedule', 'schedule', 'schedules', 'deleteSchedule'] satisfies Method[]),
 ]);
 /** Calls that end when their caller has gone. */
@@ -61,32 +61,32 @@ export class Router implements PeerAnswers {
   readonly #status: Queue['status'];
   readonly #handouts: Handouts;
 
-  /** @param release releases leases at their holders, in the background */
+  /** @param release releases leases at their owners, in the background */
   constructor(self: Membership, status: Queue['status'], release: (leaseIds: readonly string[]) => void) {
     this.#self = self;
     this.#status = status;
     this.#handouts = new Handouts(release);
   }
 
-  /** Calls the holder of a topic. Null: the holder of schedules, keys, and settings of prefixes. */
+  /** Calls the owner of a topic. Null: the owner of schedules, keys, and settings of prefixes. */
   async of<M extends Method>(topic: string | null, method: M, args: Parameters<Calls[M]>): Promise<Answer<M>> {
     const shard = topic === null ? 0 : shardOf(String(topic), this.#self.joined.keyspace.shards);
     return this.untilHeld(method, args, () => this.once(shard, method, args));
   }
 
-  /** Calls the holder of a shard, and does not repeat the call. Null: the shard has no holder now. */
+  /** Calls the owner of a shard, and does not repeat the call. Null: the shard has no owner now. */
   once<M extends Method>(shard: number, method: M, args: Parameters<Calls[M]>): Promise<Answer<M>> | null {
     const { store, members } = this.#self.joined;
-    if (store.holds(shard)) return this.#here(method, args) as Promise<Answer<M>>;
-    const holder = members.holderOf(shard);
-    const isOther = holder !== null && holder.name !== members.name;
-    return isOther ? (this.#at(holder, method, args) as Promise<Answer<M>>) : null;
+    if (store.owns(shard)) return this.#here(method, args) as Promise<Answer<M>>;
+    const owner = members.ownerOf(shard);
+    const isOther = owner !== null && owner.name !== members.name;
+    return isOther ? (this.#at(owner, method, args) as Promise<Answer<M>>) : null;
   }
 
   /** Calls all servers that hold topics. */
   async each<M extends Method>(method: M, args: Parameters<Calls[M]>): Promise<readonly Answer<M>[]> {
     return this.untilHeld(method, args, async ({ members }) => {
-      const all = await Promise.all(members.holders.map((holder) => this.#shareOf(holder, method, args)));
+      const all = await Promise.all(members.owners.map((owner) => this.#shareOf(owner, method, args)));
       this.#mustBeAll(all);
       return all.map(({ answer }) => answer);
     });
@@ -103,10 +103,10 @@ export class Router implements PeerAnswers {
     const answers: Answer<M>[] = [];
     return this.untilHeld(method, next(answers) ?? [], async ({ members }) => {
       const shares: Share<Answer<M>>[] = [];
-      for (const holder of members.holders) {
+      for (const owner of members.owners) {
         const args = next(answers);
         if (args === null) return answers;
-        shares.push(await this.#shareOf(holder, method, args));
+        shares.push(await this.#shareOf(owner, method, args));
         answers.push(shares.at(-1)!.answer);
       }
       this.#mustBeAll(shares);
@@ -114,28 +114,28 @@ export class Router implements PeerAnswers {
     });
   }
 
-  #shareOf<M extends Method>(holder: Peer, method: M, args: Parameters<Calls[M]>): Promise<Share<Answer<M>>> {
-    const isHere = holder.name === this.#self.joined.members.name;
-    return (isHere ? this.#share(method, args) : this.#at(holder, method, args, true)) as Promise<Share<Answer<M>>>;
+  #shareOf<M extends Method>(owner: Peer, method: M, args: Parameters<Calls[M]>): Promise<Share<Answer<M>>> {
+    const isHere = owner.name === this.#self.joined.members.name;
+    return (isHere ? this.#share(method, args) : this.#at(owner, method, args, true)) as Promise<Share<Answer<M>>>;
   }
 
   #mustBeAll(shares: readonly Share<unknown>[]): void {
     const shards = shares.flatMap((share) => share.shards);
     const all = this.#self.joined.keyspace.shards;
-    if (shards.length !== all || new Set(shards).size !== all) throw new QueueError('not-holder');
+    if (shards.length !== all || new Set(shards).size !== all) throw new QueueError('not-owner');
   }
 
   /** Answers for all shards that this server holds. */
   async #share(method: Method, args: readonly unknown[]): Promise<Share<unknown>> {
     // Counts would be too low, and a crawl would look finished.
-    if (this.#self.joined.members.isLoading) throw new QueueError('not-holder');
+    if (this.#self.joined.members.isLoading) throw new QueueError('not-owner');
     const before = this.#self.held().join();
     const answer = await this.#here(method, args);
     const held = this.#self.held();
     return { shards: held.join() === before ? held : [], answer };
   }
 
-  /** Makes a call again while topics change hands. @param attempt null: not all of its topics have a holder */
+  /** Makes a call again while topics change hands. @param attempt null: not all of its topics have a owner */
   async untilHeld<T>(
     method: Method,
     args: readonly unknown[],
@@ -151,9 +151,9 @@ export class Router implements PeerAnswers {
       }
       if (this.#self.isStopped) throw new QueueError('shutting-down');
       // It counts from the first failure, because a call may have waited for a task before.
-      deadline ??= env.monotonic() + HOLDER_MS;
+      deadline ??= env.monotonic() + OWNER_MS;
       const { members } = this.#self.joined;
-      if (env.monotonic() >= deadline) throw new QueueError('not-holder', members.trouble ?? undefined);
+      if (env.monotonic() >= deadline) throw new QueueError('not-owner', members.trouble ?? undefined);
       await within(env, PATIENCE_MS, members.look(), undefined);
     }
   }
@@ -164,7 +164,7 @@ export class Router implements PeerAnswers {
       if (error.wasSent && !isRepeatable(method, args)) throw new QueueError('outcome-unknown', undefined, [], error);
       return;
     }
-    const isMoved = error instanceof QueueError && (error.code === 'not-holder' || error.code === 'shutting-down');
+    const isMoved = error instanceof QueueError && (error.code === 'not-owner' || error.code === 'shutting-down');
     if (!isMoved) throw error;
   }
 
@@ -190,7 +190,7 @@ export class Router implements PeerAnswers {
     if (!WITH_SIGNAL.has(method)) return send(args);
     const { signal, ...options } = args.at(-1) as { readonly signal?: AbortSignal };
     if (!signal?.aborted) return send([...args.slice(0, -1), options], signal);
-    // As at the holder itself, an aborted wait answers with the present state.
+    // As at the owner itself, an aborted wait answers with the present state.
     return send([...args.slice(0, -1), { ...options, [method === 'drained' ? 'timeoutMs' : 'waitMs']: 0 }]);
   }
 
@@ -220,52 +220,52 @@ export class Router implements PeerAnswers {
 
   // ── leases ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Finds the servers that hold these topics; without topics: all holders. */
+  /** Finds the servers that hold these topics; without topics: all owners. */
   sourcesOf(topics: readonly string[] | undefined): Sources {
     const { members, store } = this.#self.joined;
     const isAny = topics === undefined || topics.some((name) => String(name).endsWith('*'));
-    const all = isAny ? members.holders : topics.map((name) => members.holderOf(shardOf(String(name), store.shards)));
-    const holders = new Set(all.filter((holder) => holder !== null));
-    const others = [...holders].filter(({ name }) => name !== members.name && !members.isSilent(name));
+    const all = isAny ? members.owners : topics.map((name) => members.ownerOf(shardOf(String(name), store.shards)));
+    const owners = new Set(all.filter((owner) => owner !== null));
+    const others = [...owners].filter(({ name }) => name !== members.name && !members.isSilent(name));
     return {
       // A server that holds nothing lets the call wait as well, and checks it.
-      isHere: holders.size > others.length || others.length === 0,
-      others: others.map((holder) => ({
-        name: holder.name,
-        lease: (request) => this.unlessMoved(() => this.#leaseAt(holder, request)),
-        readyNow: (request) => this.#atOnce(holder, 'ready', [request]).catch(() => []),
-        ready: (request) => this.#at(holder, 'ready', [request]) as Promise<number[]>,
+      isHere: owners.size > others.length || others.length === 0,
+      others: others.map((owner) => ({
+        name: owner.name,
+        lease: (request) => this.unlessMoved(() => this.#leaseAt(owner, request)),
+        readyNow: (request) => this.#atOnce(owner, 'ready', [request]).catch(() => []),
+        ready: (request) => this.#at(owner, 'ready', [request]) as Promise<number[]>,
       })),
     };
   }
 
   /** Asks another server for tasks that are ready now. A server that does not answer soon must not hold up workers. */
-  async #atOnce<M extends 'lease' | 'ready'>(holder: Peer, method: M, args: readonly unknown[]): Promise<Answer<M>> {
+  async #atOnce<M extends 'lease' | 'ready'>(owner: Peer, method: M, args: readonly unknown[]): Promise<Answer<M>> {
     try {
-      return (await this.#call(holder, method, args, PATIENCE_MS)) as Answer<M>;
+      return (await this.#call(owner, method, args, PATIENCE_MS)) as Answer<M>;
     } catch (error) {
-      if (error instanceof PeerUnreachableError) this.#self.joined.members.silent(holder.name);
+      if (error instanceof PeerUnreachableError) this.#self.joined.members.silent(owner.name);
       throw error;
     }
   }
 
-  async #leaseAt(holder: Peer, request: LeaseRequest): Promise<readonly LeasedTask[]> {
+  async #leaseAt(owner: Peer, request: LeaseRequest): Promise<readonly LeasedTask[]> {
     const callId = this.#self.env.token();
     try {
-      return await this.#atOnce(holder, 'lease', [callId, request]);
+      return await this.#atOnce(owner, 'lease', [callId, request]);
     } catch (error) {
-      if (error instanceof PeerUnreachableError && error.wasSent) void this.#abandon(holder, callId);
+      if (error instanceof PeerUnreachableError && error.wasSent) void this.#abandon(owner, callId);
       throw error;
     }
   }
 
   /** Tells a peer that its answer to a lease call has not arrived (`handouts.ts`). */
-  async #abandon(holder: Peer, callId: string): Promise<void> {
+  async #abandon(owner: Peer, callId: string): Promise<void> {
     const { env, warn } = this.#self;
-    for (let attempt = 1; (await this.askSoon(holder, 'abandon', [callId])) === null; attempt++) {
-      if (this.#self.isStopped || !this.#self.joined.members.servers.some(({ name }) => name === holder.name)) return;
+    for (let attempt = 1; (await this.askSoon(owner, 'abandon', [callId])) === null; attempt++) {
+      if (this.#self.isStopped || !this.#self.joined.members.servers.some(({ name }) => name === owner.name)) return;
       if (attempt === ABANDON_ATTEMPTS) {
-        warn({ address: holder.address }, 'failed to abandon a lease call; its tasks return when their leases end');
+        warn({ address: owner.address }, 'failed to abandon a lease call; its tasks return when their leases end');
         return;
       }
       await pause(env, retryMs(env, attempt));

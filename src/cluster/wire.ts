@@ -1,7 +1,7 @@
 /**
  * Encodes calls between servers. The format is JSON, like the stored form of a payload, so a peer changes no string or number.
  *
- * Values that JSON cannot hold travel in a list beside it. These are bytes, and invalid input such as NaN or a Map. The holder
+ * Values that JSON cannot hold travel in a list beside it. These are bytes, and invalid input such as NaN or a Map. The owner
  * must refuse invalid input with the same error as for its own callers.
  */
 

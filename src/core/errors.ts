@@ -36,7 +36,7 @@ export const ERROR_CODES = {
   'store-unavailable': 'The store cannot be reached, or refuses to write. Nothing was written.',
   'outcome-unknown': 'The store did not confirm the change in time. A retry with the same message id is safe.',
   'shutting-down': 'This server is shutting down.',
-  'not-holder': 'No server could take over this topic in time. Repeat the call.',
+  'not-owner': 'No server could take over this topic in time. Repeat the call.',
   unsupported: 'The store of this queue does not support this.',
   busy: 'The server is handling as much as it can. Try again in a moment.',
   internal: 'The server failed unexpectedly. Its log says why.',

@@ -15,7 +15,7 @@ export interface LimitState {
   readonly refilledAt: number;
 }
 
-export interface Gate {
+export interface Allowance {
   /** How many tasks may be leased now. */
   readonly allowed: number;
   /** When `allowed` grows by itself. Null: it does not. Only a settlement or new settings change it. */
@@ -43,7 +43,7 @@ function firstTokenAt(state: LimitState, rate: NonNullable<LimitSettings['rate']
 }
 
 /** @param inFlight how many tasks are leased now */
-export function gateOf(state: LimitState, inFlight: number, settings: LimitSettings, now: number): Gate {
+export function allowanceOf(state: LimitState, inFlight: number, settings: LimitSettings, now: number): Allowance {
   if (settings.paused) return { allowed: 0, nextAt: null };
   let allowed = Number.POSITIVE_INFINITY;
   let nextAt: number | null = null;
@@ -87,7 +87,7 @@ export function closedBy(
   now: number,
 ): readonly { readonly limit: Limit; readonly until: number | null }[] {
   return (Object.keys(OPEN) as Limit[]).flatMap((limit) => {
-    const { allowed, nextAt } = gateOf(state, inFlight, { ...OPEN, [limit]: settings[limit] }, now);
+    const { allowed, nextAt } = allowanceOf(state, inFlight, { ...OPEN, [limit]: settings[limit] }, now);
     return allowed === 0 ? [{ limit, until: nextAt }] : [];
   });
 }

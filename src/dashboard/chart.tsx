@@ -55,7 +55,7 @@ export function Chart({ title, at, lines, show }: Props) {
           <path
             key={name}
             class={`line ${name}`}
-            d={pathOf(values.map((value, nth) => (value === null ? null : [x(at[nth]!), y(value)])))}
+            d={pathOf(values.map((value, index) => (value === null ? null : [x(at[index]!), y(value)])))}
           />
         ))}
         {pointed !== null && <path class="grid" d={`M${x(at[pointed]!)} 0V${HEIGHT}`} />}
@@ -79,10 +79,10 @@ const clock = (at: number, spanMs: number): string =>
 
 const pathOf = (points: readonly (readonly [number, number] | null)[]): string =>
   points
-    .map((point, nth) =>
+    .map((point, index) =>
       point === null
         ? ''
-        : `${(points[nth - 1] ?? null) === null ? 'M' : 'L'}${point[0].toFixed(1)} ${point[1].toFixed(1)}`,
+        : `${(points[index - 1] ?? null) === null ? 'M' : 'L'}${point[0].toFixed(1)} ${point[1].toFixed(1)}`,
     )
     .join('');
 

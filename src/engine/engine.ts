@@ -17,20 +17,20 @@ import { Measures } from '../api/measures.ts';
 import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import { type Change, DeposedError, type Store, type TrimmedRange } from '../storage/store.ts';
-import { type KeyOf, type LogRow, shardOfRow, type Table } from '../storage/tables.ts';
+import { type Change, FencedError, type Store, type TrimmedRange } from '../storage/store.ts';
+import { type CheckpointRow, type KeyOf, shardOfRow, type Table } from '../storage/tables.ts';
 import { Counters } from './counters.ts';
 import { measuredStore } from './measured-store.ts';
-import { Looks } from './queries/scan-cache.ts';
-import { Survey } from './queries/topic-scan.ts';
+import { ScanCache } from './queries/scan-cache.ts';
+import { TopicScan } from './queries/topic-scan.ts';
 import type { Waiter } from './scheduling/lease-waiters.ts';
-import { Following, type Listeners } from './scheduling/scheduler.ts';
-import { AlarmClock } from './scheduling/timer-queue.ts';
-import { type HeldTable, ROW_BYTES } from './state/cached-row.ts';
+import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
+import { TimerQueue } from './scheduling/timer-queue.ts';
+import { type CachedTable, ROW_BYTES } from './state/cached-row.ts';
 import { MemoryBudget, type MemoryLimits, MOST_ROW_BYTES } from './state/memory-budget.ts';
 import { openRangesOf } from './state/open-tasks.ts';
 import { SortedTopics } from './state/sorted-topics.ts';
-import { Missing, State, type Want } from './state/state.ts';
+import { CacheMiss, type LoadRequest, State } from './state/state.ts';
 import { type Log, Topic } from './state/topic.ts';
 import { WriteAhead } from './state/write-ahead.ts';
 import { type Deferred, deferred } from './util/deferred.ts';
@@ -50,7 +50,7 @@ const LATE_MS = 20_000;
 /** A store that is shared and takes longer for a commit is presumed to be down. */
 const STORE_LATE_MS = 2_000;
 /** How long leases last at the least after the store was down, or after another server had their topic. */
-const MORE_TIME_MS = 10_000;
+const LEASE_GRACE_MS = 10_000;
 
 interface Batch {
   changes: readonly Change[];
@@ -59,7 +59,7 @@ interface Batch {
   readonly durable: Deferred<void>;
 }
 
-export interface Surroundings
+export interface EngineOptions
   extends Pick<Environment, 'now' | 'monotonic' | 'random' | 'token' | 'ulid' | 'timer' | 'yieldToEventLoop'>,
     Partial<MemoryLimits> {
   /** Calls back when the event loop has turned. */
@@ -76,11 +76,11 @@ const RESTING_TOPICS = 10_000;
 
 export class Engine {
   readonly store: Store;
-  readonly env: Surroundings;
+  readonly env: EngineOptions;
   readonly state: State;
-  readonly following: Following;
-  readonly survey: Survey;
-  readonly looks: Looks;
+  readonly scheduler: Scheduler;
+  readonly topicScan: TopicScan;
+  readonly scanCache: ScanCache;
   readonly writeAhead: WriteAhead;
   readonly memory: MemoryBudget;
   /** Shards whose active topics are all in memory. */
@@ -89,37 +89,37 @@ export class Engine {
   readonly measures = new Measures();
   readonly maxPayloadBytes: number;
   /** When each schedule fires next. */
-  readonly schedules: AlarmClock<string>;
+  readonly schedules: TimerQueue<string>;
   /** The commit that collects changes now; null: there is none. */
   #next: Batch | null = null;
   #trimmed: TrimmedRange[] = [];
   /** Commits that are not durable yet, the first one first. */
   readonly #sent: Batch[] = [];
-  #leasesLastUntil = 0;
+  #leaseGraceUntil = 0;
   /** Topics and fronts of logs that are being read. */
   readonly #loading = new Map<string | Log, Promise<void>>();
 
   constructor(
     store: Store,
-    env: Surroundings,
+    env: EngineOptions,
     on: Omit<Listeners, 'woken'> & { schedulesDue(names: readonly string[]): void },
   ) {
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
     this.store = measuredStore(store, this.measures, env.monotonic);
     this.env = env;
     const topics = new SortedTopics();
-    this.following = new Following(topics, env, store, this, { ...on, woken: () => void this.#joinCommit() });
-    this.schedules = new AlarmClock(env, on.schedulesDue);
+    this.scheduler = new Scheduler(topics, env, store, this, { ...on, woken: () => void this.#joinCommit() });
+    this.schedules = new TimerQueue(env, on.schedulesDue);
     this.state = new State(
       topics,
-      this.following,
+      this.scheduler,
       store.shards,
-      env.heldBytes ?? MOST_ROW_BYTES,
+      env.cacheBytes ?? MOST_ROW_BYTES,
       env.restingTopics ?? RESTING_TOPICS,
     );
     this.memory = new MemoryBudget(env.topicBytes ?? Number.POSITIVE_INFINITY, this.state, this.schedules);
-    this.survey = new Survey(this.state, this.following, env);
-    this.looks = new Looks(env.monotonic);
+    this.topicScan = new TopicScan(this.state, this.scheduler, env);
+    this.scanCache = new ScanCache(env.monotonic);
     this.writeAhead = new WriteAhead(store);
   }
 
@@ -135,14 +135,14 @@ export class Engine {
     try {
       for (let loads = 1; ; loads++) {
         const answer = this.state.attempt(() => this.#decide(decide));
-        if (!(answer instanceof Missing)) {
+        if (!(answer instanceof CacheMiss)) {
           release?.();
-          if (isAnswer(answer) || !this.#isFar) await this.#joinCommit();
+          if (isAnswer(answer) || !this.#isRemote) await this.#joinCommit();
           else if (this.state.hasChanged) void this.#joinCommit();
           return answer;
         }
         release ??= this.#whileWaiting(decide);
-        await this.load(answer.wants);
+        await this.load(answer.requests);
         // SQLite answers at once, so a long chain of reads would block the event loop.
         if (loads > USUAL_LOADS) await this.env.yieldToEventLoop?.();
       }
@@ -170,18 +170,18 @@ export class Engine {
 
   /** A call keeps the rows that are loaded for it, and its place in line. @returns ends both */
   #whileWaiting(call: object): () => void {
-    const release = this.state.keep();
+    const release = this.state.pin();
     return () => {
       release();
       this.writeAhead.end(call);
     };
   }
 
-  /** @throws Missing if the store has to write large content first */
+  /** @throws CacheMiss if the store has to write large content first */
   #decide<A>(decide: () => A): A {
     const answer = decide();
     const written = this.writeAhead.check(decide, this.state.decided);
-    if (written !== null) throw new Missing([{ written }]);
+    if (written !== null) throw new CacheMiss([{ written }]);
     return answer;
   }
 
@@ -189,14 +189,14 @@ export class Engine {
   serve<T>(waiter: Waiter, decide: () => readonly T[], answer: Deferred<readonly T[]>): boolean {
     try {
       const got = this.state.attempt(decide);
-      if (got instanceof Missing) {
-        const release = this.state.keep();
+      if (got instanceof CacheMiss) {
+        const release = this.state.pin();
         const again = (): void => {
-          this.following.waiters.wake(waiter);
+          this.scheduler.waiters.wake(waiter);
           // Behind the commit that serves it.
           this.env.soon(release);
         };
-        this.load(got.wants).then(again, () => this.env.timer(AGAIN_MS, again));
+        this.load(got.requests).then(again, () => this.env.timer(AGAIN_MS, again));
         return false;
       }
       if (got.length === 0) return false;
@@ -209,7 +209,7 @@ export class Engine {
   }
 
   /** Sends all changes to the store at once, so that a read sees them. */
-  send(): void {
+  flush(): void {
     // An undone decision leaves logs to write. They must not be written after their shard was given away.
     if (this.state.hasChanged) void this.#joinCommit();
     this.#commit();
@@ -221,43 +221,43 @@ export class Engine {
   }
 
   /** Whether this server decides about a row. */
-  readonly holds = (table: Table, key: object): boolean => {
-    const { shards, holds } = this.store;
+  readonly owns = (table: Table, key: object): boolean => {
+    const { shards, owns: holds } = this.store;
     return holds === undefined || holds(shardOfRow(table, key, shards));
   };
 
   /** Forgets the topics that this server does not hold any more. All that was decided about them has to be sent before. */
   leave(): void {
-    for (const shard of this.loadedShards) if (this.store.holds?.(shard) === false) this.loadedShards.delete(shard);
-    for (const topic of this.state.leave((topic) => !this.holds('topic', { topic }))) this.following.end(topic);
+    for (const shard of this.loadedShards) if (this.store.owns?.(shard) === false) this.loadedShards.delete(shard);
+    for (const topic of this.state.leave((topic) => !this.owns('topic', { topic }))) this.scheduler.end(topic);
   }
 
   /**
    * No lease ends before. Workers cannot extend their leases while the store does not answer, or while another server takes
    * the topic over.
    */
-  get leasesLastUntil(): number {
-    return this.isLate ? this.env.now() + MORE_TIME_MS : this.#leasesLastUntil;
+  get leaseGraceUntil(): number {
+    return this.isLate ? this.env.now() + LEASE_GRACE_MS : this.#leaseGraceUntil;
   }
 
   /** Gives all workers time to extend their leases. */
-  giveTime(): void {
-    this.#leasesLastUntil = this.env.now() + MORE_TIME_MS;
+  extendLeaseGrace(): void {
+    this.#leaseGraceUntil = this.env.now() + LEASE_GRACE_MS;
   }
 
   /** The store has not answered for some time. */
   get isLate(): boolean {
-    return this.#isFar && this.env.monotonic() - (this.#sent[0]?.sentAt ?? Number.POSITIVE_INFINITY) > STORE_LATE_MS;
+    return this.#isRemote && this.env.monotonic() - (this.#sent[0]?.sentAt ?? Number.POSITIVE_INFINITY) > STORE_LATE_MS;
   }
 
   /** Ends all waits, and does nothing more without a call. */
   stop(): void {
     this.schedules.stop();
-    this.following.stop();
+    this.scheduler.stop();
   }
 
   /** A store that several servers can share is not in this process, and takes its time. */
-  get #isFar(): boolean {
+  get #isRemote(): boolean {
     return this.store.shards > 1;
   }
 
@@ -274,14 +274,14 @@ export class Engine {
 
   #commit(): void {
     if (this.#next === null) return;
-    this.following.waiters.serve();
+    this.scheduler.waiters.serve();
     const batch = this.#next;
     this.#next = null;
     batch.changes = this.state.take();
     batch.sentAt = this.env.monotonic();
     this.#sent.push(batch);
     const late = (): void => batch.durable.reject(new QueueError('outcome-unknown'));
-    const cancel = this.#isFar ? this.env.timer(LATE_MS, late) : () => {};
+    const cancel = this.#isRemote ? this.env.timer(LATE_MS, late) : () => {};
     this.store.commit(batch.changes, this.#trimmed.splice(0)).then(
       () => {
         cancel();
@@ -289,7 +289,7 @@ export class Engine {
         if (this.#sent.shift() !== batch) throw new Error('the store has answered commits out of their order');
         if (wasLate) this.#isBack();
         batch.durable.resolve();
-        this.state.forget(this.#sent.length, this.memory.isTight);
+        this.state.evict(this.#sent.length, this.memory.isTight);
       },
       (error: unknown) => {
         cancel();
@@ -302,40 +302,40 @@ export class Engine {
   #refused(batch: Batch, error: unknown): void {
     const from = this.#sent.indexOf(batch);
     if (from < 0) return; // It was taken back with an earlier one.
-    if (error instanceof DeposedError) this.stop();
+    if (error instanceof FencedError) this.stop();
     const refused = this.#sent.splice(from);
     this.#trimmed.length = 0;
-    this.state.revert(refused.map(({ changes }) => changes).reverse(), this.holds);
-    if (this.#isFar) this.giveTime();
+    this.state.rollBack(refused.map(({ changes }) => changes).reverse(), this.owns);
+    if (this.#isRemote) this.extendLeaseGrace();
     // Calls that joined the next commit may rest on changes that were undone.
     if (this.#next !== null) refused.push(this.#next);
     this.#next = null;
     for (const { durable } of refused) durable.reject(error);
-    if (this.following.waiters.hasWoken) void this.#joinCommit();
+    if (this.scheduler.waiters.hasWoken) void this.#joinCommit();
   }
 
   /** The store answers again: no lease was given meanwhile, and none has ended. */
   #isBack(): void {
-    this.giveTime();
-    this.following.waiters.wakeAll();
+    this.extendLeaseGrace();
+    this.scheduler.waiters.wakeAll();
   }
 
   // ── loading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  async load(wants: readonly Want[]): Promise<void> {
-    await Promise.all(merged(wants).map((want) => this.#load(want)));
+  async load(requests: readonly LoadRequest[]): Promise<void> {
+    await Promise.all(merged(requests).map((want) => this.#load(want)));
   }
 
-  async #load(want: Want): Promise<unknown> {
+  async #load(want: LoadRequest): Promise<unknown> {
     if ('written' in want) return want.written;
     if ('topic' in want) return this.#once(want.topic, () => this.#loadTopics([want.topic]));
     if ('log' in want) return this.#once(want.log, () => this.#loadTasks(want));
-    const { table, keys } = want as { readonly table: HeldTable; readonly keys: readonly never[] };
+    const { table, keys } = want as { readonly table: CachedTable; readonly keys: readonly never[] };
     this.#check(table, keys[0]!);
     return this.state.load(
       () => this.store.read(table, keys),
       (rows) => {
-        for (const [nth, key] of keys.entries()) this.state.adopt(table, key, rows[nth]!);
+        for (const [index, key] of keys.entries()) this.state.adopt(table, key, rows[index]!);
       },
     );
   }
@@ -351,10 +351,10 @@ export class Engine {
 
   /** Another server may have newer rows than the store. */
   #check(table: Table, key: object): void {
-    if (!this.holds(table, key)) throw new QueueError('not-holder');
+    if (!this.owns(table, key)) throw new QueueError('not-owner');
   }
 
-  async #loadTasks({ log, from, limit }: Extract<Want, { readonly from: number }>): Promise<void> {
+  async #loadTasks({ log, from, limit }: Extract<LoadRequest, { readonly from: number }>): Promise<void> {
     this.#check('topic', { topic: log.topic.name });
     const { topic, tier } = { topic: log.topic.name, tier: log.tier };
     const taskBytes = (log.bytes + 1) / (log.ready + 1);
@@ -385,45 +385,50 @@ export class Engine {
     return state.load(
       () => this.#readTopics(keys),
       ({ rows, logs, open }) => {
-        for (const [nth, name] of names.entries()) {
+        for (const [index, name] of names.entries()) {
           if (state.topics.has(name)) continue;
           // Memory may still have the row from the last time, and may go on with that one alone.
           const held = state.peek('topic', { topic: name });
-          const topic = new Topic(name, state.folders.enter(name), held === undefined ? rows[nth]! : held, logs[nth]!);
-          state.topics.set(name, topic);
-          this.following.begin(
-            topic,
-            logs[nth]!.flatMap((log) => open.get(log) ?? []),
+          const topic = new Topic(
+            name,
+            state.prefixes.enter(name),
+            held === undefined ? rows[index]! : held,
+            logs[index]!,
           );
-          state.weighTopic(topic);
+          state.topics.set(name, topic);
+          this.scheduler.begin(
+            topic,
+            logs[index]!.flatMap((log) => open.get(log) ?? []),
+          );
+          state.updateTopicSize(topic);
         }
       },
     );
   }
 
-  async #readTopics(keys: readonly KeyOf<'log'>[]) {
+  async #readTopics(keys: readonly KeyOf<'checkpoint'>[]) {
     const [rows, logs] = await Promise.all([
       this.store.read('topic', keys),
-      Promise.all(keys.map((key) => this.store.readRange('log', key, LOGS_PER_TOPIC))),
+      Promise.all(keys.map((key) => this.store.readRange('checkpoint', key, LOGS_PER_TOPIC))),
     ]);
-    const begun = logs.flat().filter(({ completion, scan }) => completion < scan);
+    const begun = logs.flat().filter(({ completionCursor, scanCursor }) => completionCursor < scanCursor);
     const open = new Map(await Promise.all(begun.map(async (log) => [log, await this.#readOpen(log)] as const)));
     for (;;) {
-      const missing = keys.flatMap(({ topic }) => this.state.folders.missing(topic));
+      const missing = keys.flatMap(({ topic }) => this.state.prefixes.missing(topic));
       if (missing.length === 0) return { rows, logs, open };
       await Promise.all(missing.map((key) => this.#once(`${key.shard}/${key.prefix}`, () => this.#loadFolder(key))));
     }
   }
 
-  async #loadFolder(key: KeyOf<'folder'>): Promise<void> {
-    this.#check('folder', key);
+  async #loadFolder(key: KeyOf<'prefixCount'>): Promise<void> {
+    this.#check('prefixCount', key);
     await this.state.load(
-      () => this.store.read('folder', [key]),
-      ([row]) => this.state.folders.adopt(key, row!),
+      () => this.store.read('prefixCount', [key]),
+      ([row]) => this.state.prefixes.adopt(key, row!),
     );
   }
 
-  async #readOpen(log: LogRow) {
+  async #readOpen(log: CheckpointRow) {
     const { topic, tier } = log;
     const open = [];
     for (const { from, to } of openRangesOf(log)) {
@@ -438,10 +443,12 @@ export class Engine {
 }
 
 /** Joins the keys of each table, so that the store can read them together. */
-function merged(wants: readonly Want[]): readonly Want[] {
-  const rows = wants.filter((want) => 'table' in want);
-  const keysIn = (table: HeldTable) =>
+function merged(requests: readonly LoadRequest[]): readonly LoadRequest[] {
+  const rows = requests.filter((want) => 'table' in want);
+  const keysIn = (table: CachedTable) =>
     rows.flatMap((want): readonly object[] => (want.table === table ? want.keys : []));
-  const tables = [...new Set(rows.map(({ table }) => table))].map((table) => ({ table, keys: keysIn(table) }) as Want);
-  return [...tables, ...wants.filter((want) => !('table' in want))];
+  const tables = [...new Set(rows.map(({ table }) => table))].map(
+    (table) => ({ table, keys: keysIn(table) }) as LoadRequest,
+  );
+  return [...tables, ...requests.filter((want) => !('table' in want))];
 }

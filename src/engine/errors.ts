@@ -1,6 +1,6 @@
 import { QueueError } from '../core/errors.ts';
 import {
-  DeposedError,
+  FencedError,
   OutcomeUnknownError,
   StoreDamagedError,
   StoreOutdatedError,
@@ -11,7 +11,7 @@ import {
 export function forCallers(error: unknown): unknown {
   if (error instanceof OutcomeUnknownError) return new QueueError('outcome-unknown', error.message, [], error);
   if (error instanceof StoreUnavailableError) return new QueueError('store-unavailable', error.message, [], error);
-  if (error instanceof DeposedError) return new QueueError('not-holder', error.message, [], error);
+  if (error instanceof FencedError) return new QueueError('not-owner', error.message, [], error);
   return error;
 }
 

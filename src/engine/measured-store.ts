@@ -8,7 +8,7 @@ export function measuredStore(store: Store, measures: Measures, clock: () => num
   const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead } = store;
   return {
     ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead },
-    ...(store.holds === undefined ? {} : { holds: store.holds }),
+    ...(store.owns === undefined ? {} : { owns: store.owns }),
     readDelayed: store.readDelayed && ((from, limit) => call('read_range', () => store.readDelayed!(from, limit))),
     now: () => store.now(),
     isFull: () => store.isFull(),

@@ -38,16 +38,16 @@ import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule.ts';
 import { armSchedules, deleteSchedule, fire, schedule, schedules, setSchedule } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
-import { Engine, type Surroundings } from './engine.ts';
+import { Engine, type EngineOptions } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
-import { letters } from './queries/dead-letters.ts';
-import { task, taskByMessageId } from './queries/get-task.ts';
-import { tasks } from './queries/list-tasks.ts';
-import { survey } from './queries/top-topics.ts';
+import { deadLetterSummary } from './queries/dead-letters.ts';
+import { getTask, taskByMessageId } from './queries/get-task.ts';
+import { listTasks } from './queries/list-tasks.ts';
+import { topTopics } from './queries/top-topics.ts';
 import { busiest, cursors, topic, topics } from './queries/topic-info.ts';
 import { why } from './queries/why.ts';
 import { endLeases, endLeasesOfKeys, workers } from './queries/workers.ts';
-import { Signals } from './scheduling/event-waits.ts';
+import { EventWaits } from './scheduling/event-waits.ts';
 import { BackgroundJob } from './services/background-job.ts';
 import { delayedDue, tasksDue, trimDue, waitingDue } from './services/due.ts';
 import { readLarge } from './state/large-content.ts';
@@ -65,7 +65,7 @@ export class EngineQueue implements Queue {
   /** Only the holder of shard 0 can use it. */
   readonly keyStore: KeyStore;
   readonly #engine: Engine;
-  readonly #signals: Signals;
+  readonly #signals: EventWaits;
   readonly #log: QueueLogger;
   readonly #startedAt: number;
   readonly #jobs;
@@ -75,9 +75,9 @@ export class EngineQueue implements Queue {
   #cancelRead = (): void => {};
   #stopped: Promise<void> | null = null;
 
-  private constructor(store: Store, env: Surroundings, log: QueueLogger) {
+  private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
     this.#log = log;
-    this.#signals = new Signals(env);
+    this.#signals = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
     /** @param table decides the shard of a key. Null: each server does the job */
     const job = (name: string, table: Table | null, step: (engine: Engine, key: string) => Promise<unknown>) =>
@@ -102,7 +102,7 @@ export class EngineQueue implements Queue {
       changed: (topic) => {
         if (this.#signals.isIdle || topic.unsettled > 0) return;
         this.#signals.happened(`drained/${topic.name}`);
-        for (let { folder } = topic; folder.isDrained && folder.around !== null; folder = folder.around) {
+        for (let { prefix: folder } = topic; folder.isDrained && folder.parent !== null; folder = folder.parent) {
           this.#signals.happened(`drained/${folder.key.prefix}`);
         }
       },
@@ -118,11 +118,11 @@ export class EngineQueue implements Queue {
   }
 
   /** Starts the queue on a store, which it closes when it stops. */
-  static async start(store: Store, env: Surroundings, log: QueueLogger): Promise<EngineQueue> {
+  static async start(store: Store, env: EngineOptions, log: QueueLogger): Promise<EngineQueue> {
     const queue = new EngineQueue(store, env, log);
     await queue.#readPrefixes();
     const all = Array.from({ length: store.shards }, (_, shard) => shard);
-    await queue.enter(all.filter((shard) => store.holds?.(shard) ?? true));
+    await queue.enter(all.filter((shard) => store.owns?.(shard) ?? true));
     queue.#reclaimLater();
     return queue;
   }
@@ -130,15 +130,15 @@ export class EngineQueue implements Queue {
   /** Takes up all topics of some shards in which there is something to do. */
   async enter(shards: readonly number[]): Promise<void> {
     const { store, state } = this.#engine;
-    if (store.holds !== undefined) this.#engine.giveTime();
+    if (store.owns !== undefined) this.#engine.extendLeaseGrace();
     for (const shard of shards) {
-      for await (const page of pagesOf(store, 'log', shard)) {
+      for await (const page of pagesOf(store, 'checkpoint', shard)) {
         const names = [...new Set(page.map(({ topic }) => topic))];
         await this.#engine.loadAll(names.filter((name) => !state.topics.has(name)));
         // A call may have loaded a topic before its page, without finishing its purge.
         this.#jobs.purges.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
       }
-      if (store.holds?.(shard) ?? true) this.#engine.loadedShards.add(shard);
+      if (store.owns?.(shard) ?? true) this.#engine.loadedShards.add(shard);
     }
     if (shards.includes(0)) await armSchedules(this.#engine);
   }
@@ -150,9 +150,9 @@ export class EngineQueue implements Queue {
 
   /** Applies new settings of a prefix. */
   async learn(row: PrefixRow): Promise<void> {
-    const { state, survey } = this.#engine;
-    if (!state.folders.isNews(row)) return;
-    state.folders.configure(row.prefix, row);
+    const { state, topicScan: survey } = this.#engine;
+    if (!state.prefixes.isNews(row)) return;
+    state.prefixes.configure(row.prefix, row);
     await survey.offer(row.prefix);
   }
 
@@ -169,7 +169,7 @@ export class EngineQueue implements Queue {
    * @param letGo makes the store hold their shards no longer
    */
   leave<T>(letGo: () => T): T {
-    this.#engine.send();
+    this.#engine.flush();
     const left = letGo();
     this.#engine.leave();
     this.#signals.interrupt();
@@ -226,12 +226,12 @@ export class EngineQueue implements Queue {
   task: Queue['task'] = (name, id, { waitMs, signal } = {}) =>
     this.#run(async () => {
       const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
-      const [uid, look] = [String(id).slice(0, 26), () => task(this.#engine, name, id)];
+      const [uid, look] = [String(id).slice(0, 26), () => getTask(this.#engine, name, id)];
       return this.#signals.until(uid, ms, signal, look, ({ settledAt }) => settledAt !== null);
     });
 
   taskByMessageId: Queue['taskByMessageId'] = (name, id) => this.#run(() => taskByMessageId(this.#engine, name, id));
-  tasks: Queue['tasks'] = (name, request = {}) => this.#run(() => tasks(this.#engine, name, request));
+  tasks: Queue['tasks'] = (name, request = {}) => this.#run(() => listTasks(this.#engine, name, request));
   cancel: Queue['cancel'] = (name, id, reason) => this.#run(() => cancel(this.#engine, name, id, reason));
   reschedule: Queue['reschedule'] = (name, id, change) => this.#run(() => reschedule(this.#engine, name, id, change));
 
@@ -251,7 +251,7 @@ export class EngineQueue implements Queue {
     };
     return this.#run(async () => {
       if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
-      const names = await engine.survey.below(name);
+      const names = await engine.topicScan.below(name);
       for (let at = 0; at < names.length; at += PURGES)
         await Promise.all(names.slice(at, at + PURGES).map((name) => purgeTopic(name, false)));
       // This comes last. Otherwise a task that arrives meanwhile would be cancelled, and its id would stay taken.
@@ -261,8 +261,10 @@ export class EngineQueue implements Queue {
 
   redrive: Queue['redrive'] = (name, request = {}) => this.#run(() => redrive(this.#engine, name, request));
   topics: Queue['topics'] = (request = {}) => this.#run(() => topics(this.#engine, request));
-  survey: Queue['survey'] = (request = {}, only) => this.#run(() => survey(this.#engine, request, only ?? null));
-  letters: Queue['letters'] = (prefix = '', only) => this.#run(() => letters(this.#engine, prefix, only ?? null));
+  topTopics: Queue['topTopics'] = (request = {}, only) =>
+    this.#run(() => topTopics(this.#engine, request, only ?? null));
+  deadLetterSummary: Queue['deadLetterSummary'] = (prefix = '', only) =>
+    this.#run(() => deadLetterSummary(this.#engine, prefix, only ?? null));
   workers: Queue['workers'] = () => this.#run(() => workers(this.#engine));
   endLeases: Queue['endLeases'] = (worker, only) => this.#run(() => endLeases(this.#engine, worker, only ?? null));
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = (ids) => this.#run(() => endLeasesOfKeys(this.#engine, ids));
@@ -303,9 +305,9 @@ export class EngineQueue implements Queue {
   }
 
   status(): QueueStatus {
-    const { store, state, following, counters, survey, memory, env } = this.#engine;
+    const { store, state, scheduler, counters, topicScan: survey, memory, env } = this.#engine;
     const since = survey.readySince();
-    const { ready, delayed, leased, dead } = state.folders.all;
+    const { ready, delayed, leased, dead } = state.prefixes.all;
     return {
       startedAt: this.#startedAt,
       store: store.description,
@@ -316,7 +318,7 @@ export class EngineQueue implements Queue {
       servers: 1,
       ...{ ready, delayed, leased, dead },
       oldestReadyMs: since === null ? null : Math.max(0, env.now() - since),
-      waiting: following.waiters.size,
+      waiting: scheduler.waiters.size,
       ...counters,
     };
   }
@@ -333,7 +335,7 @@ export class EngineQueue implements Queue {
 
   /** Leases that are open. */
   get leasesHeld(): number {
-    return this.#engine.state.folders.all.leased;
+    return this.#engine.state.prefixes.all.leased;
   }
 
   busiest: Queue['busiest'] = () => this.#run(() => busiest(this.#engine));
@@ -397,7 +399,7 @@ export class EngineQueue implements Queue {
 
   /** Runs one step of a background job. If the key has another holder by now, that server does the work. */
   async #background(table: Table | null, key: string, step: (engine: Engine, key: string) => Promise<unknown>) {
-    if (table !== null && !this.#engine.holds(table, { topic: key })) return false;
+    if (table !== null && !this.#engine.owns(table, { topic: key })) return false;
     return this.#run(() => step(this.#engine, key));
   }
 }

@@ -8,10 +8,10 @@ import type { Metrics } from './observability/metrics.ts';
 import type { ReadinessCheck } from './observability/readiness.ts';
 import type { Budgets } from './overload/budgets.ts';
 import type { Connections } from './overload/connections.ts';
-import type { Turns } from './overload/key-scheduler.ts';
-import type { Waits } from './overload/long-polls.ts';
+import type { KeyScheduler } from './overload/key-scheduler.ts';
+import type { LongPolls } from './overload/long-polls.ts';
 import type { Admission, Budget } from './overload/route-budgets.ts';
-import type { Answers } from './overload/slow-readers.ts';
+import type { SlowReaders } from './overload/slow-readers.ts';
 
 /** Derives the types of handlers from their schemas. */
 interface ContractTypes extends FastifyTypeProvider {
@@ -31,10 +31,10 @@ export interface HttpLogger {
 }
 
 /** Shared parts of the server that routes use. */
-export interface Surroundings {
-  readonly waits: Waits;
+export interface RouteContext {
+  readonly waits: LongPolls;
   readonly budgets: Budgets;
-  readonly answers: Answers;
+  readonly answers: SlowReaders;
   readonly log: HttpLogger | null;
   /** Whether the server is shutting down, and refuses new work. */
   readonly isStopping: () => boolean;
@@ -43,7 +43,7 @@ export interface Surroundings {
   readonly presence: Presence;
   readonly readiness: ReadinessCheck;
   /** Null: the server requires no keys, so it cannot tell callers apart. */
-  readonly turns: Turns | null;
+  readonly turns: KeyScheduler | null;
 }
 
 /** What the OpenAPI document says about a route, in addition to its schemas. */

@@ -5,13 +5,13 @@ import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
-import type { App, HttpLogger, Surroundings } from './app.ts';
+import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
 import { Accounts } from './overload/accounts.ts';
 import { admitRequests, limitPipelining } from './overload/admission.ts';
 import { type BudgetLimits, Budgets, limitsFrom, REFUSALS } from './overload/budgets.ts';
 import { Connections } from './overload/connections.ts';
-import { Answers } from './overload/slow-readers.ts';
+import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
 // Makes the compiler fail if the contract and the queue's types differ.
 import './contract/agreement.ts';
@@ -31,8 +31,8 @@ import { ReadinessCheck } from './observability/readiness.ts';
 import { readStatus, StatusDesk } from './observability/status-page.ts';
 import { traceRequests } from './observability/tracing.ts';
 import { describeApi } from './openapi.ts';
-import { Turns } from './overload/key-scheduler.ts';
-import { Waits } from './overload/long-polls.ts';
+import { KeyScheduler } from './overload/key-scheduler.ts';
+import { LongPolls } from './overload/long-polls.ts';
 import { parseQuery } from './parsing/query.ts';
 import { validatorCompiler } from './parsing/validation.ts';
 import { adminRoutes } from './routes/admin.ts';
@@ -129,7 +129,7 @@ const NAMED = [TaskInput, Task, Topic, Cursors, Schedule, ScheduleSummary, ApiKe
 export async function createServer(queue: Queue, options: ServerOptions = {}): Promise<HttpServer> {
   const log = options.log ?? null;
   const keys = options.keys ?? null;
-  const waits = new Waits();
+  const waits = new LongPolls();
   const warn = throttledWarnings(log ?? silentLogger, () => performance.now());
   const budgets = new Budgets(
     limitsFrom(options.budgets ?? {}),
@@ -137,7 +137,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     (reason) => warn({}, REFUSALS[reason]),
     new Accounts(keys !== null),
   );
-  const answers = new Answers(budgets, options.timeouts?.answerMs);
+  const answers = new SlowReaders(budgets, options.timeouts?.answerMs);
   const maxBodyBytes = options.maxBodyBytes ?? DEFAULT_MAX_BODY_BYTES;
   const headersTimeout = options.timeouts?.headersMs ?? HEADERS_TIMEOUT_MS;
   const requestTimeout = Math.max(headersTimeout, options.timeouts?.requestMs ?? REQUEST_TIMEOUT_MS);
@@ -153,7 +153,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     tls === null ? null : Fastify({ ...common, https: { ...common.http, ...httpsOptions(tls, options.handshakeMs) } });
   const app: App = secure ?? Fastify(common);
   const handshakes = secure === null ? null : new Handshakes(secure.server, log, options.handshakeMs);
-  const surroundings: Surroundings = {
+  const context: RouteContext = {
     waits,
     budgets,
     answers,
@@ -162,7 +162,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     connections: new Connections(app.server, budgets),
     presence: new Presence(waits, log, options.peers?.present ?? []),
     readiness: new ReadinessCheck(queue, log),
-    turns: keys === null ? null : new Turns(() => budgets.countRefusal('key-time')),
+    turns: keys === null ? null : new KeyScheduler(() => budgets.countRefusal('key-time')),
     metrics: metricsOf(queue, {
       processMetrics: options.processMetrics ?? false,
       budgets,
@@ -170,8 +170,8 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     }),
   };
 
-  limitPipelining(app, surroundings);
-  measureRequests(app, surroundings);
+  limitPipelining(app, context);
+  measureRequests(app, context);
   traceRequests(app);
   for (const schema of NAMED) app.addSchema(schema);
   app.setValidatorCompiler(validatorCompiler(NAMED));
@@ -179,21 +179,21 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   readsJson(app);
   // Without this, Node would answer `100 Continue` before the request is admitted.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
-  guard(app, surroundings, options.anyHost ?? false);
-  controlAccess(app, surroundings, queue, keys);
-  admitRequests(app, surroundings, maxBodyBytes);
+  guard(app, context, options.anyHost ?? false);
+  controlAccess(app, context, queue, keys);
+  admitRequests(app, context, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
   if (log !== null) logOperators(app, log);
   await describeApi(app, keys !== null);
-  for (const routes of [taskRoutes, leaseRoutes, topicRoutes, scheduleRoutes]) routes(app, surroundings);
+  for (const routes of [taskRoutes, leaseRoutes, topicRoutes, scheduleRoutes]) routes(app, context);
   adminRoutes(app, queue);
-  keyRoutes(app, surroundings, keys);
-  backupRoute(app, surroundings, queue);
-  serviceRoutes(app, surroundings);
+  keyRoutes(app, context, keys);
+  backupRoute(app, context, queue);
+  serviceRoutes(app, context);
   dashboardRoutes(app, queue, basePath);
   if (options.statusPage ?? true) statusRoute(app, statusDesk(queue, budgets, options.logLinesDropped));
-  if (options.peers !== undefined) clusterRoute(app, surroundings, options.peers);
-  const revocations = keys === null ? null : new Revocations(surroundings, queue, keys);
+  if (options.peers !== undefined) clusterRoute(app, context, options.peers);
+  const revocations = keys === null ? null : new Revocations(context, queue, keys);
 
   return {
     app,
@@ -202,7 +202,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {
       revocations?.stop();
-      stopping ??= stopServer(app, surroundings, handshakes, graceMs);
+      stopping ??= stopServer(app, context, handshakes, graceMs);
       return stopping;
     },
   };
@@ -270,7 +270,7 @@ const statusDesk = (queue: Queue, budgets: Budgets | null, logLinesDropped: (() 
   );
 
 /** Checks every request before its body is read. */
-function guard(app: App, { isStopping }: Pick<Surroundings, 'isStopping'>, anyHost: boolean): void {
+function guard(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, anyHost: boolean): void {
   app.addHook('onRequest', (request, reply, done) => {
     const { headers } = request;
     reply.headers(EVERY_ANSWER);
@@ -327,7 +327,7 @@ function logRequests(app: App, log: HttpLogger): void {
   });
 }
 
-function measureRequests(app: App, { metrics }: Surroundings): void {
+function measureRequests(app: App, { metrics }: RouteContext): void {
   app.addHook('onResponse', (request, reply, done) => {
     const { url: route } = request.routeOptions;
     const method = route === undefined ? 'none' : request.method;
@@ -338,7 +338,7 @@ function measureRequests(app: App, { metrics }: Surroundings): void {
 
 async function stopServer(
   app: App,
-  { waits, answers, presence, readiness }: Surroundings,
+  { waits, answers, presence, readiness }: RouteContext,
   handshakes: Handshakes | null,
   graceMs: number,
 ): Promise<void> {

@@ -121,9 +121,9 @@ export class Relay {
       const middle = items.length >> 1;
       return (await this.#send(topic, items.slice(0, middle))) && this.#send(topic, items.slice(middle));
     }
-    const gone = items.filter((_, nth) => results[nth]!.id !== null).map(({ row }) => row.id);
+    const gone = items.filter((_, index) => results[index]!.id !== null).map(({ row }) => row.id);
     if (gone.length > 0) await this.#database.remove(gone);
-    for (const [nth, result] of results.entries()) {
+    for (const [index, result] of results.entries()) {
       if (result.id !== null) continue;
       const reason = `${result.code}: ${result.detail}`;
       if (!FOR_GOOD.has(result.code)) {
@@ -131,7 +131,7 @@ export class Relay {
         this.#full.set(topic, performance.now() + RETRY_MS);
         return false;
       }
-      await this.#setAside(items[nth]!.row, reason);
+      await this.#setAside(items[index]!.row, reason);
     }
     return true;
   }

@@ -22,19 +22,19 @@ export interface Columns<T extends Table> {
 
 function make<T extends Table>(table: T): Columns<T> {
   const names = Object.keys(TABLES[table].columns);
-  const list = (text: (name: string, nth: number) => string, by: string): string => names.map(text).join(by);
+  const list = (text: (name: string, index: number) => string, by: string): string => names.map(text).join(by);
   return {
     names,
-    rowOf: compile('values', `({${list((name, nth) => `${name}:values[${nth}]`, ',')}})`),
+    rowOf: compile('values', `({${list((name, index) => `${name}:values[${index}]`, ',')}})`),
     nextVersion: compile('row', `({${list((name) => `${name}:row.${name}${name === 'version' ? '+1' : ''}`, ',')}})`),
     filled: compile(
       'row',
-      list((name, nth) => `(row.${name}===null?0:${1 << nth})`, '|'),
+      list((name, index) => `(row.${name}===null?0:${1 << index})`, '|'),
     ),
     reader: (columns) => compile('row', `[${columns.map((name) => `row.${name}`)}]`),
     differences: compile(
       'before, after',
-      list((name, nth) => `(before.${name}===after.${name}?0:${1 << nth})`, '|'),
+      list((name, index) => `(before.${name}===after.${name}?0:${1 << index})`, '|'),
     ),
   };
 }

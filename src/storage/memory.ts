@@ -3,14 +3,23 @@ import { SEGMENT_SIZE } from '../core/bounds.ts';
 import { logsInOrder, type ScannedStore } from './scan.ts';
 import {
   type Change,
-  DeposedError,
+  FencedError,
   type Listed,
   type Paged,
   StoreDamagedError,
   StoreUnavailableError,
   type TrimmedRange,
 } from './store.ts';
-import { isActive, isApart, type KeyOf, type LogRow, type Rows, TABLES, type Table, type TaskRow } from './tables.ts';
+import {
+  type CheckpointRow,
+  isActive,
+  isApart,
+  type KeyOf,
+  type Rows,
+  TABLES,
+  type Table,
+  type TaskRow,
+} from './tables.ts';
 
 /** The same value as on SQLite. */
 const LARGE_BYTES = 4_096;
@@ -45,7 +54,7 @@ export class MemoryTables {
 
   /** Rows after a key, over all partitions. */
   page(table: Table, after: object | null, limit: number, isWhole = false): readonly Row[] {
-    const isShown = (row: Row): boolean => isWhole || table !== 'log' || isActive(row as LogRow);
+    const isShown = (row: Row): boolean => isWhole || table !== 'checkpoint' || isActive(row as CheckpointRow);
     const rows = [...this.#tables[table].values()].flat().filter(isShown);
     const behind = after === null ? rows : rows.filter((row) => compareWhole(table, row, after) > 0);
     return behind.sort((a, b) => compareWhole(table, a, b)).slice(0, limit);
@@ -79,7 +88,7 @@ export class MemoryTables {
   #partition(table: Table, key: object): Partition {
     const { key: parts, within } = TABLES[table];
     let name = '';
-    for (let nth = 0; nth < within; nth++) name += `${partOf(key, parts[nth]!)}\n`;
+    for (let index = 0; index < within; index++) name += `${partOf(key, parts[index]!)}\n`;
     const known = this.#tables[table].get(name);
     if (known !== undefined) return known;
     const partition: Partition = [];
@@ -95,8 +104,8 @@ const compareWhole = (table: Table, a: object, b: object): number => compare(tab
 /** Compares two rows of one partition by their keys. */
 function compare(table: Table, a: object, b: object, from = TABLES[table].within): number {
   const { key } = TABLES[table];
-  for (let nth = from; nth < key.length; nth++) {
-    const [one, other] = [partOf(a, key[nth]!), partOf(b, key[nth]!)];
+  for (let index = from; index < key.length; index++) {
+    const [one, other] = [partOf(a, key[index]!), partOf(b, key[index]!)];
     if (one !== other) return one < other ? -1 : 1;
   }
   return 0;
@@ -149,7 +158,7 @@ export class MemoryStore implements ScannedStore {
     return keys.map((key) => this.#tables.find(table, key) as Rows[T] | null);
   }
 
-  async readRange<T extends 'task' | 'delayed' | 'log'>(
+  async readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
     from: KeyOf<T>,
     limit: number,
@@ -173,13 +182,13 @@ export class MemoryStore implements ScannedStore {
     return this.#tables.page(table, after, limit, true) as readonly Rows[T][];
   }
 
-  logsOfTasks(): AsyncIterable<KeyOf<'log'>> {
+  logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>> {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);
   }
 
   async commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     this.#checkOpen();
-    if (this.#tables.holder !== this) throw new DeposedError('the store in memory was opened again');
+    if (this.#tables.holder !== this) throw new FencedError('the store in memory was opened again');
     this.#tables.apply(changes);
     for (const range of trimmed) this.#tables.trim(range);
   }

@@ -8,9 +8,9 @@ export interface ScannedStore extends Store {
   /** Rows after a key, in the order of the store. It includes logs at rest. Fewer than `limit` rows mean the end. */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /** Each log that has tasks. It is found from the tasks, not from the table of logs. A log may come twice. */
-  logsOfTasks(): AsyncIterable<KeyOf<'log'>>;
+  logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>>;
   /** Adds an active log that `readPage` lacks to the index of active logs. @param log its stored row */
-  reindex?(log: Rows['log']): Promise<void>;
+  reindex?(log: Rows['checkpoint']): Promise<void>;
 }
 
 const LAST = Number.MAX_SAFE_INTEGER;
@@ -18,7 +18,7 @@ const LAST = Number.MAX_SAFE_INTEGER;
 /** Finds all logs with tasks, for stores that order tasks by their log. It needs one read for each log. */
 export async function* logsInOrder(
   next: <T extends 'task' | 'delayed'>(table: T, after: KeyOf<T> | null) => Promise<Rows[T] | undefined>,
-): AsyncGenerator<KeyOf<'log'>> {
+): AsyncGenerator<KeyOf<'checkpoint'>> {
   for (let task = await next('task', null); task !== undefined; ) {
     const { topic, tier } = task;
     yield { topic, tier };

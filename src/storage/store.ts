@@ -14,7 +14,7 @@
  * - `StoreUnavailableError`: nothing was stored, and nothing will be. The store refuses all later commits that were already
  *   sent, and the engine undoes them all.
  * - `OutcomeUnknownError`: the disk failed during the commit. The engine undoes it, but a restart may find it again.
- * - `DeposedError`: another server has taken the shards. The engine forgets everything about them.
+ * - `FencedError`: another server has taken the shards. The engine forgets everything about them.
  *
  * If a store does not know whether a commit was stored, it does not answer until it knows. A read fails with
  * `StoreUnavailableError`, or with `StoreDamagedError` if the stored data makes no sense.
@@ -40,7 +40,7 @@ export interface TrimmedRange {
 
 /** The rows of `readPage`. Of logs it has the keys: of all active ones (`isActive`), and perhaps of some that were active earlier. */
 export interface Listed extends Pick<Rows, 'prefix' | 'schedule' | 'apiKey'> {
-  readonly log: KeyOf<'log'>;
+  readonly checkpoint: KeyOf<'checkpoint'>;
 }
 export type Paged = keyof Listed;
 
@@ -56,7 +56,7 @@ export interface Store {
   /** The number of shards. 1: only one process can open the store. */
   readonly shards: number;
   /** Whether this server holds a shard. Only then may it read and change rows there. Absent: it holds all. */
-  readonly holds?: (shard: number) => boolean;
+  readonly owns?: (shard: number) => boolean;
   /** The number of ids in a segment of a log. It is cheapest to delete a whole segment. */
   readonly segmentSize: number;
   /** The most rows that one commit may delete. More would delay other calls. */
@@ -81,7 +81,11 @@ export interface Store {
    * Reads at most `limit` rows from a key on, in the order of the table. All rows are in the same log (`task`) or topic
    * (other tables) as the key. Fewer than `limit` rows mean the end.
    */
-  readRange<T extends 'task' | 'delayed' | 'log'>(table: T, from: KeyOf<T>, limit: number): Promise<readonly Rows[T][]>;
+  readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
+    table: T,
+    from: KeyOf<T>,
+    limit: number,
+  ): Promise<readonly Rows[T][]>;
 
   /** For `delayedPage`, if deleted tasks slow down the driver's reads. It stops after `limit` rows, deleted ones included. */
   readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
@@ -147,8 +151,8 @@ export class OutcomeUnknownError extends Error {
 }
 
 /** Another server has taken the shards of this one. */
-export class DeposedError extends Error {
-  override readonly name = 'DeposedError';
+export class FencedError extends Error {
+  override readonly name = 'FencedError';
 }
 
 /** The changes that brought a store to the latest schema. */

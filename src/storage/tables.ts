@@ -104,15 +104,15 @@ export const DELAYED_TIER = DEAD_TIER + 1;
  * The state of a log: its cursors and counts. When a server starts, it reads only the rows of active logs. The delayed
  * tasks of a topic also have such a row, with their own tier and without ids.
  */
-export interface LogRow extends Versioned {
+export interface CheckpointRow extends Versioned {
   readonly topic: string;
   readonly tier: number;
   /** The id of the next task. */
   readonly nextId: number;
   /** The scan cursor: all tasks below it were handed out or have ended. */
-  readonly scan: number;
+  readonly scanCursor: number;
   /** The completion cursor: all tasks below it have ended. */
-  readonly completion: number;
+  readonly completionCursor: number;
   /** All rows below this id are deleted. */
   readonly trimmed: number;
   /** How many tasks are ready, delayed, and leased. */
@@ -141,8 +141,11 @@ export interface LogRow extends Versioned {
 }
 
 /** Whether a log has tasks, or rows that must still be deleted. */
-export const isActive = ({ nextId, trimmed, delayed }: Pick<LogRow, 'nextId' | 'trimmed' | 'delayed'>): boolean =>
-  trimmed < nextId || delayed > 0;
+export const isActive = ({
+  nextId,
+  trimmed,
+  delayed,
+}: Pick<CheckpointRow, 'nextId' | 'trimmed' | 'delayed'>): boolean => trimmed < nextId || delayed > 0;
 
 /**
  * A large payload or result. The row of its task only has a reference (`apart`), so a change of the task does not write
@@ -188,7 +191,7 @@ export interface PrefixRow extends Versioned {
 }
 
 /** How many tasks were completed below a prefix. Each shard has its own count. */
-export interface FolderRow extends Versioned {
+export interface PrefixCountRow extends Versioned {
   readonly prefix: string;
   readonly shard: number;
   readonly done: number;
@@ -208,10 +211,10 @@ export interface Rows {
   readonly delayed: DelayedRow;
   readonly message: MessageRow;
   readonly content: ContentRow;
-  readonly log: LogRow;
+  readonly checkpoint: CheckpointRow;
   readonly topic: TopicRow;
   readonly prefix: PrefixRow;
-  readonly folder: FolderRow;
+  readonly prefixCount: PrefixCountRow;
   readonly schedule: ScheduleRow;
   readonly apiKey: ApiKeyRow;
 }
@@ -295,7 +298,7 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
     within: 2,
     columns: { topic: 'text', uid: 'text', name: 'text', version: 'integer', value: 'content' },
   },
-  log: {
+  checkpoint: {
     key: ['topic', 'tier'],
     within: 1,
     columns: {
@@ -303,8 +306,8 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
       tier: 'integer',
       version: 'integer',
       nextId: 'integer',
-      scan: 'integer',
-      completion: 'integer',
+      scanCursor: 'integer',
+      completionCursor: 'integer',
       trimmed: 'integer',
       ready: 'integer',
       delayed: 'integer',
@@ -335,7 +338,7 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
     within: 0,
     columns: { prefix: 'text', version: 'integer', settings: 'text', generation: 'integer' },
   },
-  folder: {
+  prefixCount: {
     key: ['prefix', 'shard'],
     within: 0,
     columns: { prefix: 'text', shard: 'integer', version: 'integer', done: 'integer', generation: 'integer' },
@@ -373,7 +376,7 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
 
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
-  if (table === 'folder') return (key as KeyOf<'folder'>).shard;
+  if (table === 'prefixCount') return (key as KeyOf<'prefixCount'>).shard;
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey';
   return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }
@@ -384,10 +387,10 @@ export type KeyOf<T extends Table> = {
   delayed: Pick<DelayedRow, 'topic' | 'dueAt' | 'uid'>;
   message: Pick<MessageRow, 'topic' | 'key'>;
   content: Pick<ContentRow, 'topic' | 'uid' | 'name'>;
-  log: Pick<LogRow, 'topic' | 'tier'>;
+  checkpoint: Pick<CheckpointRow, 'topic' | 'tier'>;
   topic: Pick<TopicRow, 'topic'>;
   prefix: Pick<PrefixRow, 'prefix'>;
-  folder: Pick<FolderRow, 'prefix' | 'shard'>;
+  prefixCount: Pick<PrefixCountRow, 'prefix' | 'shard'>;
   schedule: Pick<ScheduleRow, 'name'>;
   apiKey: Pick<ApiKeyRow, 'id'>;
 }[T];

@@ -34,7 +34,7 @@ export class SeededRandom {
   /** 22 characters of base64url. */
   token(): string {
     let token = '';
-    for (let nth = 0; nth < 22; nth++) token += BASE64URL[Math.floor(this.next() * 64)];
+    for (let index = 0; index < 22; index++) token += BASE64URL[Math.floor(this.next() * 64)];
     return token;
   }
 }

@@ -209,12 +209,12 @@ export class TestQueue implements Queue {
     return this.#queue.topics(request);
   }
 
-  survey(...args: Parameters<Queue['survey']>) {
-    return this.#queue.survey(...args);
+  topTopics(...args: Parameters<Queue['topTopics']>) {
+    return this.#queue.topTopics(...args);
   }
 
-  letters(...args: Parameters<Queue['letters']>) {
-    return this.#queue.letters(...args);
+  deadLetterSummary(...args: Parameters<Queue['deadLetterSummary']>) {
+    return this.#queue.deadLetterSummary(...args);
   }
 
   workers() {

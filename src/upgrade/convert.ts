@@ -16,7 +16,7 @@ import type { ScheduleRow } from '../core/schedule.ts';
 import type { Engine } from '../engine/engine.ts';
 import { offlineEngine } from '../engine/offline.ts';
 import { store } from '../engine/state/large-content.ts';
-import type { Want } from '../engine/state/state.ts';
+import type { LoadRequest } from '../engine/state/state.ts';
 import { placeOf } from '../engine/state/task-id.ts';
 import { bury, place, tierIn } from '../engine/state/transitions.ts';
 import { partialOf, sync } from '../storage/sqlite/atomic-file.ts';
@@ -154,7 +154,7 @@ class Converter {
     }
   }
 
-  #wantsOf(rows: readonly Partial<Entry & Message>[]): readonly Want[] {
+  #wantsOf(rows: readonly Partial<Entry & Message>[]): readonly LoadRequest[] {
     const topics = new Set(rows.flatMap(({ target, topic }) => target ?? topic ?? []));
     const keys = rows.flatMap(({ target, topic, key, uid, messageId }) => {
       if (uid === undefined) return [];

@@ -36,17 +36,22 @@ const found = async (path: string, repair = false) => {
 
 test.each([
   ['nothing', '', {}, {}],
-  ['a count', 'UPDATE log SET leased = 4 WHERE tier = 5', { 'wrong-count': [1, 1] }, {}],
-  ['a cursor', 'UPDATE log SET completion = 5, scan = 5 WHERE tier = 5', { 'wrong-cursor': [2, 2] }, {}],
+  ['a count', 'UPDATE checkpoint SET leased = 4 WHERE tier = 5', { 'wrong-count': [1, 1] }, {}],
+  [
+    'a cursor',
+    'UPDATE checkpoint SET completion_cursor = 5, scan_cursor = 5 WHERE tier = 5',
+    { 'wrong-cursor': [2, 2] },
+    {},
+  ],
   [
     'the order of cursors',
-    'UPDATE log SET scan = 9 WHERE tier = 5',
+    'UPDATE checkpoint SET scan_cursor = 9 WHERE tier = 5',
     { 'cursor-order': [1, 1], 'wrong-cursor': [1, 1] },
     {},
   ],
   [
     'a log',
-    'DELETE FROM log WHERE tier = 11',
+    'DELETE FROM checkpoint WHERE tier = 11',
     { 'missing-log': [1, 1], 'wrong-count': [2, 2], 'late-alarm': [1, 1] },
     {},
   ],
@@ -72,9 +77,9 @@ test('a log that the index of active logs lacks', async () => {
   const path = await worked();
   const run = (sql: string) => new Database(path).unsafeMode().exec(`PRAGMA writable_schema = ON; ${sql}`).close();
   const define = (from: string, to: string) =>
-    run(`UPDATE sqlite_schema SET sql = replace(sql, '${from}', '${to}') WHERE name = 'log_active'`);
+    run(`UPDATE sqlite_schema SET sql = replace(sql, '${from}', '${to}') WHERE name = 'checkpoint_active'`);
   define('delayed > 0', 'delayed > 9');
-  run('REINDEX log_active');
+  run('REINDEX checkpoint_active');
   define('delayed > 9', 'delayed > 0');
   expect(await found(path, true)).toEqual({ 'unlisted-log': [1, 1] });
   expect(await found(path)).toEqual({});

@@ -14,7 +14,7 @@ describe('what a load saw, by windows', () => {
     return new Windows(count, 2_000, () => clock.ms);
   };
   const lines = (windows: Windows): readonly string[] =>
-    Array.from({ length: windows.count }, (_, nth) => windows.close(nth));
+    Array.from({ length: windows.count }, (_, index) => windows.close(index));
   const busy = (): QueueError => new QueueError('busy');
 
   test('has the columns that others read', () => {
@@ -49,7 +49,7 @@ describe('what a load saw, by windows', () => {
   test('has as errors the sum of what callers met; those of workers stand beside it, whatever they are', () => {
     const windows = windowsOf(1);
     windows.begin(0);
-    const met = ['busy', 'busy', 'not-holder', 'request-timeout', 'internal'] as const;
+    const met = ['busy', 'busy', 'not-owner', 'request-timeout', 'internal'] as const;
     for (const code of met) windows.error(new QueueError(code));
     windows.error(busy(), 'pull_errors');
     for (let n = 0; n < 3; n++) windows.error(busy(), 'completion_errors');
@@ -77,7 +77,7 @@ describe('the kind of an error', () => {
   test('follows from the code that the server gave', () => {
     const codes = Object.keys(ERROR_CODES) as readonly ErrorCode[];
     const of = (kind: string) => codes.filter((code) => kindOfError(new QueueError(code)) === kind);
-    expect(of('unavailable')).toEqual(['store-unavailable', 'outcome-unknown', 'shutting-down', 'not-holder']);
+    expect(of('unavailable')).toEqual(['store-unavailable', 'outcome-unknown', 'shutting-down', 'not-owner']);
     expect(of('broker_busy')).toEqual(['busy']);
     expect(of('timeouts')).toEqual(['request-timeout']);
     expect(of('connection_lost')).toEqual([]);

@@ -37,7 +37,7 @@ describe('ebbmark audit', () => {
   });
 
   it('tells in a table what it found, then with examples, and that it is mended after a repair', async () => {
-    const store = await damagedStore('UPDATE log SET ready = 7');
+    const store = await damagedStore('UPDATE checkpoint SET ready = 7');
     const found = await run(['audit', '--store', store]);
     expect(found).toMatchObject({ code: 1, err: '' });
     expect(found.out).toMatch(/^sqlite:.*: 1 found in 2 entries and 1 message rows\.\n.*--repair/);

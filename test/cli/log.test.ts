@@ -42,7 +42,7 @@ describe('the stream of lines', () => {
   test('keeps what there is room for, drops and counts the rest, and tells of it once', () => {
     const { stream, taken, resumed, goOn } = stuck();
     const line = `${'x'.repeat(1_023)}\n`;
-    for (let nth = 0; nth < 2_000; nth++) stream.write(line);
+    for (let index = 0; index < 2_000; index++) stream.write(line);
     // One was being written, and half a mebibyte waits.
     expect(stream.dropped).toBe(2_000 - 1 - 512);
     for (let turn = 0; turn < 20; turn++) goOn();

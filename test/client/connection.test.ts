@@ -186,7 +186,7 @@ it('what began before a pause and fails behind it makes no other', async () => {
 
 it.each([
   ['busy', 503],
-  ['not-holder', 503],
+  ['not-owner', 503],
   ['store-unavailable', 503],
   ['outcome-unknown', 503],
   ['shutting-down', 503],

@@ -22,7 +22,7 @@ it('publishes arrive in their order, also if a call is slow', async () => {
     },
   }));
   const [publisher, all] = [client.publisher(), [...Array(600).keys()]];
-  await Promise.all(all.map((nth) => publisher.publish('t', nth)));
+  await Promise.all(all.map((index) => publisher.publish('t', index)));
   expect(seen).toEqual(all);
 });
 

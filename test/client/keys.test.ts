@@ -92,6 +92,6 @@ it('over its rate a client waits, and goes on', async () => {
   const { key } = await server.newKey({ rate: { perSecond: 20, burst: 1 } });
   const client = connect({ key });
   const publishers = [1, 2, 3, 4].map(() => client.publisher());
-  await Promise.all(publishers.map((publisher, nth) => publisher.publish('a', nth)));
+  await Promise.all(publishers.map((publisher, index) => publisher.publish('a', index)));
   await eventually(() => server.queue.status().ready === 4);
 });

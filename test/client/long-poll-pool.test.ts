@@ -1,23 +1,23 @@
 import { expect, test } from 'vitest';
-import { Turns } from '../../src/client/long-poll-pool.ts';
+import { LongPollPool } from '../../src/client/long-poll-pool.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 
 const never = new AbortController().signal;
 
 test('long waits while there is room; then one look for each new wait, and short turns in line', async () => {
-  const turns = new Turns(8, 20_000);
+  const turns = new LongPollPool(8, 20_000);
   const begun: (readonly [number, number])[] = [];
   const ends = Array.from({ length: 12 }, () => deferred<void>());
-  const take = (nth: number, isFirst: boolean) =>
+  const take = (index: number, isFirst: boolean) =>
     turns.take(never, isFirst, (ms) => {
-      begun.push([nth, ms]);
-      return ends[nth]!.promise;
+      begun.push([index, ms]);
+      return ends[index]!.promise;
     });
-  const all = [0, 1, 2, 3, 4, 5, 6].map((nth) => take(nth, true));
-  all.push(...[7, 8, 9, 10, 11].map((nth) => take(nth, false)));
+  const all = [0, 1, 2, 3, 4, 5, 6].map((index) => take(index, true));
+  all.push(...[7, 8, 9, 10, 11].map((index) => take(index, false)));
   await Promise.resolve();
   expect(begun).toEqual([
-    ...[0, 1, 2, 3].map((nth) => [nth, 20_000]),
+    ...[0, 1, 2, 3].map((index) => [index, 20_000]),
     // A quarter of the places is for first looks: 6 waits for one.
     [4, 0],
     [5, 0],
@@ -37,7 +37,7 @@ test('long waits while there is room; then one look for each new wait, and short
 });
 
 test('a wait that is called off leaves the line', async () => {
-  const turns = new Turns(4, 20_000);
+  const turns = new LongPollPool(4, 20_000);
   const end = deferred<void>();
   // Two long ones, and a short one.
   const held = [1, 2, 3].map(() => turns.take(never, false, () => end.promise));
@@ -53,8 +53,8 @@ test('a wait that is called off leaves the line', async () => {
 });
 
 test('a wait that fails lets the next one in', async () => {
-  const turns = new Turns(4, 20_000);
-  for (let nth = 0; nth < 9; nth++) {
+  const turns = new LongPollPool(4, 20_000);
+  for (let index = 0; index < 9; index++) {
     await expect(turns.take(never, true, () => Promise.reject(new Error('lost')))).rejects.toThrow('lost');
   }
   expect(await turns.take(never, true, async () => 'next')).toBe('next');

@@ -37,7 +37,7 @@ test('a certificate that is not right is told of once, and what is renewed is us
   onTestFinished(() => calls.close());
   const call = () => calls.call(peer, 'look', [1], 30_000);
 
-  for (let nth = 0; nth < 3; nth++) await expect(call()).rejects.toThrow(PeerUnreachableError);
+  for (let index = 0; index < 3; index++) await expect(call()).rejects.toThrow(PeerUnreachableError);
   const message = 'failed to call a peer; check the certificates of both servers';
   const { address } = peer;
   expect(told).toEqual([[{ address, code: 'SELF_SIGNED_CERT_IN_CHAIN' }, message]]);

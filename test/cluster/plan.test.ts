@@ -6,24 +6,24 @@ const server = (name: string, address: string | null = `http://${name}`): Server
   ...{ name, address },
   ...{ secret: 'secret', revision: 1 },
 });
-const held = (...holders: readonly (string | null)[]): readonly Shard[] =>
-  holders.map((holder, shard) => ({ shard, holder, since: 1 }));
+const held = (...owners: readonly (string | null)[]): readonly Shard[] =>
+  owners.map((owner, shard) => ({ shard, owner, since: 1 }));
 
 /** Carries out the plans of all servers again and again. @returns who holds what in the end */
 function settle(shards: readonly Shard[], alive: readonly Server[]): readonly (string | null)[] {
-  const holders = shards.map(({ holder }) => holder);
+  const owners = shards.map(({ owner }) => owner);
   for (let round = 0; round < 10; round++) {
-    const seen = held(...holders);
+    const seen = held(...owners);
     for (const { name } of alive) {
       const { take, give } = plan(name, seen, alive);
-      for (const { shard } of take.flat()) holders[shard] = name;
-      for (const [heir, given] of give) for (const shard of given) holders[shard] = heir;
+      for (const { shard } of take.flat()) owners[shard] = name;
+      for (const [heir, given] of give) for (const shard of given) owners[shard] = heir;
     }
   }
-  return holders;
+  return owners;
 }
-const countsOf = (holders: readonly (string | null)[]) =>
-  Object.fromEntries([...new Set(holders)].map((name) => [name, holders.filter((holder) => holder === name).length]));
+const countsOf = (owners: readonly (string | null)[]) =>
+  Object.fromEntries([...new Set(owners)].map((name) => [name, owners.filter((owner) => owner === name).length]));
 
 describe('the shares of servers', () => {
   it('are taken where nobody holds anything, or somebody died', () => {
@@ -34,10 +34,10 @@ describe('the shares of servers', () => {
 
   it('become even, and then stay', () => {
     const servers = ['a', 'b', 'c'].map((name) => server(name));
-    const holders = settle(held(...Array<null>(32).fill(null)), servers);
-    expect(Object.values(countsOf(holders)).sort()).toEqual([10, 11, 11]);
-    expect(settle(held(...holders), servers)).toEqual(holders);
-    const four = settle(held(...holders), [...servers, server('d')]);
+    const owners = settle(held(...Array<null>(32).fill(null)), servers);
+    expect(Object.values(countsOf(owners)).sort()).toEqual([10, 11, 11]);
+    expect(settle(held(...owners), servers)).toEqual(owners);
+    const four = settle(held(...owners), [...servers, server('d')]);
     expect(countsOf(four)).toEqual({ a: 8, b: 8, c: 8, d: 8 });
   });
 

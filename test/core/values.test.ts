@@ -4,7 +4,7 @@ import { backoffMs } from '../../src/core/backoff.ts';
 import { TIERS } from '../../src/core/bounds.ts';
 import { invalid, QueueError, show } from '../../src/core/errors.ts';
 import { formatLeaseToken, parseLeaseToken } from '../../src/core/lease-token.ts';
-import { afterLease, afterSettle, gateOf, hasLimits, type LimitState, tokensAt } from '../../src/core/limits.ts';
+import { afterLease, afterSettle, allowanceOf, hasLimits, type LimitState, tokensAt } from '../../src/core/limits.ts';
 import { bucketOf, messageIdKey, shardOf, uidKey } from '../../src/core/message.ts';
 import { checkTopic, isWellFormed, topicNameFault, utf8Bytes } from '../../src/core/names.ts';
 import { defaultPriority, priorityFault, tierOf } from '../../src/core/priority.ts';
@@ -62,9 +62,9 @@ describe('names and keys', () => {
       fc.property(fc.string(), fc.integer({ min: 1, max: 300 }), (text, count) => {
         expect(messageIdKey(text)).not.toBe(uidKey(text));
         expect(bucketOf(text, count)).toBe(bucketOf(text, count));
-        for (const nth of [bucketOf(text, count), shardOf(text, count)]) {
-          expect(nth).toBeGreaterThanOrEqual(0);
-          expect(nth).toBeLessThan(count);
+        for (const index of [bucketOf(text, count), shardOf(text, count)]) {
+          expect(index).toBeGreaterThanOrEqual(0);
+          expect(index).toBeLessThan(count);
         }
       }),
     );
@@ -169,12 +169,12 @@ describe('limits', () => {
         fc.nat({ max: 1_000 }),
         (settings, lease, settle, inFlight, now) => {
           const state: LimitState = { lastLeaseAt: lease, lastSettledAt: settle, tokens: 0, refilledAt: 0 };
-          const gate = gateOf(state, inFlight, settings, now);
+          const gate = allowanceOf(state, inFlight, settings, now);
           expect(hasLimits(settings) || gate.allowed === Number.POSITIVE_INFINITY).toBe(true);
           if (gate.allowed > 0 || gate.nextAt === null) return;
           expect(gate.nextAt).toBeGreaterThan(now);
-          expect(gateOf(state, inFlight, settings, gate.nextAt - 1).allowed).toBe(0);
-          expect(gateOf(state, inFlight, settings, gate.nextAt).allowed).toBeGreaterThan(0);
+          expect(allowanceOf(state, inFlight, settings, gate.nextAt - 1).allowed).toBe(0);
+          expect(allowanceOf(state, inFlight, settings, gate.nextAt).allowed).toBeGreaterThan(0);
         },
       ),
     );
@@ -193,11 +193,11 @@ describe('limits', () => {
         (rate, tokens, part) => {
           const settings = { ...DEFAULT_SETTINGS, rate };
           const state: LimitState = { lastLeaseAt: 0, lastSettledAt: 0, tokens, refilledAt: 1_000 };
-          const { nextAt } = gateOf(state, 0, settings, 1_000);
+          const { nextAt } = allowanceOf(state, 0, settings, 1_000);
           const between = 1_000 + Math.floor(((nextAt ?? 0) - 1_000) * part);
-          expect(gateOf(state, 0, settings, between)).toEqual({ allowed: 0, nextAt });
-          expect(gateOf(state, 0, settings, (nextAt ?? 0) - 1).allowed).toBe(0);
-          expect(gateOf(state, 0, settings, nextAt ?? 0).allowed).toBeGreaterThan(0);
+          expect(allowanceOf(state, 0, settings, between)).toEqual({ allowed: 0, nextAt });
+          expect(allowanceOf(state, 0, settings, (nextAt ?? 0) - 1).allowed).toBe(0);
+          expect(allowanceOf(state, 0, settings, nextAt ?? 0).allowed).toBeGreaterThan(0);
         },
       ),
       { numRuns: 1_000 },
@@ -224,7 +224,7 @@ describe('limits', () => {
             const settled = Math.min(settle, inFlight);
             inFlight -= settled;
             if (settled > 0) state = afterSettle(state, now);
-            const gate = gateOf(state, inFlight, settings, now);
+            const gate = allowanceOf(state, inFlight, settings, now);
             const count = Math.min(gate.allowed, 7);
             if (count === 0) continue;
             expect(settings.paused).toBe(false);

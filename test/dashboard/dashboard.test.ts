@@ -93,7 +93,7 @@ describe('an operator', () => {
   });
 
   it('is told topic and count before a purge, and types the name if there are many tasks', async () => {
-    const tasks = Array.from({ length: 1_000 }, (_, nth) => ({ payload: nth }));
+    const tasks = Array.from({ length: 1_000 }, (_, index) => ({ payload: index }));
     await scene.queue.enqueue('old', tasks);
     await scene.queue.enqueue('old', { payload: 1 });
     const page = await open('#/topics/old');
@@ -111,7 +111,11 @@ describe('an operator', () => {
   it('gives the dead letters of one reason another try', async () => {
     await scene.queue.enqueue('broken', [{ payload: 1 }, { payload: 2 }]);
     const leased = await scene.queue.lease({ topics: ['broken'], max: 2 });
-    const nack = leased.map(({ leaseId }, nth) => ({ leaseId, dead: true, reason: nth === 0 ? 'teapot' : 'no route' }));
+    const nack = leased.map(({ leaseId }, index) => ({
+      leaseId,
+      dead: true,
+      reason: index === 0 ? 'teapot' : 'no route',
+    }));
     await scene.queue.settle({ nack });
     const page = await open('#/dead');
     await page.getByRole('row', { name: 'teapot' }).getByRole('button', { name: 'Redrive 1' }).click();

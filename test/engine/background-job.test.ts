@@ -13,7 +13,7 @@ test('a job runs a bounded number of keys at a time, and all of them in the end'
   const gate = deferred<void>();
   const step = vi.fn(() => gate.promise);
   const { server, job } = jobOf(step);
-  job.add(Array.from({ length: 1_000 }, (_, nth) => `t${nth}`));
+  job.add(Array.from({ length: 1_000 }, (_, index) => `t${index}`));
   await server.settle();
   expect(step).toHaveBeenCalledTimes(200);
   gate.resolve();

@@ -5,7 +5,7 @@ import { silentLogger } from '../../src/api/logger.ts';
 import type { TaskInput } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { AlarmClock } from '../../src/engine/scheduling/timer-queue.ts';
+import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
 import { State } from '../../src/engine/state/state.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
@@ -14,7 +14,8 @@ import { auditStore } from './support/audit.ts';
 import { Server } from './support/server.ts';
 
 const MINUTE = 60_000;
-const times = <T>(count: number, make: (nth: number) => T): T[] => Array.from({ length: count }, (_, nth) => make(nth));
+const times = <T>(count: number, make: (index: number) => T): T[] =>
+  Array.from({ length: count }, (_, index) => make(index));
 const tasks = (count: number, more: Partial<TaskInput> = {}) => times(count, (payload) => ({ payload, ...more }));
 
 async function started(options?: Parameters<Server['start']>[0]): Promise<Server> {
@@ -27,7 +28,7 @@ async function started(options?: Parameters<Server['start']>[0]): Promise<Server
 function countReads(): () => Promise<number> {
   const spy = vi.spyOn(MemoryStore.prototype, 'readRange');
   return async () => {
-    const reads = spy.mock.results.filter((_, nth) => spy.mock.calls[nth]![0] === 'task');
+    const reads = spy.mock.results.filter((_, index) => spy.mock.calls[index]![0] === 'task');
     return (await Promise.all(reads.map(({ value }) => value))).flat().length;
   };
 }
@@ -38,19 +39,19 @@ afterEach(() => {
 });
 
 test('a completed task leaves no timer for its lease or its time to live', async () => {
-  const set = vi.spyOn(AlarmClock.prototype, 'set');
+  const set = vi.spyOn(TimerQueue.prototype, 'set');
   const { queue } = await started();
-  for (let nth = 1; nth <= 50; nth++) {
-    await queue.enqueue('a', { payload: nth, ttlMs: nth * MINUTE });
-    await ackAll(queue, await queue.lease({ leaseMs: nth * MINUTE }));
+  for (let index = 1; index <= 50; index++) {
+    await queue.enqueue('a', { payload: index, ttlMs: index * MINUTE });
+    await ackAll(queue, await queue.lease({ leaseMs: index * MINUTE }));
   }
-  const clocks = new Set(set.mock.contexts as AlarmClock<string>[]);
+  const clocks = new Set(set.mock.contexts as TimerQueue<string>[]);
   // Only the deletion of the settled tasks is left.
   expect([...clocks].reduce((sum, { size }) => sum + size, 0)).toBe(1);
 });
 
 test('waiting tasks expire in any order, and later expiries read only their block', async () => {
-  const server = await started({ heldBytes: 0 });
+  const server = await started({ cacheBytes: 0 });
   const early = new Map([
     [900, 1_000],
     [300, 2_000],
@@ -72,7 +73,7 @@ test('waiting tasks expire in any order, and later expiries read only their bloc
 
 test('topics that are due together are moved in several commits, and not in one each', async () => {
   const server = await started();
-  await Promise.all(times(1_000, (nth) => server.queue.enqueue(`t${nth}`, { payload: nth, delayMs: 1_000 })));
+  await Promise.all(times(1_000, (index) => server.queue.enqueue(`t${index}`, { payload: index, delayMs: 1_000 })));
   for (const [ms, counts] of [
     [1_000, { ready: 1_000 }],
     [MINUTE, { ready: 1_000, leased: 0 }],
@@ -87,19 +88,19 @@ test('topics that are due together are moved in several commits, and not in one 
 
 test('a lease over many topics reads ahead only what the cache can keep', async () => {
   const server = await started();
-  for (let nth = 0; nth < 100; nth++) await server.queue.enqueue(`t${nth}`, tasks(50));
+  for (let index = 0; index < 100; index++) await server.queue.enqueue(`t${index}`, tasks(50));
   await server.queue.configure('*', { maxInFlight: 1 });
-  const queue = await server.start({ heldBytes: 300_000 });
+  const queue = await server.start({ cacheBytes: 300_000 });
   const reads = countReads();
   expect(await queue.lease({ max: 100 })).toHaveLength(100);
   expect(await reads()).toBeLessThanOrEqual(300);
 });
 
 test('one commit evicts as many rows as it has added', async () => {
-  const server = await started({ heldBytes: 50_000 });
-  await Promise.all(times(4, (nth) => server.queue.enqueue(`t${nth}`, tasks(1_000))));
+  const server = await started({ cacheBytes: 50_000 });
+  await Promise.all(times(4, (index) => server.queue.enqueue(`t${index}`, tasks(1_000))));
   const reads = countReads();
-  for (let nth = 0; nth < 4; nth++) await server.queue.lease({ topics: [`t${nth}`], max: 1_000 });
+  for (let index = 0; index < 4; index++) await server.queue.lease({ topics: [`t${index}`], max: 1_000 });
   expect(await reads()).toBeGreaterThan(3_900);
 });
 
@@ -137,7 +138,7 @@ test('made-up lease ids load nothing, and a deep name has few prefixes', async (
   expect(ack).toMatchObject([{ code: 'lease-lost' }]);
   expect(read).not.toHaveBeenCalled();
   await queue.enqueue(deep, { payload: 1 });
-  expect(read.mock.calls.filter(([table]) => table === 'folder')).toHaveLength(9);
+  expect(read.mock.calls.filter(([table]) => table === 'prefixCount')).toHaveLength(9);
   await expect(queue.topic(`${deep}*`)).rejects.toThrow('at most 8 slashes');
 });
 
@@ -145,11 +146,11 @@ test('when memory is short, large tenants are refused first, then all new topics
   const server = await started({ topicBytes: 200_000, restingTopics: 0 });
   const { queue } = server;
   const fill = async (prefix: string, tenant?: readonly string[]): Promise<number> => {
-    for (let nth = 0; ; nth++) {
-      const [result] = await queue.enqueue(`${prefix}${nth}`, tasks(1), tenant && { tenant });
+    for (let index = 0; ; index++) {
+      const [result] = await queue.enqueue(`${prefix}${index}`, tasks(1), tenant && { tenant });
       if (result!.id !== null) continue;
       expect(result).toMatchObject({ code: 'store-full', detail: expect.stringContaining('no memory for new topics') });
-      return nth;
+      return index;
     }
   };
   const large = await fill('large/', ['large/']);
@@ -171,7 +172,7 @@ test('when memory is short, large tenants are refused first, then all new topics
 
 test('reads of unknown topics do not use up the memory for topics', async () => {
   const { queue } = await started({ topicBytes: 100_000 });
-  for (let nth = 0; nth < 200; nth++) await queue.topic(`${nth}/a/b/c/d/e`).catch(() => {});
+  for (let index = 0; index < 200; index++) await queue.topic(`${index}/a/b/c/d/e`).catch(() => {});
   expect(queue.status().topicMemory).toBeLessThan(0.9);
 });
 
@@ -249,7 +250,7 @@ test('in an ordered topic, only the first task of a lost lease uses up an attemp
 test('a woken worker that takes fewer tasks than it asked for leaves the rest to others', async () => {
   const server = await started();
   await server.queue.configure('a', { maxAttempts: 1 });
-  for (let nth = 0; nth < 4; nth++) void server.queue.lease({ max: 10, ahead: 9, waitMs: MINUTE });
+  for (let index = 0; index < 4; index++) void server.queue.lease({ max: 10, ahead: 9, waitMs: MINUTE });
   await server.settle();
   await server.queue.enqueue('a', tasks(4));
   expect(server.queue.status()).toMatchObject({ leased: 4, waiting: 0 });
@@ -272,10 +273,10 @@ test('a schedule goes on after its topic had no holder', async () => {
   const everywhere = {
     topic: (name: string) => server.queue.topic(name),
     enqueue: ((topic: string, tasks: TaskInput[]) =>
-      isAway ? Promise.reject(new QueueError('not-holder')) : server.queue.enqueue(topic, tasks)) as never,
+      isAway ? Promise.reject(new QueueError('not-owner')) : server.queue.enqueue(topic, tasks)) as never,
   };
-  const surroundings = { ...server.clock.environment, soon: queueMicrotask, everywhere };
-  server.queue = await EngineQueue.start(server.store, surroundings, silentLogger);
+  const context = { ...server.clock.environment, soon: queueMicrotask, everywhere };
+  server.queue = await EngineQueue.start(server.store, context, silentLogger);
   await server.queue.setSchedule('tick', { topic: 'a', pattern: '* * * * *', payload: 1 });
   await server.pass(MINUTE);
   isAway = false;
@@ -286,7 +287,7 @@ test('a schedule goes on after its topic had no holder', async () => {
 test('an alarm rings soon after the machine has slept through it', () => {
   vi.useFakeTimers();
   const ring = vi.fn();
-  new AlarmClock({ ...systemEnvironment(), now: () => Date.now() }, ring).set('a', Date.now() + 120 * MINUTE);
+  new TimerQueue({ ...systemEnvironment(), now: () => Date.now() }, ring).set('a', Date.now() + 120 * MINUTE);
   vi.setSystemTime(Date.now() + 480 * MINUTE);
   vi.advanceTimersByTime(1_000);
   expect(ring).toHaveBeenCalledWith(['a']);

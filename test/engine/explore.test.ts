@@ -18,10 +18,10 @@ test(`keeps them in ${SEEDS} long sequences, with trouble at one step in ten`, {
     const world = await World.begin();
     const done: Step[] = [];
     try {
-      for (let nth = 0; nth < 60; nth++) {
+      for (let index = 0; index < 60; index++) {
         const command = pick(commandsIn(world, Number.POSITIVE_INFINITY));
         const kind = pick(['refused', 'died before', 'died after'] as const);
-        const trouble = random.next() < 0.1 ? { nth: pick([1, 2]), kind } : null;
+        const trouble = random.next() < 0.1 ? { index: pick([1, 2]), kind } : null;
         done.push({ command, trouble });
         const before = standingsOf(world);
         await take(world, done.at(-1)!);

@@ -50,7 +50,7 @@ test('a loop of calls lets timers through, whatever it calls', async () => {
 
 test('callers who leave together do not hold up the queue', async () => {
   const queue = await opened();
-  const topics = Array.from({ length: 1_000 }, (_, nth) => `t${nth}`);
+  const topics = Array.from({ length: 1_000 }, (_, index) => `t${index}`);
   const callers = Array.from({ length: 300 }, () => new AbortController());
   const polls = callers.map(({ signal }) => queue.lease({ topics, waitMs: 60_000, signal }));
   while (queue.status().waiting < polls.length) await queue.enqueue('other', { payload: 1 });

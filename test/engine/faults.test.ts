@@ -111,7 +111,7 @@ test('a refused commit leaves nothing behind', async () => {
   await expect(queue.enqueue('a', [{ payload: 5 }, { payload: 6 }])).rejects.toEqual(unavailable);
   await queue.enqueue('a', { payload: 7 });
   expect(await queue.cursors('a')).toMatchObject({ priorities: [{ nextId: 2, ready: 2 }] });
-  expect(await store.readRange('log', { topic: 'a', tier: 0 }, 10)).toHaveLength(1);
+  expect(await store.readRange('checkpoint', { topic: 'a', tier: 0 }, 10)).toHaveLength(1);
 });
 
 test('settled tasks are deleted, though the store refuses that at first', async () => {
@@ -154,7 +154,7 @@ test('a schedule that fired ahead, by a clock that was wrong, goes on by the rig
 test('rows that a decision needs stay in memory, however little there is', async () => {
   const server = await started();
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
-  const queue = await server.start({ heldBytes: 0 });
+  const queue = await server.start({ cacheBytes: 0 });
   const { store } = server;
   const read = store.read.bind(store);
   let reads = 0;
@@ -201,7 +201,7 @@ test('a worker gets its first task long before a large redrive is over', async (
 test('a slow read hides no task that was on its way to the store when the read began', async () => {
   const server = await started();
   await server.queue.enqueue('a', { payload: 1 });
-  const queue = await server.start({ heldBytes: 0 });
+  const queue = await server.start({ cacheBytes: 0 });
   server.store.holdRanges();
   const [, other] = [queue.enqueue('a', { payload: 2 }), queue.enqueue('a', { payload: 3 })];
   const leased = queue.lease({ max: 3 });

@@ -69,10 +69,10 @@ test('results and progress are JSON or bytes, small or large', async () => {
   position.fill(0);
   await saved;
   expect(isSame((await queue.task('t', tasks[0]!.id)).progress, bytes(9, 9))).toBe(true);
-  await queue.settle({ ack: tasks.map(({ leaseId }, nth) => ({ leaseId, result: values[nth]! })) });
-  for (const [nth, { id }] of tasks.entries()) {
+  await queue.settle({ ack: tasks.map(({ leaseId }, index) => ({ leaseId, result: values[index]! })) });
+  for (const [index, { id }] of tasks.entries()) {
     const { result } = await queue.task('t', id);
-    const value = values[nth]!;
+    const value = values[index]!;
     if (value instanceof Uint8Array) expect(isSame(result, value)).toBe(true);
     else expect(result).toEqual(value);
   }

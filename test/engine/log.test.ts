@@ -11,7 +11,7 @@ test('names the task of a lost worker, and one that a worker has failed, but nev
   const log = { ...silentLogger, warn: (fields: object, message: string) => void lines.push([fields, message]) };
   const queue = await EngineQueue.start(server.store, { ...server.clock.environment, soon: queueMicrotask }, log);
   const tasks = [1, 2, 3].map((payload) => ({ payload, messageId: `secret ${payload}` }));
-  const ids = (await queue.enqueue('a', tasks)).map(({ id }, nth) => `${id!.slice(0, 26)}.5.${nth}`);
+  const ids = (await queue.enqueue('a', tasks)).map(({ id }, index) => `${id!.slice(0, 26)}.5.${index}`);
   const [first, second] = await queue.lease({ max: 3, worker: 'w', leaseMs: 60_000 });
   await queue.settle({
     nack: [{ leaseId: first!.leaseId, reason: 'a secret' }],

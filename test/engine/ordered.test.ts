@@ -39,9 +39,9 @@ async function drain(server: Server): Promise<readonly unknown[]> {
 
 test('gives one task after the other, whatever their priorities, also to a call that waits', async () => {
   const server = await started();
-  for (const [nth, priority] of [1, 9, 5].entries()) {
-    await server.queue.enqueue('orders/1', { payload: nth, priority });
-    await server.queue.enqueue('orders/2', { payload: nth, priority });
+  for (const [index, priority] of [1, 9, 5].entries()) {
+    await server.queue.enqueue('orders/1', { payload: index, priority });
+    await server.queue.enqueue('orders/2', { payload: index, priority });
   }
   const first = await lease(server, { max: 10 });
   expect(first.map(({ topic, payload }) => [topic, payload])).toEqual([

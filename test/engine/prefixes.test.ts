@@ -72,7 +72,7 @@ test('the closest prefix wins, setting by setting, and a topic over all of them'
 
 test('counts of a prefix are exact after refused commits, restarts, and when its topics were forgotten', async () => {
   const server = await started();
-  const names = Array.from({ length: 20 }, (_, nth) => `crawl/${nth % 2 === 0 ? 'even/' : ''}${nth}`);
+  const names = Array.from({ length: 20 }, (_, index) => `crawl/${index % 2 === 0 ? 'even/' : ''}${index}`);
   for (const name of names) await server.queue.enqueue(name, [{ payload: 1 }, { payload: 2, delayMs: 60_000 }]);
   server.store.hasTrouble(1);
   await expect(work(server, ['crawl/even/*'])).rejects.toMatchObject({ code: 'store-unavailable' });

@@ -41,7 +41,7 @@ class Comparison {
 
   async restart(): Promise<void> {
     await this.server.queue?.stop();
-    await this.server.start(this.random.chance(0.5) ? { heldBytes: 1, restingTopics: 0 } : {});
+    await this.server.start(this.random.chance(0.5) ? { cacheBytes: 1, restingTopics: 0 } : {});
   }
 
   async enqueue(): Promise<void> {
@@ -57,8 +57,8 @@ class Comparison {
         ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
       }),
     );
-    for (const [nth, result] of (await this.server.queue.enqueue(TOPIC, inputs)).entries()) {
-      const [outcome, task] = this.reference.enqueue(inputs[nth]!);
+    for (const [index, result] of (await this.server.queue.enqueue(TOPIC, inputs)).entries()) {
+      const [outcome, task] = this.reference.enqueue(inputs[index]!);
       if (result.id === null) expect(result.code).toBe(outcome);
       else {
         const known = result.replaced ? 'replaced' : result.settled ? 'settled' : 'known';
@@ -177,7 +177,7 @@ class Comparison {
 test.each(Array.from({ length: SEEDS }, (_, seed) => seed))('seed %i', async (seed) => {
   const comparison = new Comparison(seed);
   await comparison.start();
-  for (let nth = 0; nth < CALLS; nth++) {
+  for (let index = 0; index < CALLS; index++) {
     const call = comparison.random.weighted({
       ...{ enqueue: 20, lease: 20, settle: 18, cancel: 4, reschedule: 7, redrive: 6 },
       ...{ purge: 1, pass: 12, restart: 3, look: 3 },

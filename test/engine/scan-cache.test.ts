@@ -1,12 +1,12 @@
 import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { Looks } from '../../src/engine/queries/scan-cache.ts';
+import { ScanCache } from '../../src/engine/queries/scan-cache.ts';
 
 /** Each look takes as long as it is told, and finds how many looks there were. */
 function start() {
   let now = 0;
   let looks = 0;
-  const shared = new Looks(() => now);
+  const shared = new ScanCache(() => now);
   const look = (tookMs = 0) =>
     shared.share('all', async () => {
       now += tookMs;
@@ -36,7 +36,7 @@ test('nobody waits for a slow look, unless what is known is too old', async () =
 });
 
 test('a look that fails is made again', async () => {
-  const looks = new Looks(() => 0);
+  const looks = new ScanCache(() => 0);
   await expect(looks.share('all', () => Promise.reject(new Error('no')))).rejects.toThrow('no');
   expect(await looks.share('all', async () => 1)).toBe(1);
 });

@@ -11,12 +11,12 @@ test('topics come in the order of their names, whatever was added and deleted', 
     fc.property(steps, number, (steps, from) => {
       const topics = new SortedTopics();
       const known = new Set<string>();
-      const put = (nth: number): void => {
-        const name = `t${(nth * 7_919) % 5_001}`;
+      const put = (index: number): void => {
+        const name = `t${(index * 7_919) % 5_001}`;
         topics.set(name, { name } as Topic);
         known.add(name);
       };
-      for (let nth = 0; nth < 2_500; nth++) put(nth);
+      for (let index = 0; index < 2_500; index++) put(index);
       for (const { number, isDeleted } of steps) {
         if (isDeleted) expect(topics.delete(`t${number}`)).toBe(known.delete(`t${number}`));
         else put(number);

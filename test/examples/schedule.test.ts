@@ -11,7 +11,7 @@ test('a schedule', async () => {
   expect(stderr).toBe('');
   const times = [...stdout.matchAll(/^run of (\S+): \{ check: 'disk' \}$/gm)].map(([, time]) => Date.parse(time!));
   expect(times.length).toBeGreaterThanOrEqual(3);
-  expect(times).toEqual(times.map((_, nth) => times[0]! + nth * 1_000));
+  expect(times).toEqual(times.map((_, index) => times[0]! + index * 1_000));
   expect(stdout).toContain(`next runs: ${new Date(times[0]!).toISOString()}, `);
   expect(stdout).toMatch(/^\d+ runs, 0 missed$/m);
 });

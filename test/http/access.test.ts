@@ -203,7 +203,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
       await withTask(topic);
       return { path: '/v1/admin/topics' };
     },
-    outside: [200, { count: 0, topics: [], folders: [] }],
+    outside: [200, { count: 0, topics: [], prefixes: [] }],
   },
   surveyDeadLetters: {
     ...OBSERVE,

@@ -164,8 +164,8 @@ it('a compressed body may grow a hundredfold beyond 1 MiB, and no more', async (
   const large = await startServer();
   const send = (text: string) =>
     large.call('POST', PATH, { raw: gzipSync(text), headers: { 'content-encoding': 'gzip' } });
-  const tasks = (payload: (nth: number) => unknown) =>
-    JSON.stringify({ tasks: Array.from({ length: 20 }, (_, nth) => ({ payload: payload(nth) })) });
+  const tasks = (payload: (index: number) => unknown) =>
+    JSON.stringify({ tasks: Array.from({ length: 20 }, (_, index) => ({ payload: payload(index) })) });
   try {
     const refused = await send(tasks(() => 'x'.repeat(100_000)));
     expectProblem(refused, 413, 'body-too-large');

@@ -6,7 +6,7 @@ import { gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type BudgetLimits, type BudgetUsage, halfOfMemory, limitsFrom } from '../../src/http/overload/budgets.ts';
-import { Answers } from '../../src/http/overload/slow-readers.ts';
+import { SlowReaders } from '../../src/http/overload/slow-readers.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
 import {
   connectRaw,
@@ -250,13 +250,13 @@ describe('memory for answers', () => {
 
   it('looks after no answer that is over, whoever refused the request', async () => {
     const open = new Set<ServerResponse>();
-    const { begins, ended } = Answers.prototype;
+    const { begins, ended } = SlowReaders.prototype;
     onTestFinished(() => void vi.restoreAllMocks());
-    vi.spyOn(Answers.prototype, 'begins').mockImplementation(function (this: Answers, response, bytes) {
+    vi.spyOn(SlowReaders.prototype, 'begins').mockImplementation(function (this: SlowReaders, response, bytes) {
       open.add(response);
       begins.call(this, response, bytes);
     });
-    vi.spyOn(Answers.prototype, 'ended').mockImplementation(function (this: Answers, response) {
+    vi.spyOn(SlowReaders.prototype, 'ended').mockImplementation(function (this: SlowReaders, response) {
       open.delete(response);
       ended.call(this, response);
     });
@@ -270,7 +270,7 @@ describe('memory for answers', () => {
       expect((await server.call('GET', path, { headers })).status).toBe(status);
     }
     await eventually(() => open.size === 0);
-    expect(Answers.prototype.begins).toHaveBeenCalledTimes(refusals.length);
+    expect(SlowReaders.prototype.begins).toHaveBeenCalledTimes(refusals.length);
   });
 
   it('gives what is read as it is sent as long as all of it takes', async () => {

@@ -35,7 +35,7 @@ const NAMES = ['a', 'a/1', 'ab', 'b', 'b/1', 'ba', 'c'];
 const PREFIXES = ['a', 'a/', 'b', 'ab', 'c'];
 
 const name = fc.constantFrom(...NAMES);
-const nth = fc.nat(20);
+const index = fc.nat(20);
 const limit = fc.option(fc.integer({ min: 1, max: 3 }), { nil: undefined });
 const selector = fc.oneof(
   name,
@@ -65,8 +65,8 @@ const own = fc.oneof(
     max: fc.integer({ min: 1, max: 4 }),
     order: fc.constantFrom('fair', 'priority'),
   }),
-  fc.record({ do: fc.constant('settle'), kind, whose, nth }),
-  fc.record({ do: fc.constant('task'), method: fc.constantFrom('GET', 'DELETE', 'PATCH', 'WHY'), name, whose, nth }),
+  fc.record({ do: fc.constant('settle'), kind, whose, index }),
+  fc.record({ do: fc.constant('task'), method: fc.constantFrom('GET', 'DELETE', 'PATCH', 'WHY'), name, whose, index }),
   fc.record({ do: fc.constant('find'), name, messageId: fc.constantFrom('m1', 'm2') }),
   fc.record({
     do: fc.constant('list'),
@@ -94,7 +94,7 @@ const own = fc.oneof(
 const other = fc.oneof(
   fc.record({ do: fc.constant('enqueue'), name, tasks: fc.array(task, { minLength: 1, maxLength: 20 }) }),
   fc.record({ do: fc.constant('lease'), max: fc.integer({ min: 1, max: 10 }) }),
-  fc.record({ do: fc.constant('settle'), kind, nth }),
+  fc.record({ do: fc.constant('settle'), kind, index }),
   fc.record({ do: fc.constant('set'), name, paused: fc.boolean() }),
   fc.record({ do: fc.constant('schedule'), schedule: name, name }),
 );
@@ -156,7 +156,7 @@ class Holder {
         return this.#call('POST', '/v1/leases', { max, order, leaseMs: 20_000, ...(named && { topics: named }) });
       }
       case 'settle': {
-        const leaseId = pick(step.whose === 'own' ? this.#leases : loot.leases, step.nth);
+        const leaseId = pick(step.whose === 'own' ? this.#leases : loot.leases, step.index);
         if (leaseId === undefined) return null;
         const more = { ack: {}, nack: {}, extend: { leaseMs: 1_000 }, progress: { position: 1 }, release: {} }[
           step.kind
@@ -164,7 +164,7 @@ class Holder {
         return this.#call('POST', '/v1/leases/settle', { [step.kind]: [{ leaseId, ...more }] });
       }
       case 'task': {
-        const id = pick(step.whose === 'own' ? this.#ids : loot.ids, step.nth);
+        const id = pick(step.whose === 'own' ? this.#ids : loot.ids, step.index);
         if (id === undefined) return null;
         if (step.method === 'WHY') return this.#admin(topic, `why?task=${encodeURIComponent(id)}`, 'GET');
         const body = step.method === 'PATCH' ? { priority: 7 } : undefined;
@@ -227,7 +227,7 @@ class Holder {
   }
 }
 
-const pick = <T>(from: readonly T[], nth: number): T | undefined => from[nth % Math.max(1, from.length)];
+const pick = <T>(from: readonly T[], index: number): T | undefined => from[index % Math.max(1, from.length)];
 
 /** An answer without what is random, and the length of that. */
 function seen({ status, headers, text }: Answer): unknown {
@@ -279,7 +279,7 @@ async function makeOther(
       break;
     }
     case 'settle': {
-      const leaseId = pick(loot.leases, call.nth);
+      const leaseId = pick(loot.leases, call.index);
       if (leaseId === undefined) return;
       const more = { ack: {}, nack: {}, extend: { leaseMs: 1_000 }, progress: { position: 1 }, release: {} }[call.kind];
       await queue.settle({ [call.kind]: [{ leaseId, ...more }] });

@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { Roster } from '../../src/http/observability/departed-servers.ts';
+import { DepartedServers } from '../../src/http/observability/departed-servers.ts';
 
 beforeEach(() => void vi.useFakeTimers({ now: 0 }));
 afterEach(() => void vi.useRealTimers());
 
 /** Shows a roster one list of addresses each second. */
-async function after(...lists: (readonly (string | null)[])[]): Promise<Roster> {
-  const roster = new Roster({
+async function after(...lists: (readonly (string | null)[])[]): Promise<DepartedServers> {
+  const roster = new DepartedServers({
     servers: async () => lists.shift()!.map((address) => ({ name: 'server', address, shards: [], status: null })),
   });
   while (lists.length > 0) {

@@ -64,8 +64,8 @@ describe('the rate of a key', () => {
       const key = { id: 'a', rate: { perSecond, burst: 5 } };
       let taken = 0;
       // Once as often as it may be, over a second, and all that is saved up at the start.
-      for (let nth = 0; nth <= 5 * perSecond && nth < 100_000; nth++) {
-        const at = 1e9 + (nth * 1000) / perSecond / 5;
+      for (let index = 0; index <= 5 * perSecond && index < 100_000; index++) {
+        const at = 1e9 + (index * 1000) / perSecond / 5;
         if (limits.take(key, at) === 0) taken++;
       }
       const steps = Math.min(5 * perSecond, 99_999);

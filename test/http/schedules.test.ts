@@ -56,7 +56,7 @@ describe('PUT, GET and DELETE /v1/schedules/{name}', () => {
     }
     const first = Date.parse(times[0]!);
     expect(first).toBeGreaterThan(made.json.createdAt);
-    expect(times).toEqual(times.map((_, nth) => new Date(first + nth * 1_000).toISOString()));
+    expect(times).toEqual(times.map((_, index) => new Date(first + index * 1_000).toISOString()));
     const shown = await server.get(path('ticks'));
     expect(shown.json.fired).toBeGreaterThanOrEqual(3);
     await server.call('DELETE', path('ticks'));
@@ -102,7 +102,7 @@ describe('PUT, GET and DELETE /v1/schedules/{name}', () => {
 
 describe('GET /v1/schedules', () => {
   it('lists them page by page, without their payloads', async () => {
-    const names = Array.from({ length: 5 }, (_, nth) => `listed ${nth} ü`);
+    const names = Array.from({ length: 5 }, (_, index) => `listed ${index} ü`);
     for (const name of names) await put(name, DAILY);
     const found: string[] = [];
     for (let after = ''; ; ) {

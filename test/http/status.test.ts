@@ -87,7 +87,7 @@ describe('who asks', () => {
       return status;
     });
     await expect(desk.read()).rejects.toThrow('not now');
-    for (let nth = 0; nth < 50; nth++) expect(await desk.read()).toBe(status);
+    for (let index = 0; index < 50; index++) expect(await desk.read()).toBe(status);
     expect(reads).toBe(2);
   });
 
@@ -220,7 +220,9 @@ describe('a topic that is full', () => {
     const client = new Client(server.url);
     onTestFinished(() => client.close());
     const publisher = client.publisher();
-    const published = await Promise.allSettled(Array.from({ length: 50 }, (_, nth) => publisher.publish('busy', nth)));
+    const published = await Promise.allSettled(
+      Array.from({ length: 50 }, (_, index) => publisher.publish('busy', index)),
+    );
     for (const one of published) {
       expect(one).toMatchObject({ status: 'rejected', reason: { name: 'QueueError', code: 'topic-full' } });
     }

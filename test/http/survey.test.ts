@@ -26,10 +26,10 @@ it('sorts topics', async () => {
   expectProblem(await server.get('/v1/admin/topics?sort=name'), 400, 'invalid-input');
 });
 
-it('sums up folders', async () => {
+it('sums up prefixes', async () => {
   expect((await server.get('/v1/admin/topics')).json).toMatchObject({
     count: 3,
-    folders: [{ prefix: 'crawl/', topics: 2, counts: { ready: 8, delayed: 0, leased: 0, dead: 0 } }],
+    prefixes: [{ prefix: 'crawl/', topics: 2, counts: { ready: 8, delayed: 0, leased: 0, dead: 0 } }],
   });
 });
 
@@ -58,7 +58,7 @@ it('shows a key with a prefix nothing of other topics', async () => {
     await closed.queue.enqueue('other/a', { payload: 1 });
     const { key } = await closed.newKey({ roles: ['observe'], prefixes: ['mine/'] });
     const { json } = await closed.call('GET', '/v1/admin/topics', { headers: { authorization: `Bearer ${key}` } });
-    expect(json).toMatchObject({ count: 1, topics: [{ topic: 'mine/a' }], folders: [{ prefix: 'mine/' }] });
+    expect(json).toMatchObject({ count: 1, topics: [{ topic: 'mine/a' }], prefixes: [{ prefix: 'mine/' }] });
   } finally {
     await closed.close();
   }
@@ -73,10 +73,10 @@ it('sorts dead letters by why they died, and redrives those of one reason', asyn
     );
     const leased = await server.queue.lease({ topics: [topic], max: 4 });
     await server.queue.settle({
-      nack: leased.map(({ leaseId }, nth) => ({
+      nack: leased.map(({ leaseId }, index) => ({
         leaseId,
         dead: true,
-        ...(reasons[nth] !== undefined && { reason: reasons[nth] }),
+        ...(reasons[index] !== undefined && { reason: reasons[index] }),
       })),
     });
   }

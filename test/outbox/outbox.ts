@@ -72,7 +72,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     const { outbox, queue, transaction, database } = await start();
     for (let from = 0; from < 300; from += 100) {
       await transaction(async (open) => {
-        for (let nth = from; nth < from + 100; nth++) await outbox.publish(open, 'steps', nth);
+        for (let index = from; index < from + 100; index++) await outbox.publish(open, 'steps', index);
       });
     }
     // As if the relay had died after its enqueue: the rows are still there, and the next one sends them again.
@@ -85,7 +85,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     const { errors } = relay(outbox, queue);
     relay(outbox, queue);
     const tasks = await take(queue, 300);
-    expect(tasks.map(({ payload }) => payload)).toEqual(Array.from({ length: 300 }, (_, nth) => nth));
+    expect(tasks.map(({ payload }) => payload)).toEqual(Array.from({ length: 300 }, (_, index) => index));
     await vi.waitFor(async () => expect(await database.waiting(10, [])).toEqual([]), WAIT);
     expect(errors.length).toBeLessThanOrEqual(3);
     expect(queue.status()).toMatchObject({ enqueued: 300, leased: 300, ready: 0 });
@@ -96,7 +96,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     await queue.configure('small', { maxWaiting: 1 });
     const { errors } = relay(outbox, queue);
     await transaction(async (open) => {
-      for (let nth = 0; nth < 3; nth++) await outbox.publish(open, 'small', nth);
+      for (let index = 0; index < 3; index++) await outbox.publish(open, 'small', index);
       await outbox.publish(open, 'steps', 'bad', { priority: 77 });
       await outbox.publish(open, 'steps', 'good');
     });

@@ -141,7 +141,7 @@ describe('lists', () => {
     const { env, server } = newWorld();
     const { keys } = server();
     const ids: string[] = [];
-    for (let nth = 0; nth < 5; nth++) {
+    for (let index = 0; index < 5; index++) {
       ids.push((await keys.createKey(INPUT)).id);
       await env.advance(1);
     }
@@ -244,7 +244,7 @@ describe('several servers', () => {
     const { keys, way } = server();
     const { key } = await keys.createKey(INPUT);
     way.reads = 0;
-    for (let nth = 0; nth < 100; nth++) await Promise.all([keys.check(key), keys.check('ebb_x'), keys.check('')]);
+    for (let index = 0; index < 100; index++) await Promise.all([keys.check(key), keys.check('ebb_x'), keys.check('')]);
     expect(way.reads).toBe(0);
     await env.advance(2_000);
     await Promise.all(Array.from({ length: 100 }, () => keys.check(key)));

@@ -7,7 +7,7 @@ import type { EnqueueResult, TaskInput } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
 
 const some = (count: number, task: Partial<TaskInput> = {}): TaskInput[] =>
-  Array.from({ length: count }, (_, nth) => ({ payload: nth, ...task }));
+  Array.from({ length: count }, (_, index) => ({ payload: index, ...task }));
 const codes = (results: readonly EnqueueResult[]) => results.map((result) => (result.id === null ? result.code : 'in'));
 /** What a task with this payload takes, as a quota counts it. */
 const sizeOf = (payload: string): number => 120 + JSON.stringify(payload).length;
@@ -131,8 +131,8 @@ test('what waits is counted to one after a restart, however much it is', async (
   const it = await testQueue({ path: join(directory, 'queue.db') });
   await it.queue.configure('t', { maxWaiting: 11_000, maxWaitingBytes: 10_000_000 });
   const ids: string[] = [];
-  for (let nth = 0; nth < 11; nth++) ids.push(...(await it.queue.enqueue('t', some(1_000))).map(({ id }) => id!));
-  for (const nth of [10, 5_000, 10_990]) await it.queue.cancel('t', ids[nth]!);
+  for (let index = 0; index < 11; index++) ids.push(...(await it.queue.enqueue('t', some(1_000))).map(({ id }) => id!));
+  for (const index of [10, 5_000, 10_990]) await it.queue.cancel('t', ids[index]!);
   const queue = await it.restart();
   expect((await queue.topic('t')).counts.ready).toBe(10_997);
   expect(codes(await queue.enqueue('t', some(4)))).toEqual(['in', 'in', 'in', 'topic-full']);
@@ -174,9 +174,9 @@ describe('a quota of bytes', () => {
   test.each(['ready', 'delayed'] as const)('is set while tasks are %s', async (state) => {
     const { queue, lease } = await testQueue({ segmentSize: 10 });
     const delay = state === 'delayed' ? { delayMs: 60_000 } : {};
-    for (let nth = 0; nth < 25; nth++) await queue.enqueue('t', { payload: 'x'.repeat(nth), ...delay });
+    for (let index = 0; index < 25; index++) await queue.enqueue('t', { payload: 'x'.repeat(index), ...delay });
     if (state === 'ready') await ackAll(queue, await lease({ max: 13 }));
-    const waiting = Array.from({ length: 25 }, (_, nth) => 'x'.repeat(nth)).slice(state === 'ready' ? 13 : 0);
+    const waiting = Array.from({ length: 25 }, (_, index) => 'x'.repeat(index)).slice(state === 'ready' ? 13 : 0);
     const bytes = waiting.reduce((sum, payload) => sum + sizeOf(payload), 0);
     await queue.configure('t', { maxWaitingBytes: bytes + sizeOf('y') });
     expect(codes(await queue.enqueue('t', [{ payload: 'yy' }, { payload: 'y' }, { payload: '' }]))).toEqual([

@@ -158,7 +158,7 @@ describe('a schedule', () => {
 
   test('beside many others of the same moment', async () => {
     const { queue, env } = await testQueue();
-    const names = Array.from({ length: 300 }, (_, nth) => `s${nth}`);
+    const names = Array.from({ length: 300 }, (_, index) => `s${index}`);
     for (const name of names) await queue.setSchedule(name, { ...EVERY_SECOND, pattern: '0 23 * * *', payload: name });
     await env.advance(at('2023-11-14T23:00:00Z') - START + 500);
     const tasks = await queue.lease({ max: 1_000 });
@@ -269,7 +269,7 @@ describe('firings that were missed', () => {
   });
 
   test('that are many are enqueued in several rounds', () => {
-    const times = Array.from({ length: 45 }, (_, nth) => nth + 1);
+    const times = Array.from({ length: 45 }, (_, index) => index + 1);
     const timetable: Timetable = {
       next: (after) => times.find((time) => time > after) ?? null,
       previous: (before) => times.findLast((time) => time < before) ?? null,

@@ -99,7 +99,7 @@ test('of the topics asked for the one that waits longest is next, or the highest
 
 test('more than a thousand different selections are all served', async () => {
   const queue = await TestQueue.start();
-  const topics = Array.from({ length: 1_200 }, (_, nth) => `t${nth}/x`);
+  const topics = Array.from({ length: 1_200 }, (_, index) => `t${index}/x`);
   for (let round = 0; round < 2; round++) {
     for (const topic of topics) await queue.enqueue(topic, { payload: round });
     for (const topic of topics) {

@@ -8,7 +8,7 @@ const many = (count: number, priority?: number) =>
 
 async function drawn(queue: Queue, leases: number, max = 1): Promise<readonly LeasedTask[]> {
   const tasks: LeasedTask[] = [];
-  for (let nth = 0; nth < leases; nth++) {
+  for (let index = 0; index < leases; index++) {
     const some = await queue.lease({ max });
     tasks.push(...some);
     await ackAll(queue, some);
@@ -76,7 +76,7 @@ describe('tierShare', () => {
     const { queue } = await testQueue();
     await queue.configure('t', { tierShare: 50 });
     for (const priority of [9, 5, 0]) await queue.enqueue('t', many(20, priority));
-    for (let nth = 0; nth < 10; nth++) {
+    for (let index = 0; index < 10; index++) {
       const [task] = await queue.lease({ priorities: [9, 5] });
       expect([9, 5]).toContain(task!.priority);
     }

@@ -4,13 +4,15 @@ import type { Queue } from '../../src/api/queue.ts';
 import { openQueue } from '../../src/open.ts';
 
 const TOPICS = 11_000;
-const nameOf = (nth: number): string => `t${(nth * 7_919) % TOPICS}`;
+const nameOf = (index: number): string => `t${(index * 7_919) % TOPICS}`;
 
 let queue: Queue;
 beforeAll(async () => {
   queue = await openQueue({ store: 'sqlite::memory:' });
   for (let at = 0; at < TOPICS; at += 1_000) {
-    await Promise.all(Array.from({ length: 1_000 }, (_, nth) => queue.enqueue(nameOf(at + nth), { payload: nth })));
+    await Promise.all(
+      Array.from({ length: 1_000 }, (_, index) => queue.enqueue(nameOf(at + index), { payload: index })),
+    );
   }
 });
 afterAll(() => queue.stop());
@@ -23,16 +25,16 @@ test('pages go through all names in their order, each once', async () => {
     if (page.after === undefined) break;
     after = page.after;
   }
-  expect(names).toEqual(Array.from({ length: TOPICS }, (_, nth) => `t${nth}`).sort());
+  expect(names).toEqual(Array.from({ length: TOPICS }, (_, index) => `t${index}`).sort());
   const some = await queue.topics({ prefix: 't109', limit: 5 });
   expect(some.topics.map(({ topic }) => topic)).toEqual(['t109', 't1090', 't10900', 't10901', 't10902']);
   expect(some.after).toBe('t10902');
 });
 
 test('the busiest come first, and others get their turn while they are looked for', async () => {
-  for (const [nth, count] of [300, 5, 40].entries()) {
+  for (const [index, count] of [300, 5, 40].entries()) {
     await queue.enqueue(
-      `t${nth}`,
+      `t${index}`,
       Array.from({ length: count }, (_, payload) => ({ payload })),
     );
   }

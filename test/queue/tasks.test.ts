@@ -64,7 +64,7 @@ describe('enqueue and lease', () => {
     const { queue } = await testQueue();
     await queue.enqueue(
       'p',
-      [3, 9, 0, 9, 5].map((priority, nth) => ({ payload: nth, priority })),
+      [3, 9, 0, 9, 5].map((priority, index) => ({ payload: index, priority })),
     );
     const tasks = await queue.lease({ max: 10 });
     expect(tasks.map((task) => task.payload)).toEqual([1, 3, 4, 0, 2]);
@@ -91,7 +91,7 @@ describe('enqueue and lease', () => {
         Array.from({ length: 5 }, () => ({ payload: topic })),
       );
     const seen: string[] = [];
-    for (let nth = 0; nth < 6; nth++) seen.push((await queue.lease())[0]!.topic);
+    for (let index = 0; index < 6; index++) seen.push((await queue.lease())[0]!.topic);
     expect(new Set(seen.slice(0, 3))).toEqual(new Set(['a', 'b', 'c']));
     expect(new Set(seen.slice(3))).toEqual(new Set(['a', 'b', 'c']));
     expect((await queue.lease({ max: 6 })).map((task) => task.topic).sort()).toEqual(['a', 'a', 'b', 'b', 'c', 'c']);
@@ -126,7 +126,7 @@ describe('enqueue and lease', () => {
     for (const topic of ['eu-1', 'eu-2', 'us-1']) {
       await queue.enqueue(
         topic,
-        [1, 2, 3].map((nth) => ({ payload: nth, priority: nth })),
+        [1, 2, 3].map((index) => ({ payload: index, priority: index })),
       );
     }
     expect((await queue.lease({ topics: ['us-1'], max: 1 })).map((task) => task.topic)).toEqual(['us-1']);
@@ -197,8 +197,8 @@ describe('enqueue and lease', () => {
   test('what it costs when callers go away does not grow with those that stay', async () => {
     const { queue, env } = await testQueue();
     const callers = Array.from({ length: 500 }, () => new AbortController());
-    const wait = ({ signal }: AbortController, nth: number) => {
-      const topics = Array.from({ length: 50 }, (_, name) => `t${nth}-${name}`);
+    const wait = ({ signal }: AbortController, index: number) => {
+      const topics = Array.from({ length: 50 }, (_, name) => `t${index}-${name}`);
       return queue.lease({ topics, waitMs: 60_000, signal });
     };
     const took = async (work: () => Promise<unknown>): Promise<number> => {
@@ -212,9 +212,9 @@ describe('enqueue and lease', () => {
       await env.advance(1);
     });
     const toLeave = await took(async () => {
-      for (const [nth, caller] of callers.entries()) {
+      for (const [index, caller] of callers.entries()) {
         caller.abort();
-        await calls[nth];
+        await calls[index];
       }
     });
     expect(toLeave).toBeLessThan(5 * toWait);
@@ -225,7 +225,7 @@ describe('enqueue and lease', () => {
     await queue.configure('spread', { buckets: 3 });
     await queue.enqueue(
       'spread',
-      Array.from({ length: 6 }, (_, nth) => ({ payload: nth })),
+      Array.from({ length: 6 }, (_, index) => ({ payload: index })),
     );
     const cursors = await queue.cursors('spread');
     expect(cursors.priorities.map(({ ready }) => ready)).toEqual([2, 2, 2]);
@@ -234,17 +234,17 @@ describe('enqueue and lease', () => {
 
   test('fills segment after segment, and seals rather than cut a call in two', async () => {
     const { queue } = await testQueue({ segmentSize: 7 });
-    for (let nth = 0; nth < 10; nth++)
+    for (let index = 0; index < 10; index++)
       await queue.enqueue(
         's',
-        Array.from({ length: 5 }, (_, at) => ({ payload: nth * 5 + at })),
+        Array.from({ length: 5 }, (_, at) => ({ payload: index * 5 + at })),
       );
     const payloads: unknown[] = [];
     for (let tasks = await queue.lease({ max: 4 }); tasks.length > 0; tasks = await queue.lease({ max: 4 })) {
       payloads.push(...tasks.map((task) => task.payload));
       await ackAll(queue, tasks);
     }
-    expect(payloads).toEqual(Array.from({ length: 50 }, (_, nth) => nth));
+    expect(payloads).toEqual(Array.from({ length: 50 }, (_, index) => index));
   });
 
   test('refuses one task of a call and takes the others', async () => {
@@ -271,17 +271,17 @@ describe('answers and turns', () => {
     await queue.configure('spread', { buckets: 3 });
     await queue.enqueue(
       'spread',
-      Array.from({ length: 30 }, (_, nth) => ({ payload: nth % 3 })),
+      Array.from({ length: 30 }, (_, index) => ({ payload: index % 3 })),
     );
     const seen: unknown[] = [];
-    for (let nth = 0; nth < 9; nth++) seen.push((await queue.lease())[0]!.payload);
+    for (let index = 0; index < 9; index++) seen.push((await queue.lease())[0]!.payload);
     expect([0, 1, 2].map((bucket) => seen.filter((payload) => payload === bucket).length)).toEqual([3, 3, 3]);
   });
 
   test('an answer is bounded in bytes, of a lease and of a listing', async () => {
     const { queue } = await testQueue();
     for (const topic of ['a', 'b', 'c']) {
-      for (let nth = 0; nth < 10; nth++)
+      for (let index = 0; index < 10; index++)
         await queue.enqueue(
           topic,
           Array.from({ length: 3 }, () => ({ payload: 'x'.repeat(250_000) })),
@@ -470,7 +470,9 @@ describe('settling', () => {
     await queue.enqueue('s', { payload: 1 });
     const [task] = await queue.lease();
     const { leaseId } = task!;
-    const calls = Array.from({ length: 5 }, (_, nth) => queue.settle({ extend: [{ leaseId, leaseMs: 60_000 + nth }] }));
+    const calls = Array.from({ length: 5 }, (_, index) =>
+      queue.settle({ extend: [{ leaseId, leaseMs: 60_000 + index }] }),
+    );
     const nacked = await queue.settle({ nack: [{ leaseId, dead: true }] });
     await Promise.all(calls);
     expect(nacked.nack[0]!.ok).toBe(true);
@@ -500,7 +502,7 @@ describe('settling', () => {
     await queue.enqueue('e', { payload: 1 });
     const [task] = await queue.lease({ leaseMs: 2_000 });
     const { leaseId } = task!;
-    for (let nth = 0; nth < 4; nth++) {
+    for (let index = 0; index < 4; index++) {
       await env.advance(1_500);
       const { extend } = await queue.settle({ extend: [{ leaseId, leaseMs: 4_000 }] });
       expect(extend[0]).toMatchObject({
@@ -524,12 +526,12 @@ describe('settling', () => {
     const [slow] = await queue.lease({ leaseMs: 10_000 });
     await queue.enqueue(
       'busy',
-      Array.from({ length: 500 }, (_, nth) => ({ payload: nth })),
+      Array.from({ length: 500 }, (_, index) => ({ payload: index })),
     );
     const dead = await queue.lease({ max: 100, leaseMs: 3_000 });
     const done = await queue.lease({ max: 400 });
     await ackAll(queue, done);
-    for (let nth = 0; nth < 5; nth++) {
+    for (let index = 0; index < 5; index++) {
       await env.advance(1_000);
       await queue.settle({ extend: [{ leaseId: slow!.leaseId, leaseMs: 10_000 }] });
     }
@@ -541,7 +543,7 @@ describe('settling', () => {
     expect(held).toMatchObject({ completionCursor: 0, heldBy: { entry: 0, task: slow!.id } });
     // Segments around it go after the retention all the same.
     await queue.configure('busy', { retentionMs: 300_000 });
-    for (let nth = 0; nth < 45; nth++) {
+    for (let index = 0; index < 45; index++) {
       await env.advance(9_000);
       await queue.settle({ extend: [{ leaseId: slow!.leaseId, leaseMs: 20_000 }] });
     }
@@ -577,9 +579,9 @@ describe('dead letters', () => {
     const { queue } = await testQueue();
     await queue.configure('d', { maxAttempts: 2, backoffMs: 0 });
     const id = idOf(await queue.enqueue('d', { payload: 1 }));
-    for (let nth = 0; nth < 2; nth++) {
+    for (let index = 0; index < 2; index++) {
       const [task] = await queue.lease();
-      await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: `try ${nth}` }] });
+      await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: `try ${index}` }] });
     }
     expect(await queue.lease()).toEqual([]);
     expect((await queue.topic('d')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 1 });
@@ -632,9 +634,9 @@ describe('message ids', () => {
         ]),
       ),
     );
-    for (const nth of [0, 1]) {
-      expect(new Set(racing.map((results) => results[nth]!.id)).size).toBe(1);
-      expect(racing.filter((results) => !results[nth]!.deduplicated).length).toBe(1);
+    for (const index of [0, 1]) {
+      expect(new Set(racing.map((results) => results[index]!.id)).size).toBe(1);
+      expect(racing.filter((results) => !results[index]!.deduplicated).length).toBe(1);
     }
     expect((await queue.lease({ max: 100 })).length).toBe(3);
     expect((await queue.topic('m')).counts).toMatchObject({ ready: 0, leased: 3 });
@@ -793,7 +795,7 @@ describe('looking and changing from outside', () => {
     const { queue } = await testQueue({ segmentSize: 10 });
     await queue.enqueue(
       'l',
-      Array.from({ length: 30 }, (_, nth) => ({ payload: nth, priority: nth % 3 })),
+      Array.from({ length: 30 }, (_, index) => ({ payload: index, priority: index % 3 })),
     );
     await ackAll(queue, await queue.lease({ max: 8 }));
     await queue.lease({ max: 5 });
@@ -867,7 +869,7 @@ describe('topics', () => {
     await queue.configure('t', { maxAttempts: 1 });
     await queue.enqueue('t', { payload: 'dead' });
     await queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId }] });
-    const tasks = Array.from({ length: 500 }, (_, nth) => ({ payload: nth, messageId: `m${nth}` }));
+    const tasks = Array.from({ length: 500 }, (_, index) => ({ payload: index, messageId: `m${index}` }));
     const [first] = await queue.enqueue('t', tasks);
     await queue.enqueue('t', { payload: 'later', delayMs: 3_600_000 });
     const purge = queue.purge('t');
@@ -887,7 +889,7 @@ describe('topics', () => {
 
   test('a purge of more than is counted at a start is seen after one', async () => {
     const { queue, env, restart } = await testQueue({ path: await tempFile() });
-    for (let nth = 0; nth < 13; nth++)
+    for (let index = 0; index < 13; index++)
       await queue.enqueue(
         't',
         Array.from({ length: 1_000 }, () => ({ payload: 1 })),
@@ -933,7 +935,7 @@ describe('topics', () => {
     const ids = (
       await queue.enqueue(
         't',
-        Array.from({ length: 25 }, (_, nth) => ({ payload: nth })),
+        Array.from({ length: 25 }, (_, index) => ({ payload: index })),
       )
     ).map(idOf);
     await ackAll(queue, await queue.lease({ max: 25 }));
@@ -952,7 +954,7 @@ describe('topics', () => {
     await queue.configure('t', { retentionMs: 300_000 });
     await queue.enqueue(
       't',
-      Array.from({ length: 45 }, (_, nth) => ({ payload: nth })),
+      Array.from({ length: 45 }, (_, index) => ({ payload: index })),
     );
     const [slow, ...others] = await queue.lease({ max: 45, leaseMs: 3_600_000 });
     await ackAll(queue, others);
@@ -971,7 +973,7 @@ describe('topics', () => {
     const fill = (topic: string) =>
       queue.enqueue(
         topic,
-        Array.from({ length: 10 }, (_, nth) => ({ payload: nth })),
+        Array.from({ length: 10 }, (_, index) => ({ payload: index })),
       );
     for (const topic of ['flight', 'interval', 'cooldown', 'rate', 'block']) await fill(topic);
     const leased = async (topic: string) => (await queue.lease({ topics: [topic], max: 10 })).length;
@@ -1012,7 +1014,7 @@ describe('topics', () => {
     await queue.configure('t', { maxInFlight: 30 });
     await queue.enqueue(
       't',
-      Array.from({ length: 40 }, (_, nth) => ({ payload: nth, messageId: `m${nth}` })),
+      Array.from({ length: 40 }, (_, index) => ({ payload: index, messageId: `m${index}` })),
     );
     await ackAll(queue, await queue.lease({ max: 15 }));
     const held = await queue.lease({ max: 10 });

@@ -7,8 +7,8 @@ import type { Answer, AnyCall, Call, CallKind, Calls, History } from './history.
 
 const EPOCH = 1_700_000_000_000;
 const LEASE_MS = 1_000;
-const id = (nth: number, messageId?: string): string =>
-  `01HF7YAT00000000000000000${nth}${messageId === undefined ? `.5.${nth}` : `~${Buffer.from(messageId).toString('base64url')}`}`;
+const id = (index: number, messageId?: string): string =>
+  `01HF7YAT00000000000000000${index}${messageId === undefined ? `.5.${index}` : `~${Buffer.from(messageId).toString('base64url')}`}`;
 
 /** Builds a history call by call; times are the simulation's. */
 class Story {
@@ -45,12 +45,12 @@ class Story {
   /** Puts a task in, with its number as its token. */
   put(
     at: number,
-    nth: number,
+    index: number,
     input: Partial<Calls['enqueue']['args']['tasks'][number]['input']> = {},
     known?: number,
   ): this {
-    const sent = { token: nth, input: { payload: { t: nth }, ...input } };
-    const own = id(known ?? nth, input.messageId);
+    const sent = { token: index, input: { payload: { t: index }, ...input } };
+    const own = id(known ?? index, input.messageId);
     return this.call(
       'enqueue',
       at,
@@ -62,21 +62,21 @@ class Story {
   /** Hands tasks out. */
   lease(
     at: number,
-    tasks: readonly (Partial<LeasedTask> & { readonly nth: number })[],
+    tasks: readonly (Partial<LeasedTask> & { readonly index: number })[],
     args: Calls['lease']['args'] = {},
   ): this {
     const got = tasks.map(
-      ({ nth, ...changed }): LeasedTask => ({
+      ({ index, ...changed }): LeasedTask => ({
         topic: 't',
-        id: id(nth, changed.messageId ?? undefined),
+        id: id(index, changed.messageId ?? undefined),
         messageId: null,
-        payload: { t: nth },
+        payload: { t: index },
         metadata: {},
         priority: 5,
         attempt: 1,
         progress: null,
         enqueuedAt: EPOCH,
-        leaseId: `lease-${nth}-${at}`,
+        leaseId: `lease-${index}-${at}`,
         leaseUntil: EPOCH + at + 1 + LEASE_MS,
         ...changed,
       }),
@@ -100,7 +100,7 @@ class Story {
 
   /** Looks at everything, at the end. */
   look(states: Readonly<Record<number, TaskInfo['state']>>, changed: Partial<TaskInfo> = {}): this {
-    const tasks = Object.entries(states).map(([nth, state]) => info(Number(nth), state, changed));
+    const tasks = Object.entries(states).map(([index, state]) => info(Number(index), state, changed));
     return this.call('list', this.quietFrom + 1, { topic: 't', state: null }, ok(tasks));
   }
 
@@ -125,13 +125,13 @@ class Story {
 const ok = <V>(value: V): Answer<V> => ({ kind: 'ok', value });
 const lost = { kind: 'lost' } as const;
 
-const info = (nth: number, state: TaskInfo['state'], changed: Partial<TaskInfo>): TaskInfo => ({
+const info = (index: number, state: TaskInfo['state'], changed: Partial<TaskInfo>): TaskInfo => ({
   topic: 't',
-  id: id(nth, changed.messageId ?? undefined),
+  id: id(index, changed.messageId ?? undefined),
   messageId: null,
   state,
   priority: 5,
-  payload: { t: nth },
+  payload: { t: index },
   metadata: {},
   attempt: 1,
   maxAttempts: 3,
@@ -167,16 +167,16 @@ const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
 const whole = (): Story =>
   new Story()
     .put(0, 1)
-    .lease(10, [{ nth: 1 }])
+    .lease(10, [{ index: 1 }])
     .settle(20, 'ack', 'lease-1-10')
     .look({ 1: 'done' });
 
 test('lets a good history pass', () => {
   const story = whole()
     .put(30, 2, { messageId: 'm', delayMs: 50 })
-    .lease(400, [{ nth: 2, messageId: 'm' }])
+    .lease(400, [{ index: 2, messageId: 'm' }])
     .settle(410, 'nack', 'lease-2-400', { delayMs: 100 })
-    .lease(900, [{ nth: 2, messageId: 'm', attempt: 2 }])
+    .lease(900, [{ index: 2, messageId: 'm', attempt: 2 }])
     .settle(950, 'extend', 'lease-2-900', { leaseMs: 1_000 })
     .settle(960, 'ack', 'lease-2-900');
   story.call('list', 100_010, { topic: 't', state: null }, ok([info(2, 'done', { messageId: 'm' })]));
@@ -215,7 +215,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
   test('a result that its worker did not give', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10', { result: 'mine' });
     expect(story.look({ 1: 'done' }, { result: 'another' }).broken()).toEqual(['Q1 loss']);
   });
@@ -223,13 +223,13 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
   test('an acknowledged task that ends otherwise', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10');
     expect(story.look({ 1: 'dead' }, { attempt: 3 }).broken()).toEqual(['Q1 loss']);
   });
 
   test('a cancelled task that ends otherwise', () => {
-    const story = new Story().put(0, 1).lease(10, [{ nth: 1 }]);
+    const story = new Story().put(0, 1).lease(10, [{ index: 1 }]);
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));
     expect(story.settle(20, 'ack', 'lease-1-10', {}, false).look({ 1: 'done' }).broken()).toEqual(['Q1 loss']);
   });
@@ -243,7 +243,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
     expect(
       new Story()
         .put(0, 1)
-        .lease(10, [{ nth: 1, ...changed }])
+        .lease(10, [{ index: 1, ...changed }])
         .broken(),
     ).toContain('Q1 nowhere');
   });
@@ -256,7 +256,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
       { topic: 't', tasks: [{ token: 1, input: { payload: { t: 1 } } }] },
       { kind: 'refused', code: 'store-unavailable' },
     );
-    expect(story.lease(10, [{ nth: 1 }]).broken()).toEqual(['Q1 nowhere']);
+    expect(story.lease(10, [{ index: 1 }]).broken()).toEqual(['Q1 nowhere']);
   });
 
   test('a delivery of a task that was purged', () => {
@@ -264,7 +264,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
       new Story()
         .put(0, 1)
         .call('purge', purgedAt, { topic: 't' }, ok(null))
-        .lease(100, [{ nth: 1 }])
+        .lease(100, [{ index: 1 }])
         .look({ 1: 'cancelled' });
     expect(story(50).broken()).toEqual(['purge']);
     expect(story(99).broken()).toEqual([]);
@@ -275,7 +275,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
     story.call('enqueue', 0, { topic: 't', tasks: [{ token: 1, input: { payload: { t: 1 } } }] }, lost);
     expect(
       story
-        .lease(10, [{ nth: 1 }])
+        .lease(10, [{ index: 1 }])
         .settle(20, 'ack', 'lease-1-10')
         .look({ 1: 'done' })
         .broken(),
@@ -287,16 +287,16 @@ describe('Q2 and Q3: one lease, one settlement', () => {
   test('two leases at once', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
-      .lease(500, [{ nth: 1, attempt: 2 }]);
+      .lease(10, [{ index: 1 }])
+      .lease(500, [{ index: 1, attempt: 2 }]);
     expect(story.broken()).toEqual(['Q2']);
   });
 
   test('a lease taken away that was extended', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
-      .lease(1_200, [{ nth: 1, attempt: 2 }]);
+      .lease(10, [{ index: 1 }])
+      .lease(1_200, [{ index: 1, attempt: 2 }]);
     const item = { leaseId: 'lease-1-10', ok: true as const, leaseUntil: EPOCH + 2_000 };
     const value = { ack: [], nack: [], extend: [item], progress: [], release: [] };
     story.call('settle', 900, { extend: [{ leaseId: 'lease-1-10', leaseMs: 1_100 }] }, ok(value));
@@ -306,21 +306,21 @@ describe('Q2 and Q3: one lease, one settlement', () => {
   test('a settlement by who lost the lease', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
-      .lease(1_500, [{ nth: 1, attempt: 2 }]);
+      .lease(10, [{ index: 1 }])
+      .lease(1_500, [{ index: 1, attempt: 2 }]);
     expect(story.settle(1_600, 'ack', 'lease-1-10').look({ 1: 'done' }).broken()).toEqual(['Q3']);
   });
 
   test.each(['nack', 'release', 'extend'] as const)('%s after another one has got it', (kind) => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
-      .lease(1_500, [{ nth: 1, attempt: 2 }]);
+      .lease(10, [{ index: 1 }])
+      .lease(1_500, [{ index: 1, attempt: 2 }]);
     expect(story.settle(1_600, kind, 'lease-1-10').broken()).toContain('Q3');
   });
 
   test('a settlement of what was cancelled', () => {
-    const story = new Story().put(0, 1).lease(10, [{ nth: 1 }]);
+    const story = new Story().put(0, 1).lease(10, [{ index: 1 }]);
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));
     expect(story.settle(20, 'nack', 'lease-1-10').broken()).toEqual(['Q3']);
   });
@@ -328,7 +328,7 @@ describe('Q2 and Q3: one lease, one settlement', () => {
   test('a lease that ends in two ways', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10')
       .settle(30, 'nack', 'lease-1-10');
     expect(story.broken()).toEqual(['Q3']);
@@ -337,7 +337,7 @@ describe('Q2 and Q3: one lease, one settlement', () => {
   test('a task handed out after it was acknowledged', () => {
     expect(
       whole()
-        .lease(2_000, [{ nth: 1, attempt: 2 }])
+        .lease(2_000, [{ index: 1, attempt: 2 }])
         .broken(),
     ).toContain('Q3');
   });
@@ -350,8 +350,8 @@ describe('Q2 and Q3: one lease, one settlement', () => {
 describe('Q4: cursors', () => {
   const looks = (...cursors: readonly PriorityCursors[]): Story => {
     const story = new Story();
-    for (const [nth, one] of cursors.entries())
-      story.call('cursors', nth * 10, { topic: 't' }, ok({ topic: 't', priorities: [one] }));
+    for (const [index, one] of cursors.entries())
+      story.call('cursors', index * 10, { topic: 't' }, ok({ topic: 't', priorities: [one] }));
     return story;
   };
   test.each([
@@ -362,8 +362,8 @@ describe('Q4: cursors', () => {
     expect(looks(cursor(changed)).broken()).toEqual(['Q4']);
   });
   test.each([
-    ['scan', { scanCursor: 4 }],
-    ['completion', { completionCursor: 2 }],
+    ['scanCursor', { scanCursor: 4 }],
+    ['completionCursor', { completionCursor: 2 }],
     ['the next id', { nextId: 8 }],
   ])('%s falls', (_, changed) => {
     expect(looks(cursor({}), cursor(changed)).broken()).toEqual(['Q4']);
@@ -374,7 +374,7 @@ describe('Q5: nobody waits in vain', () => {
   test('a lease that ends empty while something was ready', () => {
     const story = new Story().put(0, 1).lease(3_000, []);
     story
-      .lease(4_000, [{ nth: 1 }])
+      .lease(4_000, [{ index: 1 }])
       .settle(4_010, 'ack', 'lease-1-4000')
       .look({ 1: 'done' });
     expect(story.broken()).toEqual(['Q5']);
@@ -383,10 +383,10 @@ describe('Q5: nobody waits in vain', () => {
   test('a stalled task that is not back in time', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .lease(5_000, []);
     story
-      .lease(6_000, [{ nth: 1, attempt: 2 }])
+      .lease(6_000, [{ index: 1, attempt: 2 }])
       .settle(6_010, 'ack', 'lease-1-6000')
       .look({ 1: 'done' });
     expect(story.broken()).toEqual(['Q5']);
@@ -395,7 +395,7 @@ describe('Q5: nobody waits in vain', () => {
   test('a delayed task that is late', () => {
     const story = new Story().put(0, 1, { delayMs: 1_000 }).lease(3_000, []);
     story
-      .lease(4_000, [{ nth: 1 }])
+      .lease(4_000, [{ index: 1 }])
       .settle(4_010, 'ack', 'lease-1-4000')
       .look({ 1: 'done' });
     expect(story.broken()).toEqual(['Q5']);
@@ -406,13 +406,13 @@ describe('Q6: message ids', () => {
   const two = (input: object = {}): Story =>
     new Story()
       .put(0, 1, { messageId: 'm' })
-      .lease(10, [{ nth: 1, messageId: 'm' }])
+      .lease(10, [{ index: 1, messageId: 'm' }])
       .settle(20, 'ack', 'lease-1-10')
       .put(100, 2, { messageId: 'm', ...input });
 
   test('two tasks at once', () => {
     const story = new Story().put(0, 1, { messageId: 'm' }).put(100, 2, { messageId: 'm', onDuplicate: 'again' });
-    story.lease(200, [{ nth: 1, messageId: 'm' }]);
+    story.lease(200, [{ index: 1, messageId: 'm' }]);
     expect(story.broken()).toEqual(['Q6']);
   });
 
@@ -440,7 +440,7 @@ describe('Q6: message ids', () => {
     story.settings.set('t', { ...story.settings.get('t')!, dedupWindowMs: 50 });
     story
       .put(0, 1, { messageId: 'm' })
-      .lease(10, [{ nth: 1, messageId: 'm' }])
+      .lease(10, [{ index: 1, messageId: 'm' }])
       .settle(20, 'ack', 'lease-1-10');
     expect(story.put(500, 2, { messageId: 'm' }, 1).broken()).toEqual(['Q6']);
   });
@@ -451,10 +451,10 @@ describe('Q7 and Q8: order', () => {
     const story = new Story()
       .put(0, 1, { priority: 9 })
       .put(0, 2, { priority: 3 })
-      .lease(3_000, [{ nth: 2, priority: 3 }]);
+      .lease(3_000, [{ index: 2, priority: 3 }]);
     story
       .settle(3_010, 'ack', 'lease-2-3000')
-      .lease(4_000, [{ nth: 1, priority: 9 }])
+      .lease(4_000, [{ index: 1, priority: 9 }])
       .settle(4_010, 'ack', 'lease-1-4000');
     expect(story.look({ 1: 'done', 2: 'done' }).broken()).toEqual(['Q7']);
   });
@@ -463,19 +463,19 @@ describe('Q7 and Q8: order', () => {
     const story = (isServed: boolean): Story => {
       const told = new Story().put(0, 1, { priority: 0 });
       told.settings.set('u', told.settings.get('t')!);
-      for (let nth = 0; nth < 12; nth++) {
-        const token = 100 + nth;
-        const own = `01HF7YAT0000000000000000${nth + 10}.5.${nth}`;
-        const topic = isServed && nth % 4 === 0 ? 't' : 'u';
+      for (let index = 0; index < 12; index++) {
+        const token = 100 + index;
+        const own = `01HF7YAT0000000000000000${index + 10}.5.${index}`;
+        const topic = isServed && index % 4 === 0 ? 't' : 'u';
         told.call(
           'enqueue',
           2,
           { topic, tasks: [{ token, input: { payload: { t: token } } }] },
           ok([{ id: own, deduplicated: false }]),
         );
-        told.lease(2_000 + nth * 10, [{ nth: token, topic, id: own }]);
+        told.lease(2_000 + index * 10, [{ index: token, topic, id: own }]);
       }
-      return told.lease(4_000, [{ nth: 1, priority: 0 }]);
+      return told.lease(4_000, [{ index: 1, priority: 0 }]);
     };
     expect(story(false).broken()).toEqual(['Q8']);
     expect(story(true).broken()).toEqual([]);
@@ -483,13 +483,13 @@ describe('Q7 and Q8: order', () => {
 
   test('more than was asked for', () => {
     const story = new Story().put(0, 1).put(0, 2);
-    expect(story.lease(10, [{ nth: 1 }, { nth: 2 }], { max: 1 }).broken()).toEqual(['lease']);
-    const other = new Story().put(0, 1).lease(10, [{ nth: 1 }], { topics: ['u', 'x*'] });
+    expect(story.lease(10, [{ index: 1 }, { index: 2 }], { max: 1 }).broken()).toEqual(['lease']);
+    const other = new Story().put(0, 1).lease(10, [{ index: 1 }], { topics: ['u', 'x*'] });
     expect(other.broken()).toEqual(['lease']);
     const many = new Story()
       .put(0, 1)
       .put(0, 2)
-      .lease(10, [{ nth: 1 }, { nth: 2 }], { max: 5, maxPerTopic: 1 });
+      .lease(10, [{ index: 1 }, { index: 2 }], { max: 5, maxPerTopic: 1 });
     expect(many.broken()).toEqual(['lease']);
   });
 });
@@ -503,43 +503,43 @@ describe('Q9: limits', () => {
   test('more in flight than allowed', () => {
     expect(
       limited({ maxInFlight: 1 })
-        .lease(10, [{ nth: 1 }])
-        .lease(20, [{ nth: 2 }])
+        .lease(10, [{ index: 1 }])
+        .lease(20, [{ index: 2 }])
         .broken(),
     ).toEqual(['Q9']);
     expect(
       limited({ maxInFlight: 1 })
-        .lease(10, [{ nth: 1 }, { nth: 2 }], { max: 2 })
+        .lease(10, [{ index: 1 }, { index: 2 }], { max: 2 })
         .broken(),
     ).toEqual(['Q9']);
   });
   test('two leases closer than allowed', () => {
     expect(
       limited({ minIntervalMs: 50 })
-        .lease(10, [{ nth: 1 }])
-        .lease(20, [{ nth: 2 }])
+        .lease(10, [{ index: 1 }])
+        .lease(20, [{ index: 2 }])
         .broken(),
     ).toEqual(['Q9']);
   });
   test('a lease before the cooldown is over', () => {
     const story = limited({ cooldownMs: 50 })
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10')
-      .lease(30, [{ nth: 2 }]);
+      .lease(30, [{ index: 2 }]);
     expect(story.broken()).toEqual(['Q9']);
   });
   test('more than the rate', () => {
     const story = limited({ rate: { tasks: 1, perMs: 1_000, burst: 1 } });
     expect(
       story
-        .lease(10, [{ nth: 1 }])
-        .lease(20, [{ nth: 2 }])
+        .lease(10, [{ index: 1 }])
+        .lease(20, [{ index: 2 }])
         .broken(),
     ).toEqual(['Q9']);
   });
   test('a lease of a paused topic', () => {
     const story = limited({});
-    story.call('configure', 10, { topic: 't', patch: { paused: true } }, ok(null)).lease(20, [{ nth: 1 }]);
+    story.call('configure', 10, { topic: 't', patch: { paused: true } }, ok(null)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['Q9']);
   });
   test('a lease is held to what was set last, of two calls at the same time to either', () => {
@@ -547,15 +547,15 @@ describe('Q9: limits', () => {
       limited({})
         .call('configure', 10, { topic: 't', patch: { minIntervalMs: null } }, ok(null), 50)
         .call('configure', secondAt, { topic: 't', patch: { minIntervalMs: 50 } }, ok(null))
-        .lease(100, [{ nth: 1 }])
-        .lease(110, [{ nth: 2 }]);
+        .lease(100, [{ index: 1 }])
+        .lease(110, [{ index: 2 }]);
     expect(story(70).broken()).toEqual(['Q9']);
     expect(story(20).broken()).toEqual([]);
   });
   test('a lease is not held to a limit that came later', () => {
     const story = limited({})
-      .lease(10, [{ nth: 1 }])
-      .lease(20, [{ nth: 2 }]);
+      .lease(10, [{ index: 1 }])
+      .lease(20, [{ index: 2 }]);
     expect(story.call('configure', 30, { topic: 't', patch: { maxInFlight: 1 } }, ok(null)).broken()).toEqual([]);
   });
 });
@@ -565,16 +565,16 @@ describe('times and counts', () => {
     expect(
       new Story()
         .put(0, 1, { delayMs: 500 })
-        .lease(100, [{ nth: 1 }])
+        .lease(100, [{ index: 1 }])
         .broken(),
     ).toEqual(['early']);
   });
   test('one given back that comes early', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'nack', 'lease-1-10', { delayMs: 500 });
-    expect(story.lease(100, [{ nth: 1, attempt: 2 }]).broken()).toEqual(['early']);
+    expect(story.lease(100, [{ index: 1, attempt: 2 }]).broken()).toEqual(['early']);
   });
   test.each([
     ['not counted', 1],
@@ -582,28 +582,28 @@ describe('times and counts', () => {
   ])('an attempt that is %s', (_, attempt) => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'nack', 'lease-1-10', { delayMs: 0 });
-    expect(story.lease(100, [{ nth: 1, attempt }]).broken()).toEqual(['attempts']);
+    expect(story.lease(100, [{ index: 1, attempt }]).broken()).toEqual(['attempts']);
   });
   test('a release that counts', () => {
     const story = new Story()
       .put(0, 1)
-      .lease(10, [{ nth: 1 }])
+      .lease(10, [{ index: 1 }])
       .settle(20, 'release', 'lease-1-10');
-    expect(story.lease(100, [{ nth: 1, attempt: 2 }]).broken()).toEqual(['attempts']);
+    expect(story.lease(100, [{ index: 1, attempt: 2 }]).broken()).toEqual(['attempts']);
   });
   test('more attempts than a task has', () => {
     expect(
       new Story()
         .put(0, 1, { maxAttempts: 1 })
-        .lease(10, [{ nth: 1, attempt: 2 }])
+        .lease(10, [{ index: 1, attempt: 2 }])
         .broken(),
     ).toContain('attempts');
   });
   test('drained, and then something is handed out', () => {
     const story = new Story().put(0, 1);
-    story.call('drained', 10, { topic: 't', timeoutMs: 0 }, ok(true)).lease(20, [{ nth: 1 }]);
+    story.call('drained', 10, { topic: 't', timeoutMs: 0 }, ok(true)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['drained']);
   });
   test('counts that do not return to nothing', () => {
@@ -652,13 +652,13 @@ describe('a schedule that fires', () => {
     all.schedule = { topic: 't', periodMs: 1_000 };
     const input = { topic: 't', pattern: '* * * * * *', payload: 1 };
     all.call('setSchedule', 17, { name: 's', input }, ok(told({})));
-    const tasks = Object.entries(firings).map(([nth, ms]) => ({
-      nth: Number(nth),
-      messageId: `fired ${nth}`,
+    const tasks = Object.entries(firings).map(([index, ms]) => ({
+      index: Number(index),
+      messageId: `fired ${index}`,
       metadata: { 'ebbmark-fired-for': new Date(EPOCH + ms).toISOString() },
     }));
     all.lease(3_400, tasks, { max: 10 });
-    for (const { nth } of tasks) all.settle(3_450, 'ack', `lease-${nth}-3400`);
+    for (const { index } of tasks) all.settle(3_450, 'ack', `lease-${index}-3400`);
     all.call('schedule', 3_500, { name: 's' }, ok(told({ firedUpTo: EPOCH + 3_000, fired: 3, ...changed })));
     return all.call('deleteSchedule', 3_600, { name: 's' }, ok(null));
   };

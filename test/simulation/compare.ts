@@ -26,7 +26,7 @@ export async function compare(
   return Object.keys(said).flatMap((question) => {
     const [memory, tables] = [JSON.stringify(said[question]), JSON.stringify(found[question])];
     if (memory === tables) return [];
-    const at = Math.max(0, [...memory!].findIndex((letter, nth) => letter !== tables![nth]) - 60);
+    const at = Math.max(0, [...memory!].findIndex((letter, index) => letter !== tables![index]) - 60);
     return [
       `memory: ${question} is …${memory!.slice(at, at + 160)}…, and after a start …${tables!.slice(at, at + 160)}…`,
     ];

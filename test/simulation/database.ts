@@ -8,7 +8,7 @@
 import { MemoryTables } from '../../src/storage/memory.ts';
 import {
   type Change,
-  DeposedError,
+  FencedError,
   type Listed,
   type Paged,
   type Store,
@@ -51,14 +51,15 @@ export class Database {
   /** A copy, on which another server can be started. */
   copy(topics: readonly string[]): MemoryTables {
     const copy = new MemoryTables();
-    const rows = (['task', 'delayed', 'message', 'content', 'topic', 'prefix', 'folder', 'schedule'] as const).flatMap(
-      (table) =>
-        this.tables.page(table, null, Number.POSITIVE_INFINITY).map((after) => ({ table, before: null, after })),
+    const rows = (
+      ['task', 'delayed', 'message', 'content', 'topic', 'prefix', 'prefixCount', 'schedule'] as const
+    ).flatMap((table) =>
+      this.tables.page(table, null, Number.POSITIVE_INFINITY).map((after) => ({ table, before: null, after })),
     );
     const logs = topics.flatMap((topic) =>
       this.tables
-        .from('log', { topic, tier: 0 }, Number.POSITIVE_INFINITY)
-        .map((after) => ({ table: 'log', before: null, after })),
+        .from('checkpoint', { topic, tier: 0 }, Number.POSITIVE_INFINITY)
+        .map((after) => ({ table: 'checkpoint', before: null, after })),
     );
     copy.apply([...rows, ...logs] as readonly Change[]);
     return copy;
@@ -128,7 +129,7 @@ export class SimulatedStore implements Store {
     return this.#read(`read ${table}`, () => keys.map((key) => tables.find(table, key) as Rows[T] | null));
   }
 
-  readRange<T extends 'task' | 'delayed' | 'log'>(
+  readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
     from: KeyOf<T>,
     limit: number,
@@ -175,7 +176,7 @@ export class SimulatedStore implements Store {
       this.#loop.after(there, () => {
         // The rows of the server that has taken over would not fit to what this one remembers.
         if (!this.#isHolder) {
-          answer(() => reject(new DeposedError('simulated')));
+          answer(() => reject(new FencedError('simulated')));
           return;
         }
         const found = run();
@@ -250,8 +251,8 @@ export class SimulatedStore implements Store {
 
   /** Answers all commits up to this one. */
   #answer(commit: Commit): void {
-    const nth = this.#sent.indexOf(commit);
-    for (const { resolve } of this.#sent.splice(0, nth + 1)) resolve();
+    const index = this.#sent.indexOf(commit);
+    for (const { resolve } of this.#sent.splice(0, index + 1)) resolve();
   }
 
   /** Tells the server that commits were refused: the first one that is not durable, and all that followed. */
@@ -261,7 +262,7 @@ export class SimulatedStore implements Store {
     this.#isRefusing = false;
     for (const { isDurable, resolve, reject } of this.#sent.splice(0)) {
       if (isDurable) resolve();
-      else reject(isHolder ? new StoreUnavailableError('simulated') : new DeposedError('simulated'));
+      else reject(isHolder ? new StoreUnavailableError('simulated') : new FencedError('simulated'));
     }
   }
 

@@ -1,6 +1,6 @@
 /** Watches the rows that the engine writes, and reports those that must never be there, whatever clients were told. */
 import type { Change } from '../../src/storage/store.ts';
-import type { DelayedRow, LogRow, TaskRow } from '../../src/storage/tables.ts';
+import type { CheckpointRow, DelayedRow, TaskRow } from '../../src/storage/tables.ts';
 import { Order } from './order.ts';
 import { isLive, nameOf } from './rows.ts';
 
@@ -25,7 +25,7 @@ export class Ledger {
     for (const { table, before, after } of changes) {
       if (table === 'task') this.#task(before, after, touched);
       else if (table === 'delayed') this.#count(before, after, touched);
-      else if (table === 'log') this.#log(before, after!);
+      else if (table === 'checkpoint') this.#log(before, after!);
     }
     for (const uid of touched) {
       const live = this.#live.get(uid)!;
@@ -68,13 +68,13 @@ export class Ledger {
     this.#done.add(after.uid);
   }
 
-  #log(before: LogRow | null, after: LogRow): void {
-    const { topic, tier, trimmed, completion, scan, nextId } = after;
+  #log(before: CheckpointRow | null, after: CheckpointRow): void {
+    const { topic, tier, trimmed, completionCursor, scanCursor, nextId } = after;
     const where = `${topic}/${tier}`;
-    if (!(trimmed <= completion && completion <= scan && scan <= nextId)) {
-      this.say(`Q4: ${where} has the cursors ${trimmed} ≤ ${completion} ≤ ${scan} ≤ ${nextId}`);
+    if (!(trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId)) {
+      this.say(`Q4: ${where} has the cursors ${trimmed} ≤ ${completionCursor} ≤ ${scanCursor} ≤ ${nextId}`);
     }
-    for (const cursor of ['trimmed', 'completion', 'scan', 'nextId'] as const) {
+    for (const cursor of ['trimmed', 'completionCursor', 'scanCursor', 'nextId'] as const) {
       if (before !== null && after[cursor] < before[cursor]) {
         this.say(`Q4: ${cursor} of ${where} fell from ${before[cursor]} to ${after[cursor]}`);
       }

@@ -38,7 +38,7 @@ export class Loop extends VirtualTime {
       };
       const schedule = (): void => {
         left = STEPS_AT_ONCE;
-        for (let nth = 0; nth < STEPS_AT_ONCE; nth++) setImmediate(one);
+        for (let index = 0; index < STEPS_AT_ONCE; index++) setImmediate(one);
       };
       schedule();
     });

@@ -10,7 +10,7 @@ import type { TaskRow, TopicRow } from '../../src/storage/tables.ts';
 import { isLive, nameOf } from './rows.ts';
 
 interface Place {
-  readonly nth: number;
+  readonly index: number;
   row: TaskRow;
 }
 
@@ -61,27 +61,27 @@ export class Order {
   }
 
   /** @param nth null: the task keeps its place */
-  #put(row: TaskRow, nth: number | null): void {
+  #put(row: TaskRow, index: number | null): void {
     const places = this.#topics.get(row.topic);
     const known = places?.get(nameOf(row));
-    if (known !== undefined && nth === null) known.row = row;
-    else places?.set(nameOf(row), { nth: nth ?? 0, row });
+    if (known !== undefined && index === null) known.row = row;
+    else places?.set(nameOf(row), { index: index ?? 0, row });
   }
 
   /** @param fresh places that were taken with the same commit, perhaps after the task was handed out */
   #check(before: TaskRow | null, after: TaskRow, fresh: ReadonlySet<string>): void {
     const places = this.#topics.get(after.topic);
-    const nth = places?.get(nameOf(after))?.nth;
-    if (nth === undefined) return;
+    const index = places?.get(nameOf(after))?.index;
+    if (index === undefined) return;
     const isHandedOut = after.status === 'leased' && before?.leaseId !== after.leaseId;
     const isBack = before?.status === 'leased' && after.status === 'ready';
-    for (const [name, { nth: other, row }] of places!) {
+    for (const [name, { index: other, row }] of places!) {
       if (!isLive(row)) continue;
-      const isBefore = row.tier === DEAD_TIER ? this.#stops.has(row.topic) : other < nth;
+      const isBefore = row.tier === DEAD_TIER ? this.#stops.has(row.topic) : other < index;
       const isWithIt = row.status === 'leased' && row.leaseId === after.leaseId;
       if (isHandedOut && isBefore && !isWithIt && !fresh.has(name))
         this.#say(`order: ${nameOf(after)} was handed out, and ${name} before it is ${row.status}`);
-      if (isBack && !isBefore && row.status === 'leased' && row.leaseId === before.leaseId && other !== nth)
+      if (isBack && !isBefore && row.status === 'leased' && row.leaseId === before.leaseId && other !== index)
         this.#say(`order: ${nameOf(after)} came back, and ${name} of the same lease did not`);
     }
   }

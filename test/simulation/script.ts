@@ -101,20 +101,20 @@ export class Script {
 
   #actors(planner: Planner | null): { readonly produced: Promise<unknown>; readonly gone: Promise<unknown> } {
     const { scenario } = this.#world;
-    const many = <T>(count: number, make: (nth: number) => T): T[] =>
-      Array.from({ length: count }, (_, nth) => make(nth));
+    const many = <T>(count: number, make: (index: number) => T): T[] =>
+      Array.from({ length: count }, (_, index) => make(index));
     const produced = Promise.all(
-      many(scenario.producers, (nth) =>
-        new Producer(`producer ${nth}`, this.#random.fork(), this.#world).run(
+      many(scenario.producers, (index) =>
+        new Producer(`producer ${index}`, this.#random.fork(), this.#world).run(
           Math.ceil(scenario.tasks / scenario.producers),
         ),
       ),
     );
-    const workers = many(scenario.workers, (nth) =>
-      new Worker(`worker ${nth}`, this.#random.fork(), this.#world).run(),
+    const workers = many(scenario.workers, (index) =>
+      new Worker(`worker ${index}`, this.#random.fork(), this.#world).run(),
     );
-    const operators = many(scenario.operators, (nth) =>
-      new Operator(`operator ${nth}`, this.#random.fork(), this.#world).run(),
+    const operators = many(scenario.operators, (index) =>
+      new Operator(`operator ${index}`, this.#random.fork(), this.#world).run(),
     );
     const squatters = scenario.squatter ? [new Squatter('squatter', this.#random.fork(), this.#world).run()] : [];
     return { produced, gone: Promise.all([produced, ...workers, ...operators, ...squatters, planner?.run()]) };

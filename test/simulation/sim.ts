@@ -92,8 +92,8 @@ async function together(jobs: number, first: number, count: number, seconds: num
   const summary = new Summary();
   const children: ChildProcess[] = [];
   await Promise.all(
-    Array.from({ length: jobs }, async (_, nth) => {
-      const own = ['--from', String(first + nth), '--seeds', String(count - nth), '--seconds', String(seconds)];
+    Array.from({ length: jobs }, async (_, index) => {
+      const own = ['--from', String(first + index), '--seeds', String(count - index), '--seconds', String(seconds)];
       const shared = ['--step', String(jobs), '--jobs', '1', '--json'];
       const profile = opt.profile === undefined ? [] : ['--profile', opt.profile];
       const goOn = opt['keep-going'] ? ['--keep-going'] : [];

@@ -2,7 +2,7 @@
 import { DEAD_TIER } from '../../src/core/bounds.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
-import type { LogRow, TopicRow } from '../../src/storage/tables.ts';
+import type { CheckpointRow, TopicRow } from '../../src/storage/tables.ts';
 import { auditStore } from '../engine/support/audit.ts';
 import type { Boot } from './cluster.ts';
 import { compare } from './compare.ts';
@@ -67,9 +67,9 @@ export class Site {
       });
     };
     // With little memory, rows are read again and again.
-    const heldBytes = this.#faults.random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]);
+    const cacheBytes = this.#faults.random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]);
     const restingTopics = this.#faults.random.pick([0, 1, 10_000]);
-    const queue = await EngineQueue.start(store, { ...process.environment, soon, heldBytes, restingTopics }, log);
+    const queue = await EngineQueue.start(store, { ...process.environment, soon, cacheBytes, restingTopics }, log);
     if (process.alive) this.#running = { process, queue, store };
     return queue;
   };
@@ -135,7 +135,7 @@ export class Site {
   }
 
   isSettled(): boolean {
-    const logs = this.#database.tables.page('log', null, Number.POSITIVE_INFINITY) as readonly LogRow[];
+    const logs = this.#database.tables.page('checkpoint', null, Number.POSITIVE_INFINITY) as readonly CheckpointRow[];
     return logs.every(({ tier, ready, delayed, leased }) => tier === DEAD_TIER || ready + delayed + leased === 0);
   }
 }

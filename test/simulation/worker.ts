@@ -46,8 +46,8 @@ export class Worker extends Client {
   #batches(tasks: readonly LeasedTask[]): readonly (readonly LeasedTask[])[] {
     if (this.random.chance(0.4)) return [tasks];
     const { bulk } = this.world.scenario;
-    return Array.from({ length: Math.ceil(tasks.length / bulk) }, (_, nth) =>
-      tasks.slice(nth * bulk, (nth + 1) * bulk),
+    return Array.from({ length: Math.ceil(tasks.length / bulk) }, (_, index) =>
+      tasks.slice(index * bulk, (index + 1) * bulk),
     );
   }
 

@@ -1,7 +1,7 @@
 /** What every driver of the engine's store has to do. A driver's test file is a factory and nothing else. */
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type Change, DeposedError, type Store, StoreUnavailableError } from '../../src/storage/store.ts';
+import { type Change, FencedError, type Store, StoreUnavailableError } from '../../src/storage/store.ts';
 import {
   type ApiKeyRow,
   type DelayedRow,
@@ -73,11 +73,11 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
 
     it('reads a log from an id on, over the borders of segments, and no other log', async () => {
       const topic = `range ${randomUUID()}`;
-      const rows = Array.from({ length: 30 }, (_, nth) => task(topic, 9_985 + nth));
+      const rows = Array.from({ length: 30 }, (_, index) => task(topic, 9_985 + index));
       const others = [task(topic, 9_990, { tier: 4 }), task(topic, 9_990, { tier: 6 }), task(`${topic}a`, 9_990)];
       await write(
         ...[...rows, ...others].map((row) => put('task', null, row)),
-        put('log', null, { ...log(topic, 5), nextId: 10_020 }),
+        put('checkpoint', null, { ...log(topic, 5), nextId: 10_020 }),
       );
       const from = (id: number, limit: number) => store.readRange('task', { topic, tier: 5, id }, limit);
       expect(await from(0, 100)).toEqual(rows);
@@ -100,11 +100,11 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
 
     it('deletes ranges of a log', async () => {
       const topic = `trim ${randomUUID()}`;
-      const rows = Array.from({ length: 20 }, (_, nth) => task(topic, 9_990 + nth));
+      const rows = Array.from({ length: 20 }, (_, index) => task(topic, 9_990 + index));
       const other = task(topic, 9_995, { tier: 6 });
       await write(
         ...[...rows, other].map((row) => put('task', null, row)),
-        put('log', null, { ...log(topic, 5), nextId: 10_020 }),
+        put('checkpoint', null, { ...log(topic, 5), nextId: 10_020 }),
       );
       await store.commit([], [{ topic, tier: 5, from: 0, to: 10_001 }]);
       expect(await store.readRange('task', { topic, tier: 5, id: 0 }, 100)).toEqual(rows.slice(11));
@@ -112,23 +112,24 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
     });
 
     it('shows all active logs of a shard page by page', async () => {
-      const logs = Array.from({ length: 25 }, (_, nth) => log(`page ${randomUUID()}`, nth % 11));
+      const logs = Array.from({ length: 25 }, (_, index) => log(`page ${randomUUID()}`, index % 11));
       const atRest = logs.map((row) => ({ ...row, topic: `${row.topic}/rest`, trimmed: row.nextId, delayed: 0 }));
-      await write(...[...logs, ...atRest].map((row) => put('log', null, row)));
+      await write(...[...logs, ...atRest].map((row) => put('checkpoint', null, row)));
       const changed = { ...logs[0]!, version: 4, delayed: 0, trimmed: logs[0]!.nextId };
-      await write(put('log', logs.shift()!, changed));
-      expect(await store.readRange('log', { topic: changed.topic, tier: 0 }, 12)).toEqual([changed]);
-      const found: KeyOf<'log'>[] = [];
+      await write(put('checkpoint', logs.shift()!, changed));
+      expect(await store.readRange('checkpoint', { topic: changed.topic, tier: 0 }, 12)).toEqual([changed]);
+      const found: KeyOf<'checkpoint'>[] = [];
       for (let shard = 0; shard < store.shards; shard++) {
-        let page: readonly KeyOf<'log'>[] = [];
+        let page: readonly KeyOf<'checkpoint'>[] = [];
         do {
-          page = await store.readPage('log', shard, page.at(-1) ?? null, 10);
+          page = await store.readPage('checkpoint', shard, page.at(-1) ?? null, 10);
           found.push(...page);
         } while (page.length === 10);
       }
       // A log that has come to rest may still be listed.
       const listed = found.filter(({ topic }) => topic.startsWith('page') && topic !== changed.topic);
-      const namesOf = (keys: readonly KeyOf<'log'>[]) => keys.map(({ topic, tier }) => `${topic} ${tier}`).sort();
+      const namesOf = (keys: readonly KeyOf<'checkpoint'>[]) =>
+        keys.map(({ topic, tier }) => `${topic} ${tier}`).sort();
       expect(namesOf(listed)).toEqual(namesOf(logs));
     });
 
@@ -192,7 +193,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       await write(put('task', null, old));
       const deposed = store;
       store = await opened.takeOver!();
-      await expect(deposed.commit([put('task', null, late)], [])).rejects.toThrow(DeposedError);
+      await expect(deposed.commit([put('task', null, late)], [])).rejects.toThrow(FencedError);
       expect(await store.read('task', [old, late])).toEqual([old, null]);
       await deposed.close();
     });
@@ -207,7 +208,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
     delayed: delayed(topic),
     message: { ...message('m1'), settledAt: 1_700_000_000_000, keepUntil: 1_900_000_000_000 },
     content: { topic, uid: common.uid, name: 'result', version: 1, value: '"large"' },
-    log: log(topic, 5),
+    checkpoint: log(topic, 5),
     topic: { topic, version: 2, settings: '{"paused":true}', era: 4, purging: 1, generation: 2 },
     schedule: {
       ...{ name: 'nightly', version: 2, incarnation: common.uid, topic, pattern: '0 3 * * *', timeZone: 'Europe/Rome' },
@@ -226,7 +227,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       payload: new Uint8Array([9]),
     },
     prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2 },
-    folder: { prefix: 'crawl/*', shard: 7, version: 5, done: 2 ** 41, generation: 2 },
+    prefixCount: { prefix: 'crawl/*', shard: 7, version: 5, done: 2 ** 41, generation: 2 },
     apiKey: { id: 'abc', version: 1, value: '{}' },
   };
 }

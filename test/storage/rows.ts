@@ -1,7 +1,7 @@
 /** Rows for tests of stores. */
 import { randomUUID } from 'node:crypto';
 import type { Change } from '../../src/storage/store.ts';
-import type { DelayedRow, LogRow, MessageRow, Table, TaskRow } from '../../src/storage/tables.ts';
+import type { CheckpointRow, DelayedRow, MessageRow, Table, TaskRow } from '../../src/storage/tables.ts';
 
 export const put = (table: Table, before: object | null, after: object): Change => ({ table, before, after }) as Change;
 
@@ -40,8 +40,19 @@ export const message = (key: string): MessageRow => ({
   ...{ topic: `message ${randomUUID()}`, key, version: 1, uid: common.uid, place: '5.17' },
   ...{ settledAt: null, keepUntil: null, generation: 3 },
 });
-export const log = (topic: string, tier: number): LogRow => ({
-  ...{ topic, tier, version: 3, nextId: 2 ** 40, scan: 7, completion: 6, trimmed: 5, ready: 4, delayed: 3, leased: 2 },
+export const log = (topic: string, tier: number): CheckpointRow => ({
+  ...{
+    topic,
+    tier,
+    version: 3,
+    nextId: 2 ** 40,
+    scanCursor: 7,
+    completionCursor: 6,
+    trimmed: 5,
+    ready: 4,
+    delayed: 3,
+    leased: 2,
+  },
   ...{
     bytes: 2 ** 41,
     wakeAt: 1_700_000_000_000,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Unwritten } from '../../src/storage/cassandra/write-behind.ts';
+import { WriteBehind } from '../../src/storage/cassandra/write-behind.ts';
 import type { Write } from '../../src/storage/cassandra/writes.ts';
 import type { TopicRow } from '../../src/storage/tables.ts';
 
@@ -14,7 +14,7 @@ const row = (topic: string, version: number): TopicRow => ({
 });
 
 test('rows that cannot be written move on to the record that takes the place of theirs', async () => {
-  const unwritten = new Unwritten(() => 0);
+  const unwritten = new WriteBehind(() => 0);
   const records: (readonly Write[])[] = [];
   const commit = (before: TopicRow | null, after: TopicRow): void => {
     const time = 10 * (records.length + 1);
@@ -51,18 +51,18 @@ test('rows that cannot be written move on to the record that takes the place of 
 });
 
 /** Makes a change durable. */
-function change(unwritten: Unwritten, before: TopicRow | null, after: TopicRow): void {
+function change(unwritten: WriteBehind, before: TopicRow | null, after: TopicRow): void {
   const sent = unwritten.send([{ table: 'topic', before, after }], []);
   unwritten.confirm(unwritten.draft([sent], after.version, -1), after.version, after.version);
 }
 
-const writeAll = (unwritten: Unwritten, meanwhile = (): void => {}) =>
+const writeAll = (unwritten: WriteBehind, meanwhile = (): void => {}) =>
   Promise.all(
     [...unwritten.due(Number.POSITIVE_INFINITY, 0)].map((one) => unwritten.write(one, async () => meanwhile())),
   );
 
 test('a row stays for a read that began before its last write, also when an earlier read ends', async () => {
-  const unwritten = new Unwritten(() => 0);
+  const unwritten = new WriteBehind(() => 0);
   const ends: (() => void)[] = [];
   const read = () => unwritten.during(() => new Promise<void>((resolve) => ends.push(resolve)));
   change(unwritten, null, row('t', 1));
@@ -80,7 +80,7 @@ test('a row stays for a read that began before its last write, also when an earl
 });
 
 test('a record that takes over the rows of a write under way also undoes what that write changes', () => {
-  const unwritten = new Unwritten(() => 0);
+  const unwritten = new WriteBehind(() => 0);
   const purging = { ...row('t', 2), purging: 1 };
   change(unwritten, row('t', 1), purging);
   for (const one of unwritten.due(Number.POSITIVE_INFINITY, 0)) void unwritten.write(one, () => new Promise(() => {}));
@@ -92,7 +92,7 @@ test('a record that takes over the rows of a write under way also undoes what th
 });
 
 test('a partition that changes during each of its writes does not fill the store', async () => {
-  const unwritten = new Unwritten(() => 0);
+  const unwritten = new WriteBehind(() => 0);
   change(unwritten, null, row('t', 1));
   const { bytes } = unwritten;
   for (let version = 1; version < 10; version++) {

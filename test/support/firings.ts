@@ -15,5 +15,5 @@ export async function firedFor(queue: Pick<Queue, 'tasks'>, topic: string): Prom
 /** Each full second behind a time, up to another one. */
 export const seconds = (from: number, to: number): number[] => {
   const first = Math.floor(from / 1_000) + 1;
-  return Array.from({ length: Math.floor(to / 1_000) + 1 - first }, (_, nth) => (first + nth) * 1_000);
+  return Array.from({ length: Math.floor(to / 1_000) + 1 - first }, (_, index) => (first + index) * 1_000);
 };

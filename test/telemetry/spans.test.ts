@@ -9,7 +9,7 @@ import { brief, idOf, inSpan, parentOf, startSdk, traceOf } from './support.ts';
 
 const TRACEPARENT = /^00-([\da-f]{32})-([\da-f]{16})-01$/;
 const FOREIGN = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
-const tasks = (count: number) => Array.from({ length: count }, (_, nth) => ({ payload: nth }));
+const tasks = (count: number) => Array.from({ length: count }, (_, index) => ({ payload: index }));
 
 onBoth('a client', (start) => {
   test('one trace: from the publisher to the handler, to what it publishes itself, and to the reply', async () => {
@@ -125,12 +125,12 @@ onBoth('a client', (start) => {
     const spans = startSdk();
     const { connect, queue } = await start();
     const publisher = connect().publisher();
-    await Promise.all([1, 2, 3].map((nth) => inSpan(`caller ${nth}`, () => publisher.publish('t', nth))));
+    await Promise.all([1, 2, 3].map((index) => inSpan(`caller ${index}`, () => publisher.publish('t', index))));
     const leased = await context.with(ROOT_CONTEXT, () => queue.lease({ topics: ['t'], max: 10 }));
-    for (const nth of [1, 2, 3]) {
-      const task = leased.find(({ payload }) => payload === nth)!;
+    for (const index of [1, 2, 3]) {
+      const task = leased.find(({ payload }) => payload === index)!;
       const [, traceId, spanId] = TRACEPARENT.exec(task.metadata.traceparent!)!;
-      expect(traceId).toBe(traceOf(spans.one(`caller ${nth}`)));
+      expect(traceId).toBe(traceOf(spans.one(`caller ${index}`)));
       expect(spans.all().find((span) => idOf(span) === spanId)).toMatchObject({ name: 'send t' });
     }
     const received = spans.one('receive t');
@@ -139,7 +139,7 @@ onBoth('a client', (start) => {
       attributes: { 'messaging.operation.type': 'receive', 'messaging.batch.message_count': 3 },
     });
     expect(received.links.map(({ context: of }) => of.traceId).sort()).toEqual(
-      [1, 2, 3].map((nth) => traceOf(spans.one(`caller ${nth}`))).sort(),
+      [1, 2, 3].map((index) => traceOf(spans.one(`caller ${index}`))).sort(),
     );
     expect(received.links.map(({ attributes }) => attributes?.['messaging.message.id']).sort()).toEqual(
       leased.map(({ id }) => id).sort(),
@@ -170,9 +170,9 @@ onBoth('a client', (start) => {
     const { connect } = await start();
     const client = connect();
     const running = inSpan('start', async () => client.subscriber('t', { waitMs: 100 }).run(() => {}));
-    for (let nth = 0; nth < 3; nth++) {
-      await client.publisher().publish('t', nth);
-      await spans.until('ack t', nth + 1);
+    for (let index = 0; index < 3; index++) {
+      await client.publisher().publish('t', index);
+      await spans.until('ack t', index + 1);
     }
     await client.drain();
     await running;

@@ -103,7 +103,7 @@ describe('with a handler', () => {
     const queue = await started({ settings: { t: { leaseMs: 100 } } });
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2, delayMs: 50 }]);
     const report = await queue.drain(async () => {
-      for (let nth = 0; nth < 50; nth++) await readFile(import.meta.filename);
+      for (let index = 0; index < 50; index++) await readFile(import.meta.filename);
     });
     expect(report).toMatchObject({ delivered: 2, succeeded: 2, tookMs: 50 });
   });
@@ -127,7 +127,7 @@ describe('with a handler', () => {
       async ({ attempt }) => {
         if (attempt === 1) {
           await queue.advance(45_000);
-          for (let nth = 0; nth < 100; nth++) await readFile(import.meta.filename);
+          for (let index = 0; index < 100; index++) await readFile(import.meta.filename);
         }
         ended.push(attempt);
       },
@@ -247,7 +247,7 @@ describe('where it does not come to an end', () => {
 test('is quick: thousands of tasks a second', async () => {
   const queue = await started();
   const began = process.cpuUsage();
-  for (let nth = 0; nth < 10; nth++) {
+  for (let index = 0; index < 10; index++) {
     await queue.enqueue(
       't',
       Array.from({ length: 1_000 }, (_, payload) => ({ payload })),

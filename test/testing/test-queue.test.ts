@@ -124,10 +124,10 @@ describe('ids', () => {
 
 test('many stand side by side, each with its own tasks and its own clock', async () => {
   const queues = await Promise.all(Array.from({ length: 20 }, (_, seed) => started({ seed })));
-  await Promise.all(queues.map((queue, nth) => queue.enqueue('t', { payload: nth, delayMs: nth * 1_000 })));
-  await Promise.all(queues.map((queue, nth) => queue.advance(nth * 1_000)));
+  await Promise.all(queues.map((queue, index) => queue.enqueue('t', { payload: index, delayMs: index * 1_000 })));
+  await Promise.all(queues.map((queue, index) => queue.advance(index * 1_000)));
   const got = await Promise.all(queues.map((queue) => queue.lease({ max: 5 })));
-  expect(got.map(payloads)).toEqual(queues.map((_, nth) => [nth]));
+  expect(got.map(payloads)).toEqual(queues.map((_, index) => [index]));
 });
 
 test('a purge ends what was put in before it, and nothing that comes after', async () => {
@@ -159,7 +159,7 @@ test('what waits, tasks in hand first, in a topic or in all', async () => {
 
 test('all topics are looked at, also where there are more than one page of them', async () => {
   const queue = await started();
-  for (let nth = 0; nth < 1_200; nth++) await queue.enqueue(`t${nth}`, { payload: nth });
+  for (let index = 0; index < 1_200; index++) await queue.enqueue(`t${index}`, { payload: index });
   expect(await queue.pending()).toHaveLength(1_200);
   expect(await queue.drain(() => null)).toMatchObject({ succeeded: 1_200 });
 });

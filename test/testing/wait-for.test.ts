@@ -10,7 +10,7 @@ const BEGINNING = Date.UTC(2024, 0, 1);
 
 /** Much less time than a look without a cause is away. */
 async function turns(count: number): Promise<void> {
-  for (let nth = 0; nth < count; nth++) await new Promise<void>((resolve) => setImmediate(resolve));
+  for (let index = 0; index < count; index++) await new Promise<void>((resolve) => setImmediate(resolve));
 }
 
 describe('a task', () => {
@@ -51,7 +51,7 @@ describe('a task', () => {
 
   test('is looked for in all pages', async () => {
     const queue = await started();
-    for (let nth = 0; nth < 3; nth++) {
+    for (let index = 0; index < 3; index++) {
       await queue.enqueue(
         't',
         Array.from({ length: 1_000 }, (_, at) => ({ payload: at })),
@@ -128,7 +128,7 @@ describe('while a task is in hand', () => {
   test('the clock stands still, however long the real work takes', async () => {
     const queue = await started({ settings: { t: { leaseMs: 1_000 } } });
     worker(queue, 't', async () => {
-      for (let nth = 0; nth < 50; nth++) await readFile(import.meta.filename);
+      for (let index = 0; index < 50; index++) await readFile(import.meta.filename);
     });
     await queue.enqueue('t', { payload: 1, messageId: 'one' });
     const task = await queue.waitFor({ topic: 't', messageId: 'one', state: 'done' });

@@ -118,7 +118,7 @@ _CLASS_OF = {
 _PASSING = frozenset(
     {
         "busy",
-        "not-holder",
+        "not-owner",
         "outcome-unknown",
         "rate-limited",
         "request-timeout",

@@ -116,8 +116,8 @@ function Picture({ of }: { readonly of: PriorityCursors }) {
       <svg y="7" height="14" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">
         <rect class="none" width="1" height="1" />
         {settled > 0 && <rect class="settled" width={x} height="1" />}
-        {parts.map(({ name, from }, nth) => {
-          const width = widths[nth]! / whole;
+        {parts.map(({ name, from }, index) => {
+          const width = widths[index]! / whole;
           x += width;
           return width > 0 && <rect key={from} class={name} x={x - width} width={width} height="1" />;
         })}

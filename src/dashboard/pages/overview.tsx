@@ -134,8 +134,8 @@ function headline(stuck: number, active: number): string {
 /** The growth of a counter per second, for each sample. */
 function growth({ at, ...series }: Recording, name: keyof Recording): readonly (number | null)[] {
   const values = name === 'at' ? at : series[name];
-  return values.map((value, nth) =>
-    nth === 0 ? null : Math.max(0, ((value - values[nth - 1]!) * 1000) / (at[nth]! - at[nth - 1]!)),
+  return values.map((value, index) =>
+    index === 0 ? null : Math.max(0, ((value - values[index - 1]!) * 1000) / (at[index]! - at[index - 1]!)),
   );
 }
 

@@ -59,12 +59,12 @@ export function Folders({ prefix }: { readonly prefix: string }) {
   return (
     <>
       <a href={toFolder('')}>Topics</a>
-      {steps.map((step, nth) => {
-        const path = steps.slice(0, nth + 1).join('');
+      {steps.map((step, index) => {
+        const path = steps.slice(0, index + 1).join('');
         return (
           <span key={path}>
             <span class="quiet"> › </span>
-            {nth === steps.length - 1 ? step : <a href={toFolder(path)}>{step}</a>}
+            {index === steps.length - 1 ? step : <a href={toFolder(path)}>{step}</a>}
           </span>
         );
       })}
@@ -123,7 +123,7 @@ function Sorted(props: {
   const live = useLive<TopicSurvey>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
   const below = useLive<TopicInfo>(isFolder ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
-  const { count: total, counts, folders } = live.data;
+  const { count: total, counts, prefixes } = live.data;
   const topics = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
   return (
     <>
@@ -136,9 +136,9 @@ function Sorted(props: {
           ? 'No topic has tasks.'
           : `${total === 1 ? '1 active topic' : `${count(total)} active topics`}: ${COUNTED.map((state) => `${count(counts[state])} ${state}`).join(', ')}`}
       </p>
-      {folders.length > 0 && folders[0]!.prefix !== prefix && (
-        <ul class="folders">
-          {folders.map((folder) => (
+      {prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
+        <ul class="prefixes">
+          {prefixes.map((folder) => (
             <li key={folder.prefix}>
               <a class="name" href={toFolder(folder.prefix)}>
                 {folder.prefix.slice(prefix.length)}

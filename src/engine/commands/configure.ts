@@ -25,10 +25,10 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     // A pause may use the reserve, because an operator needs it most when memory is short.
     if (state.get('prefix', { prefix: name }) === null && (patch?.paused !== true || engine.memory.isFull))
       engine.memory.checkRoom('the settings of more prefixes');
-    const own = patched(state.folders.ownOf(name), state.folders.settingsOf(name), patch);
+    const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
     changePrefix(state, name, { settings: JSON.stringify(own) });
   });
-  await engine.survey.offer(name);
+  await engine.topicScan.offer(name);
   return prefix(engine, name);
 }
 

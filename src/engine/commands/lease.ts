@@ -11,7 +11,7 @@ import type { Engine } from '../engine.ts';
 import { isRetry } from '../scheduling/scheduler.ts';
 import { contentOf, decode, metadataOf } from '../state/large-content.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { forAll, Missing, successor, taskIn, type Want } from '../state/state.ts';
+import { CacheMiss, forAll, type LoadRequest, successor, taskIn } from '../state/state.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { type Log, type Topic, taskBytes } from '../state/topic.ts';
 import { end, expire, STEP } from '../state/transitions.ts';
@@ -42,14 +42,14 @@ interface Call {
   passed: number;
   bytes: number;
   /** Rows that memory lacks, and how many tasks the call expects from them. */
-  readonly wants: Want[];
+  readonly requests: LoadRequest[];
   expected: number;
 }
 
 /** Decides which tasks a call gets. Null: it found only purged or expired tasks, and has to look again. */
 export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
   const request = withinShare(engine, asked);
-  const { env, following } = engine;
+  const { env, scheduler } = engine;
   if (engine.isLate) {
     // The worker would hear of its tasks too late.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
@@ -66,28 +66,28 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     ended: [],
     passed: 0,
     bytes: 0,
-    wants: [],
+    requests: [],
     expected: 0,
   };
   if (request.order === 'priority') takeByTier(engine, call);
   else goRound(engine, call);
-  for (const log of call.logs) log.servedNth = ++following.servedCount;
+  for (const log of call.logs) log.servedNth = ++scheduler.servedCount;
   for (const { topic, count } of call.shares.values()) {
     if (count === 0) continue;
     topic.countLeases(count, env);
     topic.leaseTurn++;
-    if (request.worker !== null) following.workers.noteLease(request.worker, topic.name, call.now);
+    if (request.worker !== null) scheduler.workers.noteLease(request.worker, topic.name, call.now);
   }
-  if (call.ended.length >= STEP) following.ring.served(call.ended.at(-1)!, 1);
+  if (call.ended.length >= STEP) scheduler.readyTopics.served(call.ended.at(-1)!, 1);
   return call.tasks.length === 0 && call.ended.length + call.passed > 0 ? null : call.tasks;
 }
 
 /** Cuts a request down to the leases that its API key may still take (Q10). @throws QueueError `busy` */
-function withinShare({ state, following }: Engine, request: CheckedLease): CheckedLease {
+function withinShare({ state, scheduler }: Engine, request: CheckedLease): CheckedLease {
   const { key, max, ahead } = request;
   if (key === undefined) return request;
-  const own = following.keyLeases.totalOf(key.id);
-  const room = Math.ceil((key.limit - (state.folders.all.leased - own)) * key.share) - own;
+  const own = scheduler.leasesByKey.totalOf(key.id);
+  const room = Math.ceil((key.limit - (state.prefixes.all.leased - own)) * key.share) - own;
   if (room >= max) return request;
   if (room > 0) return { ...request, max: room, ahead: Math.max(0, ahead - (max - room)) };
   throw new QueueError(
@@ -99,9 +99,9 @@ function withinShare({ state, following }: Engine, request: CheckedLease): Check
 const isFull = ({ tasks, expected, bytes, ended, passed, request }: Call): boolean =>
   tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + passed >= STEP;
 
-/** Makes the engine load all rows that the call has missed so far, with one round of reads. @throws Missing */
-function loadWanted({ wants }: Call): void {
-  if (wants.length > 0) throw new Missing(wants);
+/** Makes the engine load all rows that the call has missed so far, with one round of reads. @throws CacheMiss */
+function loadWanted({ requests }: Call): void {
+  if (requests.length > 0) throw new CacheMiss(requests);
 }
 
 /** Whether nobody works at once on what the call gets next. */
@@ -118,7 +118,7 @@ function takeByTier(engine: Engine, call: Call): void {
   const { request } = call;
   for (let tier = TIERS - 1; tier >= 0 && !isFull(call); tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of engine.following.ring.first({ ...request, tiers: new Set([tier]) }, request.max)) {
+    for (const topic of engine.scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, request.max)) {
       const share = shareOf(engine, call, topic);
       const logs = topic.settings.ordered ? share.logs : [topic.log(tier)];
       take(engine, call, share, logs, request.max);
@@ -127,13 +127,13 @@ function takeByTier(engine: Engine, call: Call): void {
     loadWanted(call);
   }
   // Only now: the ring does not go back if the decision is given up since rows are missing.
-  for (const topic of new Set(call.logs.map((log) => log.topic))) engine.following.ring.served(topic, 1);
+  for (const topic of new Set(call.logs.map((log) => log.topic))) engine.scheduler.readyTopics.served(topic, 1);
 }
 
 /** Round after round, so that a large call does not take all from the first topic. */
 function goRound(engine: Engine, call: Call): void {
   const { request } = call;
-  const topics = engine.following.ring.first(request, request.max);
+  const topics = engine.scheduler.readyTopics.first(request, request.max);
   if (topics.length === 0) return;
   const shares = topics.map((topic) => shareOf(engine, call, topic));
   const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
@@ -144,7 +144,8 @@ function goRound(engine: Engine, call: Call): void {
     loadWanted(call);
     if (call.tasks.length === before) break;
   }
-  for (const { topic, count } of shares) if (count > 0) engine.following.ring.served(topic, Math.ceil(count / turn));
+  for (const { topic, count } of shares)
+    if (count > 0) engine.scheduler.readyTopics.served(topic, Math.ceil(count / turn));
 }
 
 function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
@@ -153,7 +154,7 @@ function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
   const { maxPerTopic } = call.request;
   // Workers that do not ask for more may work on all tasks of a lease at once.
   const most = topic.settings.ordered && maxPerTopic === Number.POSITIVE_INFINITY ? 1 : maxPerTopic;
-  const allowed = Math.min(most, topic.gate(env).allowed);
+  const allowed = Math.min(most, topic.allowance(env).allowed);
   const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0 };
   call.shares.set(topic, share);
   return share;
@@ -191,7 +192,7 @@ const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
 
 /** Ends a purged or expired task, together with those that follow closely. */
 function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: number): void {
-  const near = Array.from({ length: STEP }, (_, nth) => taskIn(log, from + nth) ?? []).flat();
+  const near = Array.from({ length: STEP }, (_, index) => taskIn(log, from + index) ?? []).flat();
   const stale = near.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
   forAll(stale, (row) => {
     if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
@@ -206,21 +207,21 @@ function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: numbe
  * @param wanted how many tasks the call may still take from the log
  * @returns null: there is none, or the call has done enough. Undefined: memory lacks rows, which `call.wants` names
  */
-function next({ state, following }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
+function next({ state, scheduler }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
   const retry = nextRetry(log);
   if (retry === undefined) {
     const ids = log.open!.nextRetries(wanted + call.ended.length).filter((id) => taskIn(log, id) === undefined);
-    call.wants.push({ table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) });
+    call.requests.push({ table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) });
   }
-  const passed = following.passSettled(state, log);
-  const row = log.scan < log.nextId ? taskIn(log, log.scan) : null;
+  const passed = scheduler.passSettled(state, log);
+  const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
     if (passed >= STEP && retry !== undefined) {
       call.passed += passed;
       return null;
     }
     // The reads double in length while they find only settled or expired tasks.
-    call.wants.push({ log, from: log.scan, limit: wanted + 2 * passed + call.ended.length });
+    call.requests.push({ log, from: log.scanCursor, limit: wanted + 2 * passed + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null || row === null) return retry ?? row;

@@ -19,8 +19,8 @@ export async function leaseOrWait(
   request: CheckedLease,
   signal: AbortSignal | undefined,
 ): Promise<readonly LeasedTask[]> {
-  const { following, env } = engine;
-  following.workers.noteRequest(request, env.now());
+  const { scheduler, env } = engine;
+  scheduler.workers.noteRequest(request, env.now());
   let leased: readonly LeasedTask[] = [];
   let since = env.monotonic();
   let wait = null as Wait<LeasedTask> | null;
@@ -37,7 +37,7 @@ export async function leaseOrWait(
     const isOver = engine.serve(waiter, take, answer);
     const again = (): void => {
       isDecided = true;
-      following.waiters.wake(waiter);
+      scheduler.waiters.wake(waiter);
     };
     // The call looks again after this commit, so that other calls get their turn.
     if (!isDecided) engine.execute(() => null).then(again, answer.reject);
@@ -50,7 +50,7 @@ export async function leaseOrWait(
   try {
     const until = since + Math.max(request.waitMs, LOOK_MS);
     do await engine.execute(takeNow, () => leased.length > 0 || !isDecided);
-    while (!isDecided && wait === null && env.monotonic() < until && !signal?.aborted && !following.waiters.isStopped);
+    while (!isDecided && wait === null && env.monotonic() < until && !signal?.aborted && !scheduler.waiters.isStopped);
     const tasks = wait === null ? leased : await wait.answer;
     if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
     return tasks;
@@ -73,7 +73,7 @@ interface Wait<T> {
 type Serve<T> = (waiter: Waiter, answer: Deferred<readonly T[]>) => boolean;
 
 function beginWait<T>(
-  { env, following: { waiters } }: Engine,
+  { env, scheduler: { waiters } }: Engine,
   request: CheckedLease,
   signal: AbortSignal | undefined,
   isPeer: boolean,
@@ -104,7 +104,7 @@ export async function untilReady(
   request: CheckedLease,
   signal: AbortSignal | undefined,
 ): Promise<readonly number[]> {
-  const { following, env } = engine;
+  const { scheduler, env } = engine;
   const first = readyByTier(engine, request);
   if (first.length > 0 || request.waitMs === 0) return first;
   const wait = beginWait<number>(engine, request, signal, true, (_waiter, answer) => {
@@ -112,19 +112,19 @@ export async function untilReady(
     if (found.length === 0) return false;
     answer.resolve(found);
     env.timer(TOLD_MS, () => {
-      for (const topic of following.ring.first(request, request.max)) following.offer(topic);
+      for (const topic of scheduler.readyTopics.first(request, request.max)) scheduler.offer(topic);
     });
     return true;
   });
   return wait.answer.finally(wait.end);
 }
 
-function readyByTier({ following }: Engine, request: CheckedLease): readonly number[] {
+function readyByTier({ scheduler }: Engine, request: CheckedLease): readonly number[] {
   const counts = new Array<number>(TIERS).fill(0);
   let left = request.max;
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of following.ring.first({ ...request, tiers: new Set([tier]) }, left)) {
+    for (const topic of scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, left)) {
       const count = Math.min(left, topic.settings.ordered ? topic.counts().ready : topic.log(tier).ready);
       counts[tier]! += count;
       left -= count;

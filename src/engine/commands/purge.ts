@@ -35,7 +35,7 @@ export async function purge(engine: Engine, name: string, forget: boolean): Prom
 /** Forgets the message ids of all topics below a prefix. */
 export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
   engine.execute(() =>
-    changePrefix(engine.state, prefix, { generation: engine.state.folders.generationOf(prefix) + 1 }),
+    changePrefix(engine.state, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }),
   );
 
 export async function finishPurge(engine: Engine, name: string): Promise<void> {

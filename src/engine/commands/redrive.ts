@@ -43,7 +43,7 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
     !isForgotten(task, env.now()) &&
     (reason === undefined || reasonKind(task.reason) === reason);
-  for (const topic of isBelow ? await engine.survey.below(name, (topic) => topic.counts().dead > 0) : [name]) {
+  for (const topic of isBelow ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
       await step(engine, tally, limit, () => state.all('task', places).filter(isAsked));
       if (tally.redriven === limit) return tally;

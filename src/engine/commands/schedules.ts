@@ -82,7 +82,7 @@ export async function schedules(
   await engine.execute(() => null);
   const page: ScheduleSummary[] = [];
   for (let isMore = true; isMore && page.length < limit; ) {
-    if (page.length > 0) await engine.survey.pause();
+    if (page.length > 0) await engine.topicScan.pause();
     const count = Math.min(ROWS_PER_READ, limit - page.length);
     const rows = await engine.store.readPage('schedule', 0, page.at(-1) ?? after, count);
     page.push(...rows.map(summaryOf));
@@ -132,7 +132,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     await engine.execute(() => {
       // The schedule has changed meanwhile: it is looked at again, and the firings find their ids taken.
       if (state.get('schedule', { name }) !== row) return;
-      const enqueued = results.flatMap(({ id }, nth) => (id === null ? [] : [{ at: due.times[nth]!, id }]));
+      const enqueued = results.flatMap(({ id }, index) => (id === null ? [] : [{ at: due.times[index]!, id }]));
       state.put('schedule', row, {
         ...row,
         version: row.version + 1,

@@ -46,7 +46,7 @@ const ACTS: { readonly [K in Kind]: Act<K> } = { extend, progress, ack, nack, re
 interface Item {
   readonly kind: Kind;
   /** Its place in the list of its kind. */
-  readonly nth: number;
+  readonly index: number;
   readonly input: Input<Kind>;
   readonly token: LeaseToken;
   /** The time of the next attempt. It stays the same if large content has to be written first, under a key with this time. */
@@ -59,20 +59,20 @@ export function settle(engine: Engine, request: SettleRequest): Promise<SettleRe
   const results: Record<Kind, SettleItem[]> = { extend: [], progress: [], ack: [], nack: [], release: [] };
   const items: Item[] = [];
   for (const kind of KINDS) {
-    request[kind]?.forEach((input, nth) => {
+    request[kind]?.forEach((input, index) => {
       const token = typeof input.leaseId === 'string' ? parseLeaseToken(input.leaseId) : null;
       const isValid = token !== null && isTopic(token.place.topic);
-      if (!isValid) results[kind][nth] = refused(String(input.leaseId), 'lease-invalid');
+      if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
       // A made-up id must not make the engine load a topic (Q10).
-      else if (engine.hasNoTasks(token.place.topic)) results[kind][nth] = refused(input.leaseId, 'lease-lost');
-      else items.push({ kind, nth, input: withOwnBytes(input), token });
+      else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
+      else items.push({ kind, index, input: withOwnBytes(input), token });
     });
   }
   const places = items.map(({ token }) => token.place);
   return engine.execute(() => {
     const now = env.now();
     state.need('task', places);
-    forAll(inOrderOfTopics(state, items), (item) => (results[item.kind][item.nth] = settleOne(engine, item, now)));
+    forAll(inOrderOfTopics(state, items), (item) => (results[item.kind][item.index] = settleOne(engine, item, now)));
     return results;
   });
 }
@@ -186,7 +186,7 @@ interface Failure {
 export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
   const reason = 'lease ran out';
   const isBefore = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
-  if (topic.settings.ordered && row.era >= topic.era && [...engine.following.leases.of(topic)].some(isBefore)) {
+  if (topic.settings.ordered && row.era >= topic.era && [...engine.scheduler.leases.of(topic)].some(isBefore)) {
     giveBack(
       engine,
       row,
@@ -292,12 +292,12 @@ export function checkShape(request: SettleRequest): void {
     const list = request[kind];
     if (list === undefined) continue;
     checkCount(list, `/${kind}`, SETTLE_ITEMS, `[${ITEM}]`);
-    for (let nth = 0; nth < list.length; nth++) {
-      const item = list[nth];
+    for (let index = 0; index < list.length; index++) {
+      const item = list[index];
       if (typeof item !== 'object' || item === null)
-        throw invalid(`/${kind}/${nth}`, item, 'an object with a lease id', ITEM);
+        throw invalid(`/${kind}/${index}`, item, 'an object with a lease id', ITEM);
       if (!hasOnly(item, FIELDS[kind]))
-        checkFields(item, `/${kind}/${nth}`, `what settles (${kind})`, FIELDS[kind], ITEM);
+        checkFields(item, `/${kind}/${index}`, `what settles (${kind})`, FIELDS[kind], ITEM);
     }
     items += list.length;
   }

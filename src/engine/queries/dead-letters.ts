@@ -15,7 +15,11 @@ const READ_OF_TOPIC = 1_000;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
 
-export async function letters(engine: Engine, prefix: string, only: readonly string[] | null): Promise<LetterSurvey> {
+export async function deadLetterSummary(
+  engine: Engine,
+  prefix: string,
+  only: readonly string[] | null,
+): Promise<LetterSurvey> {
   const { counts, first } = await rankingBelow(engine, prefix, only);
   const look = async (): Promise<LetterSurvey> => {
     const surveys: LetterSurvey[] = [];
@@ -24,15 +28,15 @@ export async function letters(engine: Engine, prefix: string, only: readonly str
     }
     return { ...joinLetters(surveys), dead: counts.dead };
   };
-  return engine.looks.share(`letters of ${prefix}`, look, only);
+  return engine.scanCache.share(`letters of ${prefix}`, look, only);
 }
 
 /** Groups the newest dead letters of a topic that has some. */
-async function lettersOf({ store, survey }: Engine, topic: Topic): Promise<LetterSurvey> {
-  const { completion, nextId, ready } = topic.log(DEAD_TIER);
+async function lettersOf({ store, topicScan: survey }: Engine, topic: Topic): Promise<LetterSurvey> {
+  const { completionCursor, nextId, ready } = topic.log(DEAD_TIER);
   const groups = new Map<string, LetterGroup>();
   let read = 0;
-  for (let id = Math.max(completion, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
+  for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
     await survey.pause();
     const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, Math.min(STEP, nextId - id));
     for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era && row.id < id + STEP)) {

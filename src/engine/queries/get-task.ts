@@ -14,7 +14,7 @@ import type { Topic } from '../state/topic.ts';
 import { find, follow, isForgotten, stateOf } from '../state/transitions.ts';
 
 /** @throws QueueError `task-not-found` */
-export const task = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
+export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
   engine.execute(() => {
     const topic = engine.state.topic(checkTopic(name));
     const now = engine.env.now();
@@ -33,14 +33,14 @@ export function taskByMessageId(engine: Engine, name: string, messageId: string)
   });
 }
 
-/** The task with its large values. @throws Missing */
+/** The task with its large values. @throws CacheMiss */
 export const withContent = (state: State, task: AnyTask): AnyTask => ({
   ...task,
   payload: valueIn(state, task, 'payload')!,
   result: valueIn(state, task, 'result'),
 });
 
-/** @throws Missing */
+/** @throws CacheMiss */
 export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
   infoOf(state.topic(task.topic), withContent(state, task), now);
 

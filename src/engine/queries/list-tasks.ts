@@ -43,7 +43,7 @@ interface Page extends Pick<ListRequest, 'state'> {
   readBytes: number;
 }
 
-export async function tasks(engine: Engine, name: string, request: ListRequest): Promise<TaskPage> {
+export async function listTasks(engine: Engine, name: string, request: ListRequest): Promise<TaskPage> {
   checkTopic(name);
   const { state, order = 'oldest', contains = '', preview = false } = request;
   if (state !== undefined && !TASK_STATES.includes(state)) {
@@ -86,13 +86,13 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);
-    for (const [nth, task] of current.entries()) {
-      if (task !== null && add(page, task, engine.env.now())) return reader.behind(rows[nth]!);
+    for (const [index, task] of current.entries()) {
+      if (task !== null && add(page, task, engine.env.now())) return reader.behind(rows[index]!);
     }
     at = rows.length < read.rows.length ? reader.behind(rows.at(-1)!) : read.next;
     // Ids without a row count too, or a long range of deleted tasks would keep the loop going.
     page.readRows += at === null ? rows.length : count;
-    if (at !== null) await engine.survey.pause();
+    if (at !== null) await engine.topicScan.pause();
   }
   return null;
 }
@@ -110,11 +110,11 @@ const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.pr
 /** The first rows, up to the one that takes their large values beyond the size of an answer. */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;
-  for (const [nth, row] of rows.entries()) {
+  for (const [index, row] of rows.entries()) {
     const isLarge = needsLarge(page, row, now);
     if (isLarge || !(isApart(row.payload) || isApart(row.result))) page.readBytes += sizeOf(row);
     if (isLarge) largeBytes += sizeOf(row);
-    if (largeBytes >= ANSWER_BYTES) return rows.slice(0, nth + 1);
+    if (largeBytes >= ANSWER_BYTES) return rows.slice(0, index + 1);
   }
   return rows;
 }
@@ -129,8 +129,8 @@ async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTas
   if (!rows.some((row) => needsLarge(page, row, now))) return rows;
   const isLarge = rows.map((row) => needsLarge(page, row, now));
   return engine.execute(() =>
-    forAll(rows, (row, nth): AnyTask | null => {
-      if (!isLarge[nth]) return row;
+    forAll(rows, (row, index): AnyTask | null => {
+      if (!isLarge[index]) return row;
       const task = isDelayed(row) ? state.get('delayed', row) : state.get('task', row);
       try {
         return task && withContent(state, task);
@@ -191,7 +191,7 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
     return { first: '0', read, behind };
   }
   const isUnsettled = state === 'ready' || state === 'delayed' || state === 'leased' || state === 'dead';
-  const [low, high] = [isUnsettled ? log.completion : log.trimmed, state === 'leased' ? log.scan : nextId];
+  const [low, high] = [isUnsettled ? log.completionCursor : log.trimmed, state === 'leased' ? log.scanCursor : nextId];
   const size = store.segmentSize;
   const isHole = (id: number): boolean => log.holes?.has(Math.floor(id / size)) ?? false;
   const between = async (from: number, to: number): Promise<readonly TaskRow[]> =>

@@ -1,11 +1,11 @@
 /** Finds the topics with the most tasks, the longest waits or the most failures, among all or below a prefix. */
 
-import { SURVEY_ORDERS, type SurveyOrder, type TopicCounts, type TopicFolder } from '../../api/queue.ts';
+import { SURVEY_ORDERS, type SurveyOrder, type TopicCounts, type TopicPrefix } from '../../api/queue.ts';
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
 import type { Topic } from '../state/topic.ts';
-import { Best } from '../util/top-k.ts';
+import { TopK } from '../util/top-k.ts';
 
 /** Topics of one order. */
 export const RANKED = 100;
@@ -17,30 +17,30 @@ export interface Ranking {
   readonly counts: TopicCounts;
   readonly first: Readonly<Record<SurveyOrder, readonly Topic[]>>;
   /** Those with most topics. */
-  readonly folders: readonly TopicFolder[];
+  readonly prefixes: readonly TopicPrefix[];
 }
 
 /** @param only the topics that the caller may see begin with one of these; null: all */
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
-  engine.looks.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
+  engine.scanCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
 async function rankAll(
-  { survey, env, following }: Engine,
+  { topicScan: survey, env, scheduler }: Engine,
   prefix: string,
   only: readonly string[] | null,
 ): Promise<Ranking> {
   // Short looks would otherwise follow each other without a turn of the event loop.
   await survey.pause();
-  const first = SURVEY_ORDERS.map((order) => ({ order, rankOf: RANKS[order], best: new Best<Topic>(RANKED) }));
-  const folders = new Best<TopicFolder>(FOLDERS);
+  const first = SURVEY_ORDERS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
+  const prefixes = new TopK<TopicPrefix>(FOLDERS);
   const sum = emptyFolder('');
   // Topics of one folder come one after the other.
   let folder = emptyFolder('');
   let since = Number.POSITIVE_INFINITY;
   const seen = glance();
-  const areWorkersThere = following.workers.inOrder(env.now());
+  const areWorkersThere = scheduler.workers.inOrder(env.now());
   /** Other topics only wait for their turn. */
-  const isStuck = (topic: Topic): boolean => topic.gate(env).allowed === 0 || !areWorkersThere(topic.name);
+  const isStuck = (topic: Topic): boolean => topic.allowance(env).allowed === 0 || !areWorkersThere(topic.name);
   const visit = (topic: Topic): void => {
     const { name } = topic;
     look(topic, seen);
@@ -48,10 +48,10 @@ async function rankAll(
     addTo(sum, seen);
     for (const { order, rankOf, best } of first) {
       const rank = rankOf(seen, topic);
-      if (rank > 0 && best.wants(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
+      if (rank > 0 && best.accepts(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
     }
     if (folder.prefix === '' || !name.startsWith(folder.prefix)) {
-      if (folder.topics > 0) folders.add(folder, folder.topics);
+      if (folder.topics > 0) prefixes.add(folder, folder.topics);
       folder = emptyFolder(name.slice(0, name.indexOf('/', prefix.length) + 1));
     }
     if (folder.prefix !== '') addTo(folder, seen);
@@ -59,11 +59,11 @@ async function rankAll(
   // A tenant's look does not pass the topics of other tenants.
   for (const begin of only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix)))
     await survey.each(visit, begin);
-  if (folder.topics > 0) folders.add(folder, folder.topics);
+  if (folder.topics > 0) prefixes.add(folder, folder.topics);
   if (prefix === '' && only === null) survey.noteReadySince(since);
   const { topics: count, counts } = sum;
   const ranked = first.map(({ order, best }) => [order, best.take()]);
-  return { count, counts, folders: folders.take(), first: Object.fromEntries(ranked) as Ranking['first'] };
+  return { count, counts, prefixes: prefixes.take(), first: Object.fromEntries(ranked) as Ranking['first'] };
 }
 
 /** The numbers that topics are ranked by. One object serves for all topics, since there may be a million of them. */

@@ -19,7 +19,7 @@ interface Shared {
  * Shares looks at very many topics. Callers with the same question share a result. One look runs at a time for each tenant,
  * so a tenant with many questions delays only its own answers.
  */
-export class Looks {
+export class ScanCache {
   readonly #monotonic: () => number;
   readonly #shared = new LRUCache<string, Shared>({ max: SHARED });
   /** The last look of each tenant that has one under way. */

@@ -10,19 +10,19 @@ import { areWorkersThere, summaryOf } from './topic-info.ts';
 import { readySince } from './topic-scan.ts';
 import { gateOf } from './why.ts';
 
-export async function survey(
+export async function topTopics(
   engine: Engine,
   { prefix = '', sort = 'ready', limit }: SurveyRequest,
   only: readonly string[] | null,
 ): Promise<TopicSurvey> {
   if (!SURVEY_ORDERS.includes(sort)) throw invalid('/sort', sort, `one of ${SURVEY_ORDERS.join(', ')}`, 'oldest');
   const shown = optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
-  const { count, counts, first, folders } = await rankingBelow(engine, prefix, only);
+  const { count, counts, first, prefixes } = await rankingBelow(engine, prefix, only);
   return {
     count,
     counts,
     topics: first[sort].slice(0, shown).map((topic) => describe(engine, topic)),
-    folders,
+    prefixes,
   };
 }
 

@@ -25,7 +25,7 @@ export const topic = async (engine: Engine, name: string): Promise<TopicInfo> =>
 
 export function infoOf({ state }: Engine, topic: Topic): TopicInfo {
   const { name, settings } = topic;
-  const sources = state.folders.sourcesOf(name);
+  const sources = state.prefixes.sourcesOf(name);
   for (const setting of Object.keys(topic.own)) sources[setting] = name;
   return { topic: name, counts: topic.counts(), settings, sources };
 }
@@ -33,25 +33,25 @@ export function infoOf({ state }: Engine, topic: Topic): TopicInfo {
 /** All topics below a prefix. There need not be any. */
 export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
   const { state, store } = engine;
-  const { folders } = state;
-  const keys = folders.in(name).filter((key) => engine.holds('folder', key));
+  const { prefixes } = state;
+  const keys = prefixes.in(name).filter((key) => engine.owns('prefixCount', key));
   // Of a folder that is not in memory, all tasks are settled.
-  const resident = keys.map((key) => folders.find(key));
-  const away = keys.filter((_, nth) => resident[nth] === undefined);
-  const rows = await store.read('folder', away);
+  const resident = keys.map((key) => prefixes.find(key));
+  const away = keys.filter((_, index) => resident[index] === undefined);
+  const rows = await store.read('prefixCount', away);
   return engine.execute(() => {
     const sum = { ready: 0, delayed: 0, leased: 0, dead: 0 };
-    const generation = prefixesOf(name).reduce((sum, one) => sum + folders.generationOf(one), 0);
+    const generation = prefixesOf(name).reduce((sum, one) => sum + prefixes.generationOf(one), 0);
     let done = 0;
-    for (const [nth, key] of keys.entries()) {
+    for (const [index, key] of keys.entries()) {
       // A folder that was evicted during the read still has its last counts.
-      const folder = folders.find(key) ?? resident[nth];
+      const folder = prefixes.find(key) ?? resident[index];
       const row = rows[away.indexOf(key)];
       done += folder?.done ?? (row?.generation === generation ? row.done : 0);
       for (const where of COUNTS) sum[where] += folder?.[where] ?? 0;
     }
-    const sources = folders.sourcesOf(name.slice(0, -1));
-    return { topic: name, counts: sum, done, settings: folders.settingsOf(name), sources };
+    const sources = prefixes.sourcesOf(name.slice(0, -1));
+    return { topic: name, counts: sum, done, settings: prefixes.settingsOf(name), sources };
   });
 }
 
@@ -69,7 +69,7 @@ export async function topics(
 ): Promise<TopicPage> {
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const { after = '', prefix = '' } = request;
-  const found = engine.survey.named(prefix, after, limit + 1);
+  const found = engine.topicScan.named(prefix, after, limit + 1);
   const page = found.slice(0, limit).map(summaryOf);
   return found.length > limit ? { topics: page, after: page.at(-1)!.topic } : { topics: page };
 }
@@ -81,17 +81,17 @@ export const summaryOf = (topic: Topic): TopicSummary => ({
 });
 
 export async function busiest(engine: Engine): Promise<readonly BusyTopic[]> {
-  const found = await engine.survey.first(BUSIEST, (topic) => topic.unsettled);
+  const found = await engine.topicScan.first(BUSIEST, (topic) => topic.unsettled);
   return found.map((topic) => busyOf(engine, topic));
 }
 
-export const areWorkersThere = ({ following, env }: Engine, { name }: Topic): boolean =>
-  following.workers.hasAsked(name, env.now()) || !following.waiters.of(name).next().done;
+export const areWorkersThere = ({ scheduler, env }: Engine, { name }: Topic): boolean =>
+  scheduler.workers.hasAsked(name, env.now()) || !scheduler.waiters.of(name).next().done;
 
-function busyOf({ following, env }: Engine, topic: Topic): BusyTopic {
-  const waiting = [...following.waiters.of(topic.name)].map(({ request }) => request.worker);
+function busyOf({ scheduler, env }: Engine, topic: Topic): BusyTopic {
+  const waiting = [...scheduler.waiters.of(topic.name)].map(({ request }) => request.worker);
   const workers = new Set([
-    ...following.workers.recent(topic.name, env.now()),
+    ...scheduler.workers.recent(topic.name, env.now()),
     ...waiting.filter((one) => one !== null),
   ]);
   const subscribers = workers.size + waiting.filter((one) => one === null).length;
@@ -110,24 +110,24 @@ export const cursors = (engine: Engine, name: string): Promise<TopicCursors> =>
 const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
 
 function cursorsOf(engine: Engine, log: Log): PriorityCursors {
-  const { nextId, scan, completion, trimmed, ready, leased } = log;
-  const oldest = taskAt(engine, log, log.scan);
+  const { nextId, scanCursor, completionCursor, trimmed, ready, leased } = log;
+  const oldest = taskAt(engine, log, log.scanCursor);
   const now = engine.env.now();
-  const isHeld = completion < scan && log.open !== null;
-  const holder = isHeld ? taskAt(engine, log, completion) : null;
+  const isHeld = completionCursor < scanCursor && log.open !== null;
+  const holder = isHeld ? taskAt(engine, log, completionCursor) : null;
   return {
     priority: log.tier === DEAD_TIER ? 'dead' : log.tier,
     nextId,
-    scanCursor: scan,
-    completionCursor: completion,
+    scanCursor,
+    completionCursor,
     trimmed,
-    lag: scan - completion,
+    lag: scanCursor - completionCursor,
     ready,
     inFlight: leased,
     oldestReadyMs:
       ready === 0 || log.tier === DEAD_TIER || oldest === null ? null : Math.max(0, now - oldest.changedAt),
-    segments: engine.following.trimming.segmentsOf(log),
-    heldBy: holder === null ? null : { entry: completion, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
+    segments: engine.scheduler.retention.segmentsOf(log),
+    heldBy: holder === null ? null : { entry: completionCursor, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
     open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
   };
 }

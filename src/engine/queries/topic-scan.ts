@@ -2,10 +2,10 @@
 
 import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
-import type { Following } from '../scheduling/scheduler.ts';
+import type { Scheduler } from '../scheduling/scheduler.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
-import { Best } from '../util/top-k.ts';
+import { TopK } from '../util/top-k.ts';
 
 /** The topics of one slice: from 0.02 to 2 ms of work. A call may have to wait for a few slices. */
 const SLICE = { min: 50, max: 5_000 };
@@ -18,24 +18,24 @@ interface Turns extends Pick<Environment, 'monotonic'> {
   soon(call: () => void): void;
 }
 
-export class Survey {
+export class TopicScan {
   readonly #state: State;
-  readonly #following: Following;
+  readonly #following: Scheduler;
   readonly #env: Turns;
   /** Since when the ready task has waited that waits longest, as of the last look; null: none is ready. */
   #readySince: number | null = null;
   /** The pause that ends last. */
   #lastPause: Promise<unknown> = Promise.resolve();
 
-  constructor(state: State, following: Following, env: Turns) {
+  constructor(state: State, scheduler: Scheduler, env: Turns) {
     this.#state = state;
-    this.#following = following;
+    this.#following = scheduler;
     this.#env = env;
   }
 
   /** The topics that rank highest. */
   async first(limit: number, rankOf: (topic: Topic) => number): Promise<readonly Topic[]> {
-    const best = new Best<Topic>(limit);
+    const best = new TopK<Topic>(limit);
     let since = Number.POSITIVE_INFINITY;
     await this.each((topic) => {
       since = Math.min(since, readySince(topic));
@@ -48,7 +48,7 @@ export class Survey {
   /** The settings of a prefix have changed: its topics may have tasks to give now, or none any more. */
   offer(prefix: string): Promise<void> {
     const look = (topic: Topic): void => {
-      this.#following.trimming.arm(topic);
+      this.#following.retention.arm(topic);
       this.#following.offer(topic);
     };
     return this.each(look, prefix.slice(0, -1));

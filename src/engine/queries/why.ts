@@ -43,7 +43,7 @@ export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readon
   const { env } = engine;
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
-    ...ofLimit(topic, engine.state.folders.sourcesOf(topic.name), limit),
+    ...ofLimit(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
     // A conversion between the clocks can be wrong by a millisecond.
     until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
     leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
@@ -82,9 +82,9 @@ function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefin
   return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 
-const leasesOf = ({ state, following }: Engine, topic: Topic): Obstacle['leases'] =>
+const leasesOf = ({ state, scheduler }: Engine, topic: Topic): Obstacle['leases'] =>
   state
-    .all('task', [...first(following.leases.of(topic), LEASES_SHOWN)])
+    .all('task', [...first(scheduler.leases.of(topic), LEASES_SHOWN)])
     .map((row) => ({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! }));
 
 function nothingReady(topic: Topic): Obstacle {
@@ -107,8 +107,8 @@ function behind(topic: Topic, task: AnyTask): readonly Obstacle[] {
   let count = 0;
   const { ordered } = topic.settings;
   for (const log of topic.logs) {
-    const { tier, ready, scan } = log;
-    if (tier === task.tier) count += Math.min(ready, Math.max(0, task.id - scan));
+    const { tier, ready, scanCursor } = log;
+    if (tier === task.tier) count += Math.min(ready, Math.max(0, task.id - scanCursor));
     else if (tier < TIERS && (ordered ? byOrder(log, task) < 0 : tier > task.tier)) count += ready;
   }
   if (count === 0) return [];

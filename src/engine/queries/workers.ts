@@ -9,7 +9,7 @@ import type { Lease } from '../scheduling/lease-index.ts';
 import { changed } from '../state/state.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { STEP } from '../state/transitions.ts';
-import { Best } from '../util/top-k.ts';
+import { TopK } from '../util/top-k.ts';
 
 const WORKERS = 1_000;
 const LEASES = 100;
@@ -22,15 +22,15 @@ interface Counted {
 }
 
 /** Visits all leases, and lets other calls have their turn in between. */
-async function eachLease({ following, survey }: Engine, visit: (lease: Lease) => void): Promise<void> {
+async function eachLease({ scheduler, topicScan: survey }: Engine, visit: (lease: Lease) => void): Promise<void> {
   let count = 0;
-  for (const lease of following.leases.all()) {
+  for (const lease of scheduler.leases.all()) {
     visit(lease);
     if (++count % LEASES_PER_STEP === 0) await survey.pause();
   }
 }
 
-/** The rows of leases, unless another server holds their topics by now. @throws Missing */
+/** The rows of leases, unless another server holds their topics by now. @throws CacheMiss */
 const rowsOf = ({ state }: Engine, leases: readonly Lease[]): readonly TaskRow[] =>
   state
     .all(
@@ -45,15 +45,15 @@ function infoOf(row: TaskRow): LeaseInfo {
 }
 
 export const workers = (engine: Engine): Promise<WorkerSurvey> =>
-  engine.looks.share('workers', async () => {
-    const { following } = engine;
+  engine.scanCache.share('workers', async () => {
+    const { scheduler } = engine;
     const found = new Map<string | null, Counted>();
     const of = (name: string | null): Counted => {
       const worker = found.get(name) ?? { leases: 0, waiting: 0, topics: new Set() };
       found.set(name, worker);
       return worker;
     };
-    const best = new Best<Lease>(LEASES);
+    const best = new TopK<Lease>(LEASES);
     await eachLease(engine, (lease) => {
       const worker = of(lease.worker);
       worker.leases++;
@@ -61,7 +61,7 @@ export const workers = (engine: Engine): Promise<WorkerSurvey> =>
       best.add(lease, -lease.leasedAt!);
     });
     const oldest = best.take();
-    for (const { request } of following.waiters) of(request.worker).waiting++;
+    for (const { request } of scheduler.waiters) of(request.worker).waiting++;
     return {
       workers: [...found]
         .map(([name, { leases, waiting, topics }]): WorkerInfo => ({ name, leases, waiting, topics: topics.size }))
@@ -82,9 +82,9 @@ export async function endLeases(engine: Engine, worker: string, only: readonly s
 
 /** Lets the leases of API keys run out now. */
 export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>): Promise<void> {
-  const { keyLeases, leases } = engine.following;
-  for (const key of keyLeases.keys().filter((id) => ids.has(id))) {
-    const topics = keyLeases.topicsOf(key).flatMap((name) => engine.state.topics.get(name) ?? []);
+  const { leasesByKey, leases } = engine.scheduler;
+  for (const key of leasesByKey.keys().filter((id) => ids.has(id))) {
+    const topics = leasesByKey.topicsOf(key).flatMap((name) => engine.state.topics.get(name) ?? []);
     const leased = topics.flatMap((topic) => [...leases.of(topic)]);
     await runOut(engine, leased, (row) => keyOfLease(row.leaseId!) === key);
   }

@@ -3,7 +3,7 @@ import { type Environment, whenOver } from '../../api/environment.ts';
 import { deferred } from '../util/deferred.ts';
 import { note, unnote } from '../util/set-index.ts';
 
-export class Signals {
+export class EventWaits {
   readonly #env: Pick<Environment, 'timer' | 'monotonic'>;
   readonly #waiting = new Map<string, Set<() => void>>();
   #isStopped = false;

@@ -7,7 +7,7 @@ import type { Log, Topic } from '../state/topic.ts';
 
 export type Lease = Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker' | 'leasedAt'>;
 
-export class Leases {
+export class LeaseIndex {
   readonly #byLog = new Map<Log, Map<number, Lease>>();
 
   /** A task has changed. Null: the row does not exist. */

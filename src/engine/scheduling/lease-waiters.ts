@@ -27,7 +27,7 @@ interface WaiterEvents {
   offerAgain(topic: Topic): void;
 }
 
-export class Waiters {
+export class LeaseWaiters {
   isStopped = false;
   readonly #all = new Set<Waiter>();
   readonly #byName = new Map<string, Set<Waiter>>();

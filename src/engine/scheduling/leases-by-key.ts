@@ -7,7 +7,7 @@ interface Counts {
   readonly byTopic: Map<string, number>;
 }
 
-export class KeyLeases {
+export class LeasesByKey {
   readonly #byKey = new Map<string, Counts>();
 
   /** The ids of the keys that hold leases. */

@@ -18,7 +18,7 @@ export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>;
 /** A topic that has begun its turns gets a negative rank, so it comes first. V8 stores numbers of this size unboxed. */
 const NEGATIVE_RANKS = 2 ** 30;
 
-export class Ring {
+export class ReadyTopics {
   readonly #trees = Array.from({ length: TIERS }, () => new RankTree<Topic>());
   readonly #topics: ReadonlyMap<string, Topic>;
   #added = 0;

@@ -9,7 +9,7 @@
  */
 import type { TrimmedRange } from '../../storage/store.ts';
 import { type Log, type Mark, NO_MARKS, type Topic } from '../state/topic.ts';
-import type { AlarmClock } from './timer-queue.ts';
+import type { TimerQueue } from './timer-queue.ts';
 
 /** Tasks that were settled within so long are deleted together. */
 const windowOf = ({ topic }: Log): number => topic.settings.retentionMs / 16;
@@ -20,30 +20,30 @@ const NO_SEGMENTS: readonly number[] = [];
 const textOf = (marks: readonly Mark[]): string | null =>
   marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, to }) => [at, to]).slice(0, -1));
 
-export class Trimming {
+export class Retention {
   readonly #segmentSize: number;
-  readonly #alarms: AlarmClock<string>;
+  readonly #alarms: TimerQueue<string>;
   readonly #rowsAtOnce: number;
   /** Of logs in which a segment is partly deleted: up to which id. */
   readonly #partly = new Map<Log, number>();
 
   /** @param rowsAtOnce so many rows are deleted together at the most */
-  constructor(segmentSize: number, rowsAtOnce: number, alarms: AlarmClock<string>) {
+  constructor(segmentSize: number, rowsAtOnce: number, timers: TimerQueue<string>) {
     this.#segmentSize = segmentSize;
     this.#rowsAtOnce = rowsAtOnce;
-    this.#alarms = alarms;
+    this.#alarms = timers;
   }
 
   /** A task of the log may have been settled. The row of the log must be part of the next commit. */
   mark(log: Log, now: number): void {
     const last = log.marks.at(-1);
     if (last !== undefined && last.closed === null) {
-      last.to = log.completion;
+      last.to = log.completionCursor;
       if (now <= last.at + windowOf(log)) return;
       // The alarm that closes the window is late.
       last.at = Math.ceil(now - windowOf(log));
-    } else if (log.completion > log.trimmed || this.#hasSegmentsBetween(log)) {
-      log.marks = log.marks.concat({ at: now, to: log.completion, closed: null });
+    } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetween(log)) {
+      log.marks = log.marks.concat({ at: now, to: log.completionCursor, closed: null });
       this.arm(log.topic);
     } else return;
     log.trimMarks = textOf(log.marks);
@@ -51,13 +51,15 @@ export class Trimming {
 
   /** Takes the marks from the row of the log: after a load, or after the store has refused a commit. */
   restore(log: Log, now: number): void {
-    const stored = JSON.parse(log.trimMarks ?? (log.completion > log.trimmed ? `[${now}]` : '[]')) as readonly number[];
-    const marks = Array.from({ length: Math.ceil(stored.length / 2) }, (_, nth): Mark => {
-      const to = stored[2 * nth + 1];
+    const stored = JSON.parse(
+      log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : '[]'),
+    ) as readonly number[];
+    const marks = Array.from({ length: Math.ceil(stored.length / 2) }, (_, index): Mark => {
+      const to = stored[2 * index + 1];
       // A stored time lies in the future if the clock was ahead then.
       return {
-        at: Math.min(stored[2 * nth]!, now),
-        to: to ?? log.completion,
+        at: Math.min(stored[2 * index]!, now),
+        to: to ?? log.completionCursor,
         closed: to === undefined ? null : NO_SEGMENTS,
       };
     });
@@ -134,12 +136,12 @@ export class Trimming {
     if (last?.closed !== null || last.at + windowOf(log) > now) return;
     const size = this.#segmentSize;
     last.closed = this.#hasSegmentsBetween(log)
-      ? closableSegments(log.completion, log.scan, log.open ?? [], size)
+      ? closableSegments(log.completionCursor, log.scanCursor, log.open ?? [], size)
       : NO_SEGMENTS;
   }
 
-  #hasSegmentsBetween({ completion, scan }: Log): boolean {
-    return segmentOf(scan, this.#segmentSize) > segmentOf(completion, this.#segmentSize) + 1;
+  #hasSegmentsBetween({ completionCursor, scanCursor }: Log): boolean {
+    return segmentOf(scanCursor, this.#segmentSize) > segmentOf(completionCursor, this.#segmentSize) + 1;
   }
 }
 
@@ -148,11 +150,18 @@ const segmentStart = (segment: number, size: number): number => segment * size;
 const segmentEnd = (segment: number, size: number): number => (segment + 1) * size;
 
 /** Segments between the cursors in which every task is settled. */
-function closableSegments(completion: number, scan: number, open: Iterable<number>, size: number): readonly number[] {
-  const first = segmentOf(completion, size) + 1;
-  const behind = segmentOf(scan, size);
+function closableSegments(
+  completionCursor: number,
+  scanCursor: number,
+  open: Iterable<number>,
+  size: number,
+): readonly number[] {
+  const first = segmentOf(completionCursor, size) + 1;
+  const behind = segmentOf(scanCursor, size);
   if (first >= behind) return [];
   const occupied = new Set<number>();
   for (const id of open) occupied.add(segmentOf(id, size));
-  return Array.from({ length: behind - first }, (_, nth) => first + nth).filter((segment) => !occupied.has(segment));
+  return Array.from({ length: behind - first }, (_, index) => first + index).filter(
+    (segment) => !occupied.has(segment),
+  );
 }

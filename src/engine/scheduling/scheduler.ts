@@ -12,36 +12,36 @@ import type { Store } from '../../storage/store.ts';
 import type { DelayedRow, KeyOf, Rows, TaskRow } from '../../storage/tables.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
-import type { HeldTable } from '../state/cached-row.ts';
+import type { CachedTable } from '../state/cached-row.ts';
 import { OpenTasks } from '../state/open-tasks.ts';
-import type { Folder } from '../state/prefixes.ts';
-import { type Follower, type State, taskIn } from '../state/state.ts';
+import type { Prefix } from '../state/prefixes.ts';
+import { type State, type StateObserver, taskIn } from '../state/state.ts';
 import { isOpen, isSettled, isUntouched, type Log, type Topic, taskBytes } from '../state/topic.ts';
 import { STEP } from '../state/transitions.ts';
-import { Leases } from './lease-index.ts';
-import { Waiters } from './lease-waiters.ts';
-import { KeyLeases } from './leases-by-key.ts';
-import { Ring } from './ready-topics.ts';
-import { Trimming } from './retention.ts';
-import { AlarmClock } from './timer-queue.ts';
+import { LeaseIndex } from './lease-index.ts';
+import { LeaseWaiters } from './lease-waiters.ts';
+import { LeasesByKey } from './leases-by-key.ts';
+import { ReadyTopics } from './ready-topics.ts';
+import { Retention } from './retention.ts';
+import { TimerQueue } from './timer-queue.ts';
 
 /** A lease really ends so much later, for workers whose ack is a little late. */
 export const GRACE_MS = 100;
 
 /** Something that falls due without a call. Each clock has at most one alarm for a topic, and none for a task. */
-export interface Alarms {
+export interface Timers {
   /** An open task of a topic needs attention: its lease runs out, its retry is due, or it expires. */
-  readonly tasks: AlarmClock<string>;
+  readonly tasks: TimerQueue<string>;
   /** Delayed tasks of a topic are due. */
-  readonly delayed: AlarmClock<string>;
+  readonly delayed: TimerQueue<string>;
   /** Some task of the topic that was never handed out expires, and it is not known which. */
-  readonly waiting: AlarmClock<string>;
+  readonly waiting: TimerQueue<string>;
   /** Settled tasks of a topic can be deleted. */
-  readonly trims: AlarmClock<string>;
+  readonly trims: TimerQueue<string>;
   /** A topic's limits let tasks through again. */
-  readonly gates: AlarmClock<string>;
+  readonly gates: TimerQueue<string>;
   /** A topic's `blockedUntil` is over. Unlike the other limits, that is a time of day. */
-  readonly blocks: AlarmClock<string>;
+  readonly blocks: TimerQueue<string>;
 }
 
 /** Delayed tasks of a topic are being moved to its logs. */
@@ -73,14 +73,14 @@ export interface Listeners {
   changed(topic: Topic): void;
 }
 
-export class Following implements Follower {
-  readonly ring: Ring;
-  readonly waiters: Waiters;
-  readonly alarms: Alarms;
-  readonly trimming: Trimming;
+export class Scheduler implements StateObserver {
+  readonly readyTopics: ReadyTopics;
+  readonly waiters: LeaseWaiters;
+  readonly timers: Timers;
+  readonly retention: Retention;
   readonly workers = new Workers();
-  readonly keyLeases = new KeyLeases();
-  readonly leases = new Leases();
+  readonly leasesByKey = new LeasesByKey();
+  readonly leases = new LeaseIndex();
   /** By topic. */
   readonly runs = new Map<string, DelayedRun>();
   /** How often a lease has taken tasks from a log. */
@@ -105,35 +105,35 @@ export class Following implements Follower {
     this.#counted = counted;
     this.#env = env;
     this.#on = on;
-    this.ring = new Ring(topics);
+    this.readyTopics = new ReadyTopics(topics);
     const offerAgain = (topic: Topic): void => {
       if (topic.ringTiers !== 0) this.offer(topic);
     };
-    this.waiters = new Waiters({ woken: on.woken, offerAgain });
+    this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain });
     const offerAll = (names: readonly string[]): void => {
       for (const topic of names.flatMap((name) => topics.get(name) ?? [])) this.offer(topic);
     };
-    this.alarms = {
-      tasks: new AlarmClock(env, on.tasksDue),
-      delayed: new AlarmClock(env, on.delayedDue),
-      waiting: new AlarmClock(env, on.waitingDue),
-      trims: new AlarmClock(env, on.trimsDue),
-      gates: new AlarmClock({ now: env.monotonic, timer: env.timer }, offerAll),
-      blocks: new AlarmClock(env, offerAll),
+    this.timers = {
+      tasks: new TimerQueue(env, on.tasksDue),
+      delayed: new TimerQueue(env, on.delayedDue),
+      waiting: new TimerQueue(env, on.waitingDue),
+      trims: new TimerQueue(env, on.trimsDue),
+      gates: new TimerQueue({ now: env.monotonic, timer: env.timer }, offerAll),
+      blocks: new TimerQueue(env, offerAll),
     };
-    this.trimming = new Trimming(store.segmentSize, store.trimRows, this.alarms.trims);
+    this.retention = new Retention(store.segmentSize, store.trimRows, this.timers.trims);
   }
 
-  follow(
+  onRowChanged(
     state: State,
-    table: HeldTable,
-    before: Rows[HeldTable] | null,
-    after: Rows[HeldTable] | null,
-    isTakenBack: boolean,
+    table: CachedTable,
+    before: Rows[CachedTable] | null,
+    after: Rows[CachedTable] | null,
+    isRollback: boolean,
   ): void {
     if (table === 'task') {
-      this.#task(state, before as TaskRow | null, after as TaskRow | null, isTakenBack);
-      if (isTakenBack) tally(this.#counted, after as TaskRow | null, before as TaskRow | null, -1);
+      this.#task(state, before as TaskRow | null, after as TaskRow | null, isRollback);
+      if (isRollback) tally(this.#counted, after as TaskRow | null, before as TaskRow | null, -1);
       else tally(this.#counted, before as TaskRow | null, after as TaskRow | null, 1);
     } else if (table === 'delayed') this.#delayed(state, before as DelayedRow | null, after as DelayedRow | null);
     else if (table === 'topic') {
@@ -141,11 +141,11 @@ export class Following implements Follower {
       const topic = state.topic((row ?? (before as Rows['topic'])).topic);
       topic.row = row;
       // A shorter retention counts from now on.
-      this.trimming.arm(topic);
+      this.retention.arm(topic);
       this.#touch(topic);
     } else if (table === 'prefix') {
       const row = after as Rows['prefix'] | null;
-      state.folders.configure((row ?? (before as Rows['prefix'])).prefix, row);
+      state.prefixes.configure((row ?? (before as Rows['prefix'])).prefix, row);
     }
   }
 
@@ -154,12 +154,12 @@ export class Following implements Follower {
   }
 
   /** A decision is over: only now it is clear what the topics that it touched have to give. */
-  decided(state: State): void {
+  onDecided(state: State): void {
     this.#markMoved();
     for (const topic of this.#touched) {
-      this.arm(topic);
+      this.setTimers(topic);
       this.offer(topic);
-      state.weighTopic(topic);
+      state.updateTopicSize(topic);
     }
     this.#touched = [];
     if (this.#failures.length === 0) return;
@@ -169,21 +169,21 @@ export class Following implements Follower {
   #markMoved(): void {
     if (this.#moved.length === 0) return;
     const now = this.#env.now();
-    for (const log of this.#moved) this.trimming.mark(log, now);
+    for (const log of this.#moved) this.retention.mark(log, now);
     this.#moved = [];
   }
 
-  restored(log: Log): void {
+  onRestored(log: Log): void {
     // All logs that have moved are restored, and their rows have their marks.
     this.#moved = [];
-    this.trimming.restore(log, this.#env.now());
+    this.retention.restore(log, this.#env.now());
     if (log.tier === DELAYED_TIER) this.#armDelayed(log);
     // It is not at rest any more.
     this.#touch(log.topic);
   }
 
   /** Nothing has changed, so no call is woken and no alarm rings. Otherwise work that lacks rows would start itself again. */
-  givenUp(): void {
+  onAbort(): void {
     // The cursors may still have passed settled tasks.
     this.#markMoved();
     this.#touched = [];
@@ -194,50 +194,50 @@ export class Following implements Follower {
   offer(topic: Topic): void {
     this.#on.changed(topic);
     if (!topic.hasReady(null)) {
-      this.ring.delete(topic);
+      this.readyTopics.delete(topic);
       return;
     }
-    const { allowed, nextAt } = topic.gate(this.#env);
+    const { allowed, nextAt } = topic.allowance(this.#env);
     if (allowed >= 1) {
-      this.ring.add(topic);
+      this.readyTopics.add(topic);
       if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.counts().ready));
       return;
     }
-    this.ring.delete(topic);
-    if (nextAt !== null) this.alarms.gates.set(topic.name, nextAt);
+    this.readyTopics.delete(topic);
+    if (nextAt !== null) this.timers.gates.set(topic.name, nextAt);
     const { blockedUntil } = topic.settings;
-    if (blockedUntil !== null && blockedUntil > this.#env.now()) this.alarms.blocks.set(topic.name, blockedUntil);
+    if (blockedUntil !== null && blockedUntil > this.#env.now()) this.timers.blocks.set(topic.name, blockedUntil);
   }
 
   /** Sets the alarms for the open and the waiting tasks of a topic, or clears them if there are none. */
-  arm({ name, logs }: Topic): void {
+  setTimers({ name, logs }: Topic): void {
     let openAt = Number.POSITIVE_INFINITY;
     let waitingAt = Number.POSITIVE_INFINITY;
-    for (const { open, wakeAt, expiries, scan, nextId } of logs) {
+    for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
       // Each run looks at all blocks of a long log, so its tasks expire in ticks.
-      if (wakeAt !== null && scan < nextId)
+      if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }
-    if (openAt === Number.POSITIVE_INFINITY) this.alarms.tasks.clear(name);
-    else this.alarms.tasks.set(name, openAt);
-    if (waitingAt === Number.POSITIVE_INFINITY) this.alarms.waiting.clear(name);
-    else this.alarms.waiting.set(name, waitingAt);
+    if (openAt === Number.POSITIVE_INFINITY) this.timers.tasks.clear(name);
+    else this.timers.tasks.set(name, openAt);
+    if (waitingAt === Number.POSITIVE_INFINITY) this.timers.waiting.clear(name);
+    else this.timers.waiting.set(name, waitingAt);
   }
 
   #armDelayed({ topic, wakeAt, delayed }: Log): void {
-    if (wakeAt !== null && delayed > 0) this.alarms.delayed.set(topic.name, nextTick(wakeAt));
+    if (wakeAt !== null && delayed > 0) this.timers.delayed.set(topic.name, nextTick(wakeAt));
   }
 
   /** Moves the cursors of a log past settled tasks that were just loaded. @returns how many tasks the scan cursor has passed */
   passSettled(state: State, log: Log): number {
-    const { scan } = log;
-    const row = scan < log.nextId ? taskIn(log, scan) : undefined;
+    const { scanCursor } = log;
+    const row = scanCursor < log.nextId ? taskIn(log, scanCursor) : undefined;
     if (row === undefined || (row !== null && isUntouched(row))) return 0;
     state.touch(log);
     passOver(log);
     this.#moved.push(log);
-    return log.scan - scan;
+    return log.scanCursor - scanCursor;
   }
 
   /** A topic was loaded, with its tasks that were handed out and are not settled. */
@@ -245,45 +245,45 @@ export class Following implements Follower {
     for (const row of open) {
       const log = topic.log(row.tier);
       trackOpen(log, null, row);
-      this.keyLeases.count(row, 1);
+      this.leasesByKey.count(row, 1);
       this.leases.follow(log, null, row);
     }
     const counts = topic.counts();
     for (const where of ['ready', 'delayed', 'leased', 'dead'] as const) sum(topic, where, counts[where]);
     for (const log of topic.logs) {
-      if (log.trimMarks !== null || log.completion > log.trimmed) this.trimming.restore(log, this.#env.now());
+      if (log.trimMarks !== null || log.completionCursor > log.trimmed) this.retention.restore(log, this.#env.now());
       if (log.tier === DELAYED_TIER) this.#armDelayed(log);
     }
-    this.arm(topic);
+    this.setTimers(topic);
     this.offer(topic);
   }
 
-  evicted({ name }: Topic): void {
-    for (const alarms of Object.values(this.alarms)) alarms.clear(name);
+  onEvicted({ name }: Topic): void {
+    for (const timers of Object.values(this.timers)) timers.clear(name);
     this.runs.delete(name);
   }
 
   /** Another server decides about the topic from now on. */
   end(topic: Topic): void {
     this.leases.end(topic);
-    this.ring.delete(topic);
+    this.readyTopics.delete(topic);
     const counts = topic.counts();
-    if (counts.leased > 0) this.keyLeases.forget(topic.name);
+    if (counts.leased > 0) this.leasesByKey.forget(topic.name);
     for (const where of ['ready', 'delayed', 'leased', 'dead'] as const) sum(topic, where, -counts[where]);
   }
 
   stop(): void {
     this.waiters.stop();
-    for (const alarms of Object.values(this.alarms)) alarms.stop();
+    for (const timers of Object.values(this.timers)) timers.stop();
   }
 
-  #task(state: State, before: TaskRow | null, after: TaskRow | null, isTakenBack: boolean): void {
+  #task(state: State, before: TaskRow | null, after: TaskRow | null, isRollback: boolean): void {
     const row = (after ?? before)!;
     const topic = state.topic(row.topic);
     const log = topic.log(row.tier);
     state.touch(log);
-    if (before !== null) this.keyLeases.count(before, -1);
-    if (after !== null) this.keyLeases.count(after, 1);
+    if (before !== null) this.leasesByKey.count(before, -1);
+    if (after !== null) this.leasesByKey.count(after, 1);
     if (before !== null) count(state, log, before, -1);
     if (after !== null) {
       count(state, log, after, 1);
@@ -294,7 +294,7 @@ export class Following implements Follower {
     // The tasks behind this one have arrived later.
     else if (before !== null && isUntouched(before)) log.readySince = Math.max(log.readySince, before.changedAt);
     // A change that is taken back has older times. Limits would count from those after a restart (Q9).
-    if (!isTakenBack && before?.status !== after?.status) {
+    if (!isRollback && before?.status !== after?.status) {
       if (after?.status === 'leased') log.leasedAt = after.leasedAt;
       else if (before?.status === 'leased') log.settledAt = row.changedAt;
     }
@@ -305,7 +305,7 @@ export class Following implements Follower {
     this.#touch(topic);
     const isOver = after !== null && after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER);
     if (isOver) this.#on.settled(row.uid);
-    if (!isTakenBack && before?.status === 'leased' && after !== null && hasFailed(before, after))
+    if (!isRollback && before?.status === 'leased' && after !== null && hasFailed(before, after))
       this.#failures.push({ task: before, isLost: after.leaseId === null });
   }
 
@@ -320,7 +320,7 @@ export class Following implements Follower {
     log.bytes += (after === null ? 0 : taskBytes(after)) - (before === null ? 0 : taskBytes(before));
     if (after !== null) {
       log.wakeAt = Math.min(log.wakeAt ?? Number.POSITIVE_INFINITY, after.dueAt);
-      this.alarms.delayed.set(topic.name, nextTick(after.dueAt));
+      this.timers.delayed.set(topic.name, nextTick(after.dueAt));
       const run = this.runs.get(topic.name);
       if (run !== undefined) run.nextAt = Math.min(run.nextAt, after.dueAt);
     }
@@ -358,7 +358,7 @@ function noteExpiry(log: Log, row: TaskRow): void {
 
 function count(state: State, log: Log, row: TaskRow, by: 1 | -1): void {
   if (row.status === 'done') {
-    for (let { folder } = log.topic; folder.around !== null; folder = folder.around) {
+    for (let { prefix: folder } = log.topic; folder.parent !== null; folder = folder.parent) {
       folder.countDone(by);
       state.touch(folder);
     }
@@ -372,14 +372,14 @@ function count(state: State, log: Log, row: TaskRow, by: 1 | -1): void {
 
 /** Adds to the sums of all folders around a topic. */
 function sum(topic: Topic, where: 'ready' | 'delayed' | 'leased' | 'dead', by: number): void {
-  for (let folder: Folder | null = topic.folder; folder !== null; folder = folder.around) {
+  for (let folder: Prefix | null = topic.prefix; folder !== null; folder = folder.parent) {
     if (where === 'dead') folder.dead += by;
     else add(folder, where, by);
   }
 }
 
 /** With `counts[where]`, V8 would look up the name at each call. */
-function add(counts: Log | Folder, where: 'ready' | 'delayed' | 'leased', by: number): void {
+function add(counts: Log | Prefix, where: 'ready' | 'delayed' | 'leased', by: number): void {
   if (where === 'ready') counts.ready += by;
   else if (where === 'leased') counts.leased += by;
   else counts.delayed += by;
@@ -419,21 +419,21 @@ function moveCursors(log: Log, before: TaskRow | null, after: TaskRow | null): v
   if (before === null) log.nextId = id + 1;
   else if (after === null) log.nextId = Math.min(log.nextId, id);
   // A task that is as it was before it was handed out: the change was taken back.
-  if (after === null || isUntouched(after)) log.scan = Math.min(log.scan, id);
-  if (after === null || !isSettled(after)) log.completion = Math.min(log.completion, id);
+  if (after === null || isUntouched(after)) log.scanCursor = Math.min(log.scanCursor, id);
+  if (after === null || !isSettled(after)) log.completionCursor = Math.min(log.completionCursor, id);
   passOver(log);
 }
 
 /** Moves the cursors behind tasks that were handed out, or are settled, as far as memory knows. */
 function passOver(log: Log): void {
-  if (log.ready === 0) log.scan = log.nextId;
-  while (log.scan < log.nextId) {
-    const row = taskIn(log, log.scan);
+  if (log.ready === 0) log.scanCursor = log.nextId;
+  while (log.scanCursor < log.nextId) {
+    const row = taskIn(log, log.scanCursor);
     if (row === undefined || (row !== null && isUntouched(row))) break;
-    log.scan++;
+    log.scanCursor++;
   }
-  while (log.completion < log.scan && !log.open?.has(log.completion)) log.completion++;
-  if (log.scan < log.nextId) return;
+  while (log.completionCursor < log.scanCursor && !log.open?.has(log.completionCursor)) log.completionCursor++;
+  if (log.scanCursor < log.nextId) return;
   log.wakeAt = null;
   log.expiries = null;
 }

@@ -14,7 +14,7 @@ const CANCELLED_ALARMS = 1_000;
 const byTime = <K>(a: Alarm<K>, b: Alarm<K>): number => a.at - b.at;
 
 /** One timer for many alarms. Each key has at most one alarm, at the earliest time that was set for it. */
-export class AlarmClock<K> {
+export class TimerQueue<K> {
   readonly #env: Pick<Environment, 'now' | 'timer'>;
   readonly #ring: (keys: readonly K[]) => void;
   readonly #alarms = new Map<K, Alarm<K>>();

@@ -11,7 +11,7 @@ import { lapse } from '../commands/settle.ts';
 import type { Engine } from '../engine.ts';
 import { blockOf, type DelayedRun, dueTime, nextTick } from '../scheduling/scheduler.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { changed, forAll, Missing, taskIn } from '../state/state.ts';
+import { CacheMiss, changed, forAll, taskIn } from '../state/state.ts';
 import { isUntouched, type Log } from '../state/topic.ts';
 import { end, expire, move, STEP, tierIn } from '../state/transitions.ts';
 import { Deadlines } from '../util/deadlines.ts';
@@ -21,7 +21,7 @@ const REPORTED_MS = 500;
 
 /** Sees to the open tasks of a topic whose time has come. It keeps their order, which an ordered topic needs. */
 export async function tasksDue(engine: Engine, name: string): Promise<void> {
-  const { state, env, following } = engine;
+  const { state, env, scheduler } = engine;
   const topic = state.topics.get(name);
   if (topic === undefined) return;
   const now = env.now();
@@ -38,14 +38,14 @@ export async function tasksDue(engine: Engine, name: string): Promise<void> {
       });
     }
   }
-  if (state.topics.get(name) === topic) following.arm(topic);
+  if (state.topics.get(name) === topic) scheduler.setTimers(topic);
 }
 
 function taskDue(engine: Engine, log: Log, row: TaskRow, now: number): void {
   const { state, env } = engine;
   let at = dueTime(row);
   if (at === null) return;
-  if (row.status === 'leased') at = Math.max(at, engine.leasesLastUntil);
+  if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
   if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);
   if (at > now) {
     log.open?.set(row.id, at);
@@ -65,7 +65,7 @@ function taskDue(engine: Engine, log: Log, row: TaskRow, now: number): void {
  * @returns whether more tasks are due
  */
 export async function delayedDue(engine: Engine, topic: string): Promise<boolean> {
-  const { runs } = engine.following;
+  const { runs } = engine.scheduler;
   if (!engine.state.topics.has(topic)) return false;
   const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
   runs.set(topic, run);
@@ -81,9 +81,9 @@ export async function delayedDue(engine: Engine, topic: string): Promise<boolean
 
 /** @returns where the next page begins. Null: no more tasks are due */
 async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<KeyOf<'delayed'> | null> {
-  const { state, store, env, following } = engine;
+  const { state, store, env, scheduler } = engine;
   const { cursor } = run;
-  engine.send();
+  engine.flush();
   // No task is due before `wakeAt`. The cursor also skips deleted tasks of the same millisecond, unless a task arrived there.
   const first = { topic, dueAt: state.topics.get(topic)?.find(DELAYED_TIER)?.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
@@ -104,7 +104,7 @@ async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<
     if (wakeAt !== log.wakeAt) state.touch(log);
     log.wakeAt = wakeAt;
     if (next <= now) return unread ?? { topic, dueAt: next, uid: '' };
-    following.alarms.delayed.set(topic, nextTick(next));
+    scheduler.timers.delayed.set(topic, nextTick(next));
     return null;
   });
 }
@@ -114,16 +114,16 @@ async function bringUp(engine: Engine, topic: string, run: DelayedRun): Promise<
  * first run reads all blocks of waiting tasks, and notes the earliest expiry of each. Later runs read only blocks that are due.
  */
 export async function waitingDue(engine: Engine, name: string): Promise<void> {
-  const { state, env, following } = engine;
+  const { state, env, scheduler } = engine;
   const topic = state.topics.get(name);
   if (topic === undefined) return;
   for (const log of topic.logs) {
-    if (log.wakeAt === null || log.wakeAt > env.now() || log.scan >= log.nextId) continue;
+    if (log.wakeAt === null || log.wakeAt > env.now() || log.scanCursor >= log.nextId) continue;
     const expiries = log.expiries ?? allBlocksDue(log);
     log.expiries = expiries;
     const isCurrent = (): boolean => state.topics.get(name) === topic && log.expiries === expiries;
     for (const block of expiries.due(env.now())) {
-      if (block < blockOf(log.scan)) expiries.delete(block);
+      if (block < blockOf(log.scanCursor)) expiries.delete(block);
       else await engine.step(() => isCurrent() && expireBlock(engine, log, expiries, block));
     }
     await engine.step(() => {
@@ -131,15 +131,15 @@ export async function waitingDue(engine: Engine, name: string): Promise<void> {
       state.touch(log);
       log.wakeAt = expiries.size === 0 ? null : expiries.earliest();
       // One block is cheap to read again, and there may be a million such logs.
-      if (log.nextId - log.scan <= STEP) log.expiries = null;
+      if (log.nextId - log.scanCursor <= STEP) log.expiries = null;
     });
   }
-  if (state.topics.get(name) === topic) following.arm(topic);
+  if (state.topics.get(name) === topic) scheduler.setTimers(topic);
 }
 
-function allBlocksDue({ scan, nextId, wakeAt }: Log): Deadlines {
+function allBlocksDue({ scanCursor, nextId, wakeAt }: Log): Deadlines {
   const expiries = new Deadlines();
-  for (let block = blockOf(scan); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt!);
+  for (let block = blockOf(scanCursor); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt!);
   return expiries;
 }
 
@@ -147,9 +147,9 @@ function expireBlock(engine: Engine, log: Log, expiries: Deadlines, block: numbe
   const now = engine.env.now();
   const [due, to] = [[] as TaskRow[], Math.min((block + 1) * STEP, log.nextId)];
   let next = Number.POSITIVE_INFINITY;
-  for (let id = Math.max(block * STEP, log.scan); id < to; id++) {
+  for (let id = Math.max(block * STEP, log.scanCursor); id < to; id++) {
     const row = taskIn(log, id);
-    if (row === undefined) throw new Missing([{ log, from: id, limit: to - id }]);
+    if (row === undefined) throw new CacheMiss([{ log, from: id, limit: to - id }]);
     const at = row !== null && isUntouched(row) ? dueTime(row) : null;
     if (at !== null && at <= now) due.push(row!);
     else next = Math.min(next, at ?? next);
@@ -161,15 +161,15 @@ function expireBlock(engine: Engine, log: Log, expiries: Deadlines, block: numbe
 
 /** Deletes tasks that were settled longer ago than the retention: as many as one commit may, and the alarm sees to the rest. */
 export async function trimDue(engine: Engine, name: string): Promise<void> {
-  const { state, env, following } = engine;
+  const { state, env, scheduler } = engine;
   await engine.step(() => {
     const topic = state.topics.get(name);
     if (topic === undefined) return;
     for (const log of topic.logs) {
-      if (following.trimming.isDue(log, env.now())) state.touch(log);
-      engine.trim(following.trimming.take(log, env.now()));
+      if (scheduler.retention.isDue(log, env.now())) state.touch(log);
+      engine.trim(scheduler.retention.take(log, env.now()));
     }
-    following.trimming.arm(topic);
-    state.weighTopic(topic);
+    scheduler.retention.arm(topic);
+    state.updateTopicSize(topic);
   });
 }

@@ -2,16 +2,16 @@
 import type { Rows, Table } from '../../storage/tables.ts';
 
 /** Tables whose rows are held one by one. The counts of logs and folders are held with their topics. */
-export type HeldTable = Exclude<Table, 'log' | 'folder'>;
+export type CachedTable = Exclude<Table, 'checkpoint' | 'prefixCount'>;
 
-export interface Held {
-  readonly table: HeldTable;
+export interface CachedRow {
+  readonly table: CachedTable;
   /** A task is held with its log, under its id. Null: the row is no task. */
-  readonly log: { held: Map<string | number, Held> | null; readonly scan: number } | null;
+  readonly log: { held: Map<string | number, CachedRow> | null; readonly scanCursor: number } | null;
   readonly name: string | number;
-  row: Rows[HeldTable] | null;
+  row: Rows[CachedTable] | null;
   /** The row as the store has it, or will have it by the commits that were sent. */
-  stored: Rows[HeldTable] | null;
+  stored: Rows[CachedTable] | null;
   /** It has changed since the last commit was sent. */
   isChanged: boolean;
   /** When it last changed, as a count of changes. */
@@ -19,17 +19,17 @@ export interface Held {
   /** About how much memory it takes. */
   bytes: number;
   /** Its neighbours in the `EvictionOrder`. */
-  older: Held | null;
-  newer: Held | null;
+  older: CachedRow | null;
+  newer: CachedRow | null;
 }
 
 /** All held rows, in the order in which they were last loaded or committed. It is a doubly linked list. */
 export class EvictionOrder {
-  oldest: Held | null = null;
-  #newest: Held | null = null;
+  oldest: CachedRow | null = null;
+  #newest: CachedRow | null = null;
 
   /** Makes a row the newest. */
-  push(held: Held): void {
+  push(held: CachedRow): void {
     this.delete(held);
     held.older = this.#newest;
     if (this.#newest === null) this.oldest = held;
@@ -37,7 +37,7 @@ export class EvictionOrder {
     this.#newest = held;
   }
 
-  delete(held: Held): void {
+  delete(held: CachedRow): void {
     const { older, newer } = held;
     if (older !== null) older.newer = newer;
     else if (this.oldest === held) this.oldest = newer;
@@ -52,7 +52,7 @@ export class EvictionOrder {
 export const ROW_BYTES = 500;
 
 /** About how much memory a held row takes. */
-export function bytesOf({ row, name }: Held): number {
+export function bytesOf({ row, name }: CachedRow): number {
   // The row has its key too.
   const own = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
   if (row === null) return own;

@@ -51,7 +51,7 @@ class Unread {
 
 /**
  * The payload or the result of a task. A large value is loaded for the decision, so it belongs to this version of the task.
- * @throws Missing
+ * @throws CacheMiss
  */
 export function valueIn(state: State, task: Task, name: ContentRow['name']): Content | null {
   if (!isApart(task[name])) return task[name];

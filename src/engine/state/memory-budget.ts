@@ -30,16 +30,16 @@ const SCHEDULE_BYTES = 400;
 
 export interface MemoryLimits {
   /** Memory for rows that the store has as well. */
-  readonly heldBytes: number;
+  readonly cacheBytes: number;
   /** Memory for topics, prefixes and schedules. */
   readonly topicBytes: number;
 }
 
 /** Divides a heap. @param heapBytes V8's `heap_size_limit` */
 export function memoryLimitsOf(heapBytes: number): MemoryLimits {
-  const heldBytes = Math.floor(Math.min(MOST_ROW_BYTES, heapBytes / 8));
-  const left = Math.max(heapBytes / 10, (heapBytes - OTHER_BYTES - heldBytes) * USABLE);
-  return { heldBytes, topicBytes: Math.floor(Math.min(MOST_TOPIC_BYTES, left)) };
+  const cacheBytes = Math.floor(Math.min(MOST_ROW_BYTES, heapBytes / 8));
+  const left = Math.max(heapBytes / 10, (heapBytes - OTHER_BYTES - cacheBytes) * USABLE);
+  return { cacheBytes, topicBytes: Math.floor(Math.min(MOST_TOPIC_BYTES, left)) };
 }
 
 export class MemoryBudget {
@@ -54,7 +54,7 @@ export class MemoryBudget {
   }
 
   get usedBytes(): number {
-    return this.#state.topicBytes + this.#state.folders.bytes + this.#schedules.size * SCHEDULE_BYTES;
+    return this.#state.topicBytes + this.#state.prefixes.bytes + this.#schedules.size * SCHEDULE_BYTES;
   }
 
   get isFull(): boolean {

@@ -3,7 +3,7 @@
  * completion cursor and the scan cursor of their log. Memory keeps their ids, each with the time at which it needs attention.
  */
 import TinyQueue from 'tinyqueue';
-import type { LogRow } from '../../storage/tables.ts';
+import type { CheckpointRow } from '../../storage/tables.ts';
 import { Deadlines } from '../util/deadlines.ts';
 
 /** `LogRow.openRanges` has at most this many ranges. */
@@ -54,13 +54,13 @@ export class OpenTasks extends Deadlines {
    * A new value for `LogRow.openRanges`. Null: the last one is good enough. It stays true, since settled tasks stay settled.
    * A new value takes a sort of all ids, so there is one only after as many settlements as there are ids.
    */
-  ranges(scan: number): string | null {
+  ranges(scanCursor: number): string | null {
     if (this.#deleted < Math.max(this.size, RANGES * SHORTEST_GAP) / 4) return null;
     this.#deleted = 0;
-    const ids = Float64Array.from([...this, scan]).sort();
+    const ids = Float64Array.from([...this, scanCursor]).sort();
     const gaps: [from: number, to: number][] = [];
-    for (let nth = 1; nth < ids.length; nth++) {
-      if (ids[nth]! - ids[nth - 1]! > SHORTEST_GAP) gaps.push([ids[nth - 1]! + 1, ids[nth]!]);
+    for (let index = 1; index < ids.length; index++) {
+      if (ids[index]! - ids[index - 1]! > SHORTEST_GAP) gaps.push([ids[index - 1]! + 1, ids[index]!]);
     }
     const longest = gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).slice(0, RANGES - 1);
     return JSON.stringify([0, ...longest.sort((a, b) => a[0] - b[0]).flat()]);
@@ -68,11 +68,18 @@ export class OpenTasks extends Deadlines {
 }
 
 /** The ranges of ids that a load must read to find all open tasks of a log. `to` is not part of its range. */
-export function openRangesOf({ openRanges, completion, scan }: LogRow): { from: number; to: number }[] {
+export function openRangesOf({
+  openRanges,
+  completionCursor,
+  scanCursor,
+}: CheckpointRow): { from: number; to: number }[] {
   const bounds = JSON.parse(openRanges ?? '[0]') as readonly number[];
   const ranges = [];
-  for (let nth = 0; nth < bounds.length; nth += 2) {
-    ranges.push({ from: Math.max(bounds[nth]!, completion), to: Math.min(bounds[nth + 1] ?? scan, scan) });
+  for (let index = 0; index < bounds.length; index += 2) {
+    ranges.push({
+      from: Math.max(bounds[index]!, completionCursor),
+      to: Math.min(bounds[index + 1] ?? scanCursor, scanCursor),
+    });
   }
   return ranges.filter(({ from, to }) => from < to);
 }

@@ -18,7 +18,7 @@
  */
 import { DEAD_TIER, DEFAULT_PRIORITY, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import type { LogRow } from '../../storage/tables.ts';
+import type { CheckpointRow } from '../../storage/tables.ts';
 
 /** Tasks of an ordered topic go into this tier. Among other topics, they count as tasks of the default priority. */
 export const ORDERED_TIER = DEFAULT_PRIORITY;
@@ -31,7 +31,7 @@ export function waitsFor({
   logs,
 }: {
   readonly settings: Pick<TopicSettings, 'ordered' | 'stopAtDead'>;
-  readonly logs: readonly Pick<LogRow, 'tier' | 'ready' | 'delayed' | 'leased'>[];
+  readonly logs: readonly Pick<CheckpointRow, 'tier' | 'ready' | 'delayed' | 'leased'>[];
 }): 'worker' | 'attempt' | 'dead letter' | null {
   if (!settings.ordered) return null;
   const places = logs.filter(({ tier }) => tier < TIERS);
@@ -42,6 +42,7 @@ export function waitsFor({
 }
 
 /** Sorts logs of an ordered topic, the first to be served in front. */
-export const byOrder = (a: Pick<LogRow, 'tier'>, b: Pick<LogRow, 'tier'>): number => rank(a.tier) - rank(b.tier);
+export const byOrder = (a: Pick<CheckpointRow, 'tier'>, b: Pick<CheckpointRow, 'tier'>): number =>
+  rank(a.tier) - rank(b.tier);
 
 const rank = (tier: number): number => (tier === ORDERED_TIER ? TIERS : TIERS - 1 - tier);

@@ -9,10 +9,10 @@
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { shardOf } from '../../core/message.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
-import type { FolderRow, KeyOf, PrefixRow } from '../../storage/tables.ts';
+import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
 /** Settings of a topic or a prefix, over those of the prefix around it. */
-export class Layer {
+export class SettingsLayer {
   readonly own: Partial<TopicSettings>;
   #under: TopicSettings | null = null;
   #all = DEFAULT_SETTINGS;
@@ -32,19 +32,19 @@ export class Layer {
 interface Own {
   readonly version: number;
   readonly generation: number;
-  readonly layer: Layer;
+  readonly layer: SettingsLayer;
 }
 
 /** The topics of one shard that lie below a prefix. */
-export class Folder {
-  readonly table = 'folder';
-  readonly key: KeyOf<'folder'>;
+export class Prefix {
+  readonly table = 'prefixCount';
+  readonly key: KeyOf<'prefixCount'>;
   /** The next larger one; null: it has all topics of this server. */
-  around: Folder | null = null;
+  parent: Prefix | null = null;
   /** The settings of the prefix. Null: it has none. */
   own: Own | null = null;
   /** The row as the store has it; null: none. */
-  stored: FolderRow | null;
+  stored: PrefixCountRow | null;
   /** Topics in memory. */
   topics = 0;
   ready = 0;
@@ -55,7 +55,7 @@ export class Folder {
   /** In which `#done` were counted. */
   #countedIn = 0;
 
-  constructor(key: KeyOf<'folder'>, row: FolderRow | null) {
+  constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
     this.key = key;
     this.stored = row;
     this.restore();
@@ -69,11 +69,11 @@ export class Folder {
   /** There are few, so each keeps its row. */
   remember(): void {}
 
-  committed(row: FolderRow): void {
+  committed(row: PrefixCountRow): void {
     this.stored = row;
   }
 
-  toRow(): FolderRow {
+  toRow(): PrefixCountRow {
     return { ...this.key, version: (this.stored?.version ?? 0) + 1, done: this.#done, generation: this.#countedIn };
   }
 
@@ -89,7 +89,7 @@ export class Folder {
 
   /** How often the message ids of its topics were forgotten. */
   get generation(): number {
-    return (this.own?.generation ?? 0) + (this.around?.generation ?? 0);
+    return (this.own?.generation ?? 0) + (this.parent?.generation ?? 0);
   }
 
   get isDrained(): boolean {
@@ -97,7 +97,7 @@ export class Folder {
   }
 
   get settings(): TopicSettings {
-    const under = this.around === null ? DEFAULT_SETTINGS : this.around.settings;
+    const under = this.parent === null ? DEFAULT_SETTINGS : this.parent.settings;
     return this.own === null ? under : this.own.layer.over(under);
   }
 }
@@ -105,11 +105,11 @@ export class Folder {
 /** The memory of a folder and of the settings of a prefix, each with a long name. */
 const BYTES = { folder: 700, settings: 1_500 };
 
-export class Folders {
+export class Prefixes {
   /** All topics of this server. */
-  readonly all = new Folder({ prefix: '', shard: 0 }, null);
+  readonly all = new Prefix({ prefix: '', shard: 0 }, null);
   readonly #shards: number;
-  readonly #folders = new Map<string, Folder>();
+  readonly #folders = new Map<string, Prefix>();
   readonly #own = new Map<string, Own>();
 
   constructor(shards: number) {
@@ -121,46 +121,46 @@ export class Folders {
     return this.#folders.size * BYTES.folder + this.#own.size * BYTES.settings;
   }
 
-  find({ prefix, shard }: KeyOf<'folder'>): Folder | undefined {
+  find({ prefix, shard }: KeyOf<'prefixCount'>): Prefix | undefined {
     return this.#folders.get(`${shard}/${prefix}`);
   }
 
   /** Folders around a topic that are not in memory. */
-  missing(topic: string): readonly KeyOf<'folder'>[] {
+  missing(topic: string): readonly KeyOf<'prefixCount'>[] {
     return this.#around(topic).filter((key) => this.find(key) === undefined);
   }
 
   /** The folders around a topic, the largest first. */
-  #around(topic: string): readonly KeyOf<'folder'>[] {
+  #around(topic: string): readonly KeyOf<'prefixCount'>[] {
     const shard = shardOf(topic, this.#shards);
     return prefixesOf(topic).map((prefix) => ({ prefix, shard }));
   }
 
   /** A prefix in each shard. */
-  in(prefix: string): readonly KeyOf<'folder'>[] {
+  in(prefix: string): readonly KeyOf<'prefixCount'>[] {
     return Array.from({ length: this.#shards }, (_, shard) => ({ prefix, shard }));
   }
 
-  adopt(key: KeyOf<'folder'>, row: FolderRow | null): void {
-    const folder = new Folder(key, row);
+  adopt(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null): void {
+    const folder = new Prefix(key, row);
     folder.own = this.#own.get(key.prefix) ?? null;
     this.#folders.set(`${key.shard}/${key.prefix}`, folder);
   }
 
   /** A topic comes into memory, and all folders around it are there. @returns the smallest of them */
-  enter(topic: string): Folder {
+  enter(topic: string): Prefix {
     let inner = this.all;
     for (const key of this.#around(topic)) {
       const folder = this.find(key)!;
-      folder.around = inner;
+      folder.parent = inner;
       folder.topics++;
       inner = folder;
     }
     return inner;
   }
 
-  leave(inner: Folder): void {
-    for (let folder = inner; folder.around !== null; folder = folder.around) {
+  leave(inner: Prefix): void {
+    for (let folder = inner; folder.parent !== null; folder = folder.parent) {
       if (--folder.topics === 0) this.#folders.delete(`${folder.key.shard}/${folder.key.prefix}`);
     }
   }
@@ -188,7 +188,7 @@ export class Folders {
 
   /** Takes the settings of a prefix over. @param row null: there are none any more */
   configure(prefix: string, row: PrefixRow | null): void {
-    const own = row === null ? null : { ...row, layer: new Layer(row.settings) };
+    const own = row === null ? null : { ...row, layer: new SettingsLayer(row.settings) };
     if (own === null) this.#own.delete(prefix);
     else this.#own.set(prefix, own);
     for (const key of this.in(prefix)) {

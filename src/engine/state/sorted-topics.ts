@@ -9,29 +9,29 @@ export class SortedTopics extends Map<string, Topic> {
   readonly #chunks: Topic[][] = [[]];
 
   override set(name: string, topic: Topic): this {
-    const nth = this.#chunkOf(name);
-    const chunk = this.#chunks[nth]!;
+    const index = this.#chunkOf(name);
+    const chunk = this.#chunks[index]!;
     const at = placeIn(chunk, name);
     chunk.splice(at, chunk[at]?.name === name ? 1 : 0, topic);
-    if (chunk.length > MOST) this.#chunks.splice(nth + 1, 0, chunk.splice(MOST / 2));
+    if (chunk.length > MOST) this.#chunks.splice(index + 1, 0, chunk.splice(MOST / 2));
     return super.set(name, topic);
   }
 
   override delete(name: string): boolean {
     if (!super.delete(name)) return false;
-    const nth = this.#chunkOf(name);
-    const chunk = this.#chunks[nth]!;
+    const index = this.#chunkOf(name);
+    const chunk = this.#chunks[index]!;
     chunk.splice(placeIn(chunk, name), 1);
-    if (chunk.length === 0 && this.#chunks.length > 1) this.#chunks.splice(nth, 1);
+    if (chunk.length === 0 && this.#chunks.length > 1) this.#chunks.splice(index, 1);
     return true;
   }
 
   /** Goes through the topics from a name on. Meanwhile, nothing may change. */
   *from(name: string): Generator<Topic> {
-    let nth = this.#chunkOf(name);
-    let at = placeIn(this.#chunks[nth]!, name);
-    for (; nth < this.#chunks.length; nth++, at = 0) {
-      const chunk = this.#chunks[nth]!;
+    let index = this.#chunkOf(name);
+    let at = placeIn(this.#chunks[index]!, name);
+    for (; index < this.#chunks.length; index++, at = 0) {
+      const chunk = this.#chunks[index]!;
       for (; at < chunk.length; at++) yield chunk[at]!;
     }
   }
@@ -42,9 +42,9 @@ export class SortedTopics extends Map<string, Topic> {
   }
 
   #countBefore(name: string): number {
-    const nth = this.#chunkOf(name);
-    let count = placeIn(this.#chunks[nth]!, name);
-    for (let before = 0; before < nth; before++) count += this.#chunks[before]!.length;
+    const index = this.#chunkOf(name);
+    let count = placeIn(this.#chunks[index]!, name);
+    for (let before = 0; before < index; before++) count += this.#chunks[before]!.length;
     return count;
   }
 

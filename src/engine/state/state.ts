@@ -2,7 +2,7 @@
  * All rows that are in memory. Only this file changes them.
  *
  * A decision is a function that reads rows here and puts new ones in their place. It has no `await`, so nothing else can
- * happen in between. If it throws, its changes are undone. If it needs a row that memory lacks, it throws `Missing`. Then
+ * happen in between. If it throws, its changes are undone. If it needs a row that memory lacks, it throws `CacheMiss`. Then
  * the engine loads the row, and runs the decision again.
  *
  *     held ──put──▶ changed ──take──▶ sent to the store ──▶ held, and forgotten when memory is needed
@@ -15,68 +15,68 @@
 import { COLUMNS } from '../../storage/columns.ts';
 import type { Change } from '../../storage/store.ts';
 import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../../storage/tables.ts';
-import { bytesOf, EvictionOrder, type Held, type HeldTable } from './cached-row.ts';
-import { type Folder, Folders } from './prefixes.ts';
+import { bytesOf, type CachedRow, type CachedTable, EvictionOrder } from './cached-row.ts';
+import { type Prefix, Prefixes } from './prefixes.ts';
 import type { SortedTopics } from './sorted-topics.ts';
 import { isSettled, isUntouched, Log, type Topic } from './topic.ts';
 
-export type Want =
-  | { readonly [T in HeldTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] } }[HeldTable]
+export type LoadRequest =
+  | { readonly [T in CachedTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] } }[CachedTable]
   | { readonly topic: string }
   | { readonly written: Promise<unknown> }
   /** A range of the tasks of a log. */
   | { readonly log: Log; readonly from: number; readonly limit: number };
 
 /** Rows that a decision needs and memory lacks. It is no Error, because a stack trace costs more than the decision. */
-export class Missing {
-  readonly wants: readonly Want[];
+export class CacheMiss {
+  readonly requests: readonly LoadRequest[];
 
-  constructor(wants: readonly Want[]) {
-    this.wants = wants;
+  constructor(requests: readonly LoadRequest[]) {
+    this.requests = requests;
   }
 }
 
 /** Like `map`, but it goes on behind an item that lacks rows. So the engine loads the rows of all items together. */
-export function forAll<I, R>(items: readonly I[], decide: (item: I, nth: number) => R): R[] {
-  const wants: Want[] = [];
+export function forAll<I, R>(items: readonly I[], decide: (item: I, index: number) => R): R[] {
+  const requests: LoadRequest[] = [];
   const results: R[] = [];
-  for (let nth = 0; nth < items.length; nth++) {
+  for (let index = 0; index < items.length; index++) {
     try {
-      results.push(decide(items[nth]!, nth));
+      results.push(decide(items[index]!, index));
     } catch (error) {
-      if (error instanceof Missing) wants.push(...error.wants);
+      if (error instanceof CacheMiss) requests.push(...error.requests);
       // Behind a half-done item, an error means nothing: the decision will be made again.
-      else if (wants.length === 0) throw error;
+      else if (requests.length === 0) throw error;
     }
   }
-  if (wants.length > 0) throw new Missing(wants);
+  if (requests.length > 0) throw new CacheMiss(requests);
   return results;
 }
 
 interface Step {
-  readonly held: Held;
-  readonly table: HeldTable;
-  readonly before: Rows[HeldTable] | null;
-  readonly after: Rows[HeldTable] | null;
+  readonly held: CachedRow;
+  readonly table: CachedTable;
+  readonly before: Rows[CachedTable] | null;
+  readonly after: Rows[CachedTable] | null;
 }
 
 /** Hears of every change of a row, and of every change that is undone. */
-export interface Follower {
-  follow(
+export interface StateObserver {
+  onRowChanged(
     state: State,
-    table: HeldTable,
-    before: Rows[HeldTable] | null,
-    after: Rows[HeldTable] | null,
-    isTakenBack: boolean,
+    table: CachedTable,
+    before: Rows[CachedTable] | null,
+    after: Rows[CachedTable] | null,
+    isRollback: boolean,
   ): void;
   /** A decision is over, or commits were taken back. */
-  decided(state: State): void;
+  onDecided(state: State): void;
   /** The log is as the store has it. */
-  restored(log: Log): void;
+  onRestored(log: Log): void;
   /** The topic has left memory. */
-  evicted(topic: Topic): void;
+  onEvicted(topic: Topic): void;
   /** A decision was given up: all is as it was before. */
-  givenUp(): void;
+  onAbort(): void;
 }
 
 /** This many tasks at the front of a log stay in memory, however long the log is. */
@@ -84,20 +84,20 @@ const FRONT_TASKS = 1_000;
 
 export class State {
   readonly topics: SortedTopics;
-  readonly folders: Folders;
+  readonly prefixes: Prefixes;
   /** About how much memory all topics take, without their cached rows. */
   topicBytes = 0;
   /** Topics in which there is nothing to do, and the commit with the last change of each. */
   readonly #resting = new Map<Topic, number>();
-  readonly #follower: Follower;
+  readonly #observer: StateObserver;
   readonly #mostBytes: number;
   readonly #mostResting: number;
   /** All rows but those of tasks, which are held with their log. */
-  readonly #held = new Map<Held['name'], Held>();
+  readonly #held = new Map<CachedRow['name'], CachedRow>();
   readonly #order = new EvictionOrder();
-  #changed: Held[] = [];
+  #changed: CachedRow[] = [];
   /** Logs and folders whose counts have changed. */
-  readonly #changedCounts = new Set<Log | Folder>();
+  readonly #changedCounts = new Set<Log | Prefix>();
   /** The changes of the present decision. */
   #steps: Step[] = [];
   #changes = 0;
@@ -114,32 +114,32 @@ export class State {
    * @param mostBytes rows that are held take no more, besides those that the store does not have yet
    * @param mostResting topics at rest that stay in memory, since many of them are soon used again
    */
-  constructor(topics: SortedTopics, follower: Follower, shards: number, mostBytes: number, mostResting: number) {
+  constructor(topics: SortedTopics, follower: StateObserver, shards: number, mostBytes: number, mostResting: number) {
     this.topics = topics;
-    this.folders = new Folders(shards);
+    this.prefixes = new Prefixes(shards);
     this.#mostResting = mostResting;
-    this.#follower = follower;
+    this.#observer = follower;
     this.#mostBytes = mostBytes;
   }
 
   // ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** @throws Missing */
+  /** @throws CacheMiss */
   topic(name: string): Topic {
     const topic = this.topics.get(name);
-    if (topic === undefined) throw new Missing([{ topic: name }]);
+    if (topic === undefined) throw new CacheMiss([{ topic: name }]);
     return topic;
   }
 
-  /** Null: there is no such row. @throws Missing */
-  get<T extends HeldTable>(table: T, key: KeyOf<T>): Rows[T] | null {
+  /** Null: there is no such row. @throws CacheMiss */
+  get<T extends CachedTable>(table: T, key: KeyOf<T>): Rows[T] | null {
     const row = this.peek(table, key);
     if (row === undefined) throw this.#missing(table, [key]);
     return row;
   }
 
   /** Undefined: memory does not know. */
-  peek<T extends HeldTable>(table: T, key: KeyOf<T>): Rows[T] | null | undefined {
+  peek<T extends CachedTable>(table: T, key: KeyOf<T>): Rows[T] | null | undefined {
     if (table !== 'task') return this.#held.get(nameOf(table, key))?.row as Rows[T] | null | undefined;
     const { topic: name, tier, id } = key as KeyOf<'task'>;
     const topic = this.topics.get(name);
@@ -148,39 +148,39 @@ export class State {
     return (log === undefined ? null : taskIn(log, id)) as Rows[T] | null | undefined;
   }
 
-  /** Makes sure that all of these rows can be had at once. @throws Missing */
-  need<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): void {
+  /** Makes sure that all of these rows can be had at once. @throws CacheMiss */
+  need<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): void {
     const missing = keys.filter((key) => this.peek(table, key) === undefined);
     if (missing.length > 0) throw this.#missing(table, missing);
   }
 
-  /** The rows with these keys, without those that do not exist. @throws Missing */
-  all<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): readonly Rows[T][] {
+  /** The rows with these keys, without those that do not exist. @throws CacheMiss */
+  all<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): readonly Rows[T][] {
     const rows = keys.map((key) => this.peek(table, key));
     if (rows.includes(undefined)) this.need(table, keys);
     return rows.filter((row) => row != null);
   }
 
   /** Memory holds a task only with its topic. So the topic is loaded first, or the task would be read for ever. */
-  #missing<T extends HeldTable>(table: T, keys: readonly KeyOf<T>[]): Missing {
+  #missing<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): CacheMiss {
     const names = table === 'task' ? (keys as readonly KeyOf<'task'>[]).map(({ topic }) => topic) : [];
     const topics = [...new Set(names)].filter((name) => !this.topics.has(name)).map((topic) => ({ topic }));
-    return new Missing(topics.length > 0 ? topics : [{ table, keys } as unknown as Want]);
+    return new CacheMiss(topics.length > 0 ? topics : [{ table, keys } as unknown as LoadRequest]);
   }
 
   // ── deciding ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** Carries out a decision, or nothing of it. */
-  attempt<A>(decide: () => A): A | Missing {
+  attempt<A>(decide: () => A): A | CacheMiss {
     if (this.#steps.length > 0) throw new Error('a decision began inside another one');
     try {
       const answer = decide();
-      this.#follower.decided(this);
+      this.#observer.onDecided(this);
       return answer;
     } catch (error) {
       for (const { held, before } of this.#steps.reverse()) this.#set(held, before, true);
-      this.#follower.givenUp();
-      if (error instanceof Missing) return error;
+      this.#observer.onAbort();
+      if (error instanceof CacheMiss) return error;
       throw error;
     } finally {
       this.#steps = [];
@@ -192,7 +192,7 @@ export class State {
    * @param before the row as it is now; null: there is none
    * @param after its successor; null: the row is deleted
    */
-  put<T extends HeldTable>(table: T, before: Rows[T] | null, after: Rows[T] | null): void {
+  put<T extends CachedTable>(table: T, before: Rows[T] | null, after: Rows[T] | null): void {
     const row = (after ?? before)!;
     // A change of a topic's rows changes its counts as well.
     if ('topic' in row && table !== 'schedule') this.topic(row.topic);
@@ -210,24 +210,24 @@ export class State {
   }
 
   /** The counts or cursors of a log or a folder are about to change. Its row is stored with the next commit. */
-  touch(counts: Log | Folder): void {
+  touch(counts: Log | Prefix): void {
     counts.remember();
     if (this.#changedCounts.has(counts)) return;
     this.#changedCounts.add(counts);
     // Memory must keep the topic until this row is stored, also if the decision is undone.
-    if (counts instanceof Log && !this.isActive(counts.topic)) this.weighTopic(counts.topic);
+    if (counts instanceof Log && !this.isActive(counts.topic)) this.updateTopicSize(counts.topic);
   }
 
-  #set(held: Held, after: Rows[HeldTable] | null, isTakenBack = false): void {
+  #set(held: CachedRow, after: Rows[CachedTable] | null, isRollback = false): void {
     const before = held.row;
     held.row = after;
     held.changedNth = ++this.#changes;
-    this.#weigh(held);
+    this.#updateSize(held);
     if (!held.isChanged) {
       held.isChanged = true;
       this.#changed.push(held);
     }
-    this.#follower.follow(this, held.table, before, after, isTakenBack);
+    this.#observer.onRowChanged(this, held.table, before, after, isRollback);
   }
 
   // ── committing ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -261,27 +261,27 @@ export class State {
     return changes;
   }
 
-  #isHeld(held: Held): boolean {
+  #isHeld(held: CachedRow): boolean {
     return (held.log === null ? this.#held : held.log.held)?.get(held.name) === held;
   }
 
   /** A long queue does not fit into memory. Then the tasks at its end are read again when their turn comes. */
-  #isFarBehind({ log, row }: Held): boolean {
+  #isFarBehind({ log, row }: CachedRow): boolean {
     if (this.#bytes < this.#mostBytes / 2 || log === null) return false;
     const task = row as TaskRow;
-    return isUntouched(task) && task.id > log.scan + FRONT_TASKS;
+    return isUntouched(task) && task.id > log.scanCursor + FRONT_TASKS;
   }
 
   /**
    * Takes back commits that the store has refused, the last one first, and all that was decided since.
    * @param isHere whether this server still decides about a row
    */
-  revert(commits: readonly (readonly Change[])[], isHere: (table: Table, row: object) => boolean): void {
+  rollBack(commits: readonly (readonly Change[])[], isHere: (table: Table, row: object) => boolean): void {
     for (const held of this.#changed) if (held.row !== held.stored) this.#set(held, held.stored, true);
     for (const changes of commits) {
       for (const { table, before, after } of changes) {
         const row = (after ?? before) as never;
-        if (table === 'log' || table === 'folder' || !isHere(table, row)) continue;
+        if (table === 'checkpoint' || table === 'prefixCount' || !isHere(table, row)) continue;
         const held = this.#find(table, row) ?? this.#hold(table, row, after)!;
         held.stored = before;
         this.#set(held, before, true);
@@ -289,8 +289,8 @@ export class State {
     }
     for (const changes of commits) {
       for (const { table, before, after } of changes) {
-        if ((table !== 'log' && table !== 'folder') || !isHere(table, after!)) continue;
-        const counts = table === 'log' ? this.topic(after!.topic).log(after!.tier) : this.folders.find(after!)!;
+        if ((table !== 'checkpoint' && table !== 'prefixCount') || !isHere(table, after!)) continue;
+        const counts = table === 'checkpoint' ? this.topic(after!.topic).log(after!.tier) : this.prefixes.find(after!)!;
         counts.stored = before as never;
         this.#changedCounts.add(counts);
       }
@@ -298,18 +298,18 @@ export class State {
     // All that have followed the rows, and logs that were trimmed, are as the store has them.
     for (const counts of this.#changedCounts) {
       counts.restore();
-      if (counts instanceof Log) this.#follower.restored(counts);
+      if (counts instanceof Log) this.#observer.onRestored(counts);
     }
     for (const held of this.#changed) held.isChanged = false;
     this.#changed = [];
     this.#changedCounts.clear();
-    this.#follower.decided(this);
+    this.#observer.onDecided(this);
   }
 
   // ── what is held ────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** Keeps rows that are loaded, or changed, from now on until the returned function is called. */
-  keep(): () => void {
+  pin(): () => void {
     const reading = { since: this.#changes, taken: this.#taken };
     this.#reads.add(reading);
     return () => this.#reads.delete(reading);
@@ -317,7 +317,7 @@ export class State {
 
   /** Reads rows into memory, unless memory has newer ones. If shards were left meanwhile, the rows may be old by now. */
   async load<T>(read: () => Promise<T>, adopt: (found: T) => void): Promise<void> {
-    const release = this.keep();
+    const release = this.pin();
     const leaves = this.#leaves;
     try {
       const found = await read();
@@ -327,22 +327,22 @@ export class State {
     }
   }
 
-  adopt<T extends HeldTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): void {
+  adopt<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): void {
     if (this.#find(table, key) === undefined) this.#hold(table, key, row);
   }
 
-  #find<T extends HeldTable>(table: T, key: KeyOf<T>): Held | undefined {
+  #find<T extends CachedTable>(table: T, key: KeyOf<T>): CachedRow | undefined {
     if (table !== 'task') return this.#held.get(nameOf(table, key));
     const { topic, tier, id } = key as KeyOf<'task'>;
     return this.topics.get(topic)?.find(tier)?.held?.get(id);
   }
 
   /** Null: the topic of a task is not in memory any more, so its tasks cannot be. */
-  #hold<T extends HeldTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): Held | null {
+  #hold<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): CachedRow | null {
     const log = table === 'task' ? this.#logOf(key as KeyOf<'task'>) : null;
     if (log === undefined) return null;
     const name = log === null ? nameOf(table, key) : (key as KeyOf<'task'>).id;
-    const held: Held = {
+    const held: CachedRow = {
       table,
       log,
       name,
@@ -357,7 +357,7 @@ export class State {
     if (log !== null) log.held ??= new Map();
     (log?.held ?? this.#held).set(name, held);
     this.#order.push(held);
-    this.#weigh(held);
+    this.#updateSize(held);
     return held;
   }
 
@@ -365,7 +365,7 @@ export class State {
     return this.topics.get(topic)?.log(tier);
   }
 
-  #drop(held: Held): void {
+  #drop(held: CachedRow): void {
     const { log, name, bytes } = held;
     this.#order.delete(held);
     const home = log === null ? this.#held : log.held;
@@ -375,20 +375,20 @@ export class State {
     if (log !== null && home.size === 0) log.held = null;
   }
 
-  #weigh(held: Held): void {
+  #updateSize(held: CachedRow): void {
     const bytes = bytesOf(held);
     this.#bytes += bytes - held.bytes;
     held.bytes = bytes;
   }
 
   /** Takes note of the size of a topic, and whether there is anything to do in it. */
-  weighTopic(topic: Topic): void {
+  updateTopicSize(topic: Topic): void {
     const bytes = topic.estimatedBytes;
     this.topicBytes += bytes - topic.countedBytes;
     topic.countedBytes = bytes;
     this.#resting.delete(topic);
     // Its last change is in the next commit, if not in an earlier one.
-    if (topic.isAtRest) this.#resting.set(topic, this.#taken + 1);
+    if (topic.isIdle) this.#resting.set(topic, this.#taken + 1);
   }
 
   /** Whether there is something to do in a topic, or to delete. */
@@ -411,7 +411,7 @@ export class State {
    * @param underWay commits that are not durable yet
    * @param isTight memory is short, so no topic at rest stays
    */
-  forget(underWay: number, isTight: boolean): void {
+  evict(underWay: number, isTight: boolean): void {
     const [read] = this.#reads;
     const mostResting = isTight ? 0 : this.#mostResting;
     for (const [topic, restingNth] of this.#resting) {
@@ -438,7 +438,7 @@ export class State {
       this.#resting.delete(topic);
       this.#forgetTopic(topic);
     }
-    this.folders.forgetEmpty();
+    this.prefixes.forgetEmpty();
     // The store has the others as well, and it is not worth while to tell them apart.
     for (const held of [...this.#held.values()]) this.#drop(held);
     return left;
@@ -447,8 +447,8 @@ export class State {
   #forgetTopic(topic: Topic): void {
     this.topics.delete(topic.name);
     this.topicBytes -= topic.countedBytes;
-    this.#follower.evicted(topic);
-    this.folders.leave(topic.folder);
+    this.#observer.onEvicted(topic);
+    this.prefixes.leave(topic.prefix);
     for (const { held } of topic.logs) if (held !== null) for (const one of [...held.values()]) this.#drop(one);
   }
 }
@@ -460,11 +460,11 @@ export function taskIn(log: Log, id: number): TaskRow | null | undefined {
   return id >= log.nextId || id < log.trimmed ? null : undefined;
 }
 
-const isOver = (table: HeldTable, row: Rows[HeldTable] | null): boolean =>
+const isOver = (table: CachedTable, row: Rows[CachedTable] | null): boolean =>
   row === null || table === 'content' || (table === 'task' && isSettled(row as TaskRow));
 
 /** Whether a row was deleted, and then put again as it was: there is nothing to write. */
-const isBack = (stored: Held['row'], row: Held['row']): boolean =>
+const isBack = (stored: CachedRow['row'], row: CachedRow['row']): boolean =>
   stored?.version === row?.version &&
   Object.keys(row!).every((name) => stored![name as keyof typeof stored] === row![name as keyof typeof row]);
 
@@ -480,7 +480,7 @@ export function changed<R extends { readonly version: number }>(row: R, patch: P
 export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;
 
 /** A row's name in memory. It is unique, because only the last part of a key can hold a line break. */
-function nameOf<T extends HeldTable>(table: T, key: KeyOf<T>): string {
+function nameOf<T extends CachedTable>(table: T, key: KeyOf<T>): string {
   // Each task of the client has such a row. Named columns are faster to read than the loop below.
   if (table === 'message') return `\n${(key as KeyOf<'message'>).topic}\n${(key as KeyOf<'message'>).key}`;
   let name: string = table;

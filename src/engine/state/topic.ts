@@ -6,15 +6,30 @@
 import { type Clock, settingsBy } from '../../api/environment.ts';
 import type { TopicCounts } from '../../api/queue.ts';
 import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
-import { afterLease, afterSettle, closedBy, type Gate, gateOf, hasLimits, type LimitState } from '../../core/limits.ts';
+import {
+  type Allowance,
+  afterLease,
+  afterSettle,
+  allowanceOf,
+  closedBy,
+  hasLimits,
+  type LimitState,
+} from '../../core/limits.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/columns.ts';
-import { contentBytes, isActive, type LogRow, type Task, type TaskRow, type TopicRow } from '../../storage/tables.ts';
+import {
+  type CheckpointRow,
+  contentBytes,
+  isActive,
+  type Task,
+  type TaskRow,
+  type TopicRow,
+} from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';
-import type { Held } from './cached-row.ts';
+import type { CachedRow } from './cached-row.ts';
 import type { OpenTasks } from './open-tasks.ts';
 import { ORDERED_TIER, waitsFor } from './ordered-topics.ts';
-import { type Folder, Layer } from './prefixes.ts';
+import { type Prefix, SettingsLayer } from './prefixes.ts';
 
 /** Shared by the many logs that have none. */
 export const NO_MARKS: readonly Mark[] = [];
@@ -28,8 +43,8 @@ export interface Mark {
 }
 
 /** The columns that a `Log` has under the same name. */
-const OF_LOG = COLUMNS.log.names.filter((name) => !['topic', 'tier', 'version'].includes(name));
-type OfLog = Exclude<keyof LogRow, 'topic' | 'tier' | 'version'>;
+const OF_LOG = COLUMNS.checkpoint.names.filter((name) => !['topic', 'tier', 'version'].includes(name));
+type OfLog = Exclude<keyof CheckpointRow, 'topic' | 'tier' | 'version'>;
 
 /**
  * The memory of a topic, of each of its logs, and of each open task. A topic with one log was measured at 680 bytes while its
@@ -42,8 +57,8 @@ export class Log {
   readonly topic: Topic;
   readonly tier: number;
   nextId = 0;
-  scan = 0;
-  completion = 0;
+  scanCursor = 0;
+  completionCursor = 0;
   trimmed = 0;
   ready = 0;
   delayed = 0;
@@ -64,15 +79,15 @@ export class Log {
   /** Segments above the completion cursor that are deleted. */
   holes: Set<number> | null = null;
   /** Its tasks that are in memory, by their ids. */
-  held: Map<string | number, Held> | null = null;
+  held: Map<string | number, CachedRow> | null = null;
   /** When it was last served, as a count of leases. */
   servedNth = 0;
   /** The row as the store has it; null: none. Undefined: it says what this object says. There may be a million of these. */
-  stored: LogRow | null | undefined;
+  stored: CheckpointRow | null | undefined;
   /** Of that row. */
   #version = 0;
 
-  constructor(topic: Topic, tier: number, row: LogRow | null) {
+  constructor(topic: Topic, tier: number, row: CheckpointRow | null) {
     this.topic = topic;
     this.tier = tier;
     this.stored = row;
@@ -93,26 +108,26 @@ export class Log {
     if (this.stored === undefined) this.stored = this.rowOf(this.#version);
   }
 
-  toRow(): LogRow {
-    this.openRanges = this.open === null ? null : (this.open.ranges(this.scan) ?? this.openRanges);
+  toRow(): CheckpointRow {
+    this.openRanges = this.open === null ? null : (this.open.ranges(this.scanCursor) ?? this.openRanges);
     return this.rowOf(this.#version + 1);
   }
 
-  committed({ version }: LogRow): void {
+  committed({ version }: CheckpointRow): void {
     this.#version = version;
     this.stored = undefined;
   }
 
-  private rowOf(version: number): LogRow {
-    const { nextId, scan, completion, trimmed, ready, delayed, leased } = this;
+  private rowOf(version: number): CheckpointRow {
+    const { nextId, scanCursor, completionCursor, trimmed, ready, delayed, leased } = this;
     const { bytes, wakeAt, readySince, leasedAt, settledAt, openRanges, trimMarks } = this;
     return {
       topic: this.topic.name,
       tier: this.tier,
       version,
       nextId,
-      scan,
-      completion,
+      scanCursor,
+      completionCursor,
       trimmed,
       ready,
       delayed,
@@ -127,8 +142,8 @@ export class Log {
     };
   }
 
-  get table(): 'log' {
-    return 'log';
+  get table(): 'checkpoint' {
+    return 'checkpoint';
   }
 
   get isActive(): boolean {
@@ -144,10 +159,10 @@ export class Log {
 export class Topic {
   readonly name: string;
   /** The closest one. */
-  readonly folder: Folder;
+  readonly prefix: Prefix;
   #row: TopicRow | null = null;
   /** The topic's own settings. Null: it has none. */
-  #layer: Layer | null = null;
+  #layer: SettingsLayer | null = null;
   /** Lowest tier first. Some may be empty, since a decision that needed them was taken back: see `isKnown`. */
   logs: readonly Log[];
   /** The state of the limits, by the monotonic clock. Null: no more than the logs say. There may be a million topics. */
@@ -163,9 +178,9 @@ export class Topic {
   /** Lease calls that got tasks so far. Buckets and `tierShare` take their turns by it. */
   leaseTurn = 0;
 
-  constructor(name: string, folder: Folder, row: TopicRow | null, logs: readonly LogRow[]) {
+  constructor(name: string, folder: Prefix, row: TopicRow | null, logs: readonly CheckpointRow[]) {
     this.name = name;
-    this.folder = folder;
+    this.prefix = folder;
     this.row = row;
     this.logs = logs.map((log) => new Log(this, log.tier, log));
   }
@@ -176,11 +191,11 @@ export class Topic {
 
   set row(row: TopicRow | null) {
     this.#row = row;
-    this.#layer = row === null ? null : new Layer(row.settings);
+    this.#layer = row === null ? null : new SettingsLayer(row.settings);
   }
 
   get settings(): TopicSettings {
-    return this.#layer === null ? this.folder.settings : this.#layer.over(this.folder.settings);
+    return this.#layer === null ? this.prefix.settings : this.#layer.over(this.prefix.settings);
   }
 
   /** The topic's own settings. */
@@ -190,7 +205,7 @@ export class Topic {
 
   /** How often its message ids were forgotten. */
   get generation(): number {
-    return (this.#row?.generation ?? 0) + this.folder.generation;
+    return (this.#row?.generation ?? 0) + this.prefix.generation;
   }
 
   /** How often it was purged. */
@@ -204,7 +219,7 @@ export class Topic {
   }
 
   /** Whether there is nothing to keep in memory for it. */
-  get isAtRest(): boolean {
+  get isIdle(): boolean {
     return !this.logs.some((log) => log.isActive);
   }
 
@@ -269,10 +284,15 @@ export class Topic {
     return false;
   }
 
-  gate(clock: Clock): Gate {
+  allowance(clock: Clock): Allowance {
     if (waitsFor(this) !== null) return SHUT;
     if (!hasLimits(this.settings)) return OPEN;
-    return gateOf(this.limitState(clock), this.counts().leased, settingsBy(clock, this.settings), clock.monotonic());
+    return allowanceOf(
+      this.limitState(clock),
+      this.counts().leased,
+      settingsBy(clock, this.settings),
+      clock.monotonic(),
+    );
   }
 
   /** The limits by which the gate is shut, each with the time of the monotonic clock when that ends; null: not by itself. */
@@ -304,8 +324,8 @@ export class Topic {
   }
 }
 
-const OPEN: Gate = { allowed: Number.POSITIVE_INFINITY, nextAt: null };
-const SHUT: Gate = { allowed: 0, nextAt: null };
+const OPEN: Allowance = { allowed: Number.POSITIVE_INFINITY, nextAt: null };
+const SHUT: Allowance = { allowed: 0, nextAt: null };
 
 /** Whether a row does not change any more. */
 export const isSettled = ({ status }: Task): boolean => status !== 'ready' && status !== 'leased';

@@ -15,12 +15,12 @@ export const STEP = 200;
 
 /** The keys of the tasks of a log that may be unsettled now, in steps. It skips the settled tasks between the cursors. */
 export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
-  const { topic, tier, scan, nextId } = log;
+  const { topic, tier, scanCursor, nextId } = log;
   const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
   const open = [...(log.open ?? [])];
   for (let at = 0; at < open.length; at += STEP) yield open.slice(at, at + STEP).map(keyOf);
-  for (let at = scan; at < nextId; at += STEP) {
-    yield Array.from({ length: Math.min(STEP, nextId - at) }, (_, nth) => keyOf(at + nth));
+  for (let at = scanCursor; at < nextId; at += STEP) {
+    yield Array.from({ length: Math.min(STEP, nextId - at) }, (_, index) => keyOf(at + index));
   }
 }
 

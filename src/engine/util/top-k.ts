@@ -6,7 +6,7 @@ interface Ranked<T> {
 }
 
 /** The items with the highest ranks of all that were added. */
-export class Best<T> {
+export class TopK<T> {
   readonly #limit: number;
   /** The last of those that are first so far is on top. */
   readonly #items = new TinyQueue<Ranked<T>>([], (a, b) => a.rank - b.rank);
@@ -18,12 +18,12 @@ export class Best<T> {
   }
 
   /** Whether an item with this rank would be among them. */
-  wants(rank: number): boolean {
+  accepts(rank: number): boolean {
     return rank > this.#bound;
   }
 
   add(item: T, rank: number): void {
-    if (!this.wants(rank)) return;
+    if (!this.accepts(rank)) return;
     this.#items.push({ item, rank });
     if (this.#items.length > this.#limit) this.#items.pop();
     if (this.#items.length === this.#limit) this.#bound = this.#items.peek()!.rank;

@@ -7,10 +7,10 @@ import type { FastifyRequest } from 'fastify';
 import type { Keyring } from '../../api/keys.ts';
 import { type KeyRow, mayUse, narrowPrefix, ROLES, type Role } from '../../core/api-key.ts';
 import { QueueError, show } from '../../core/errors.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import type { Account } from '../overload/accounts.ts';
 import { RateLimits } from '../overload/rate-limits.ts';
-import { ConfinedQueue, type TopicQueue } from './scoped-queue.ts';
+import { ScopedQueue, type TopicQueue } from './scoped-queue.ts';
 
 /** Who can call a route. */
 export type Access =
@@ -64,10 +64,10 @@ const LONG_MS = 1_000;
  * Checks every request before its body is read. Call this before adding routes.
  * @param keys null: the server does not require keys, so everybody who can reach it can do everything
  */
-export function controlAccess(app: App, { budgets }: Surroundings, queue: TopicQueue, keys: Keyring | null): void {
+export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQueue, keys: Keyring | null): void {
   const { accounts } = budgets;
   // If the server requires keys, callers without one see no topics.
-  const seen = keys === null ? queue : new ConfinedQueue(queue, []);
+  const seen = keys === null ? queue : new ScopedQueue(queue, []);
   const anybody: Caller = { key: null, account: accounts.anonymous, since: 0, queue: seen, recheck: async () => {} };
   const limits = new RateLimits();
   const views = new WeakMap<Account, TopicQueue>();
@@ -76,7 +76,7 @@ export function controlAccess(app: App, { budgets }: Surroundings, queue: TopicQ
     if (key.prefixes === null) return queue;
     let view = views.get(accounts.of(key));
     if (view === undefined) {
-      view = new ConfinedQueue(queue, key.prefixes);
+      view = new ScopedQueue(queue, key.prefixes);
       views.set(accounts.of(key), view);
     }
     return view;

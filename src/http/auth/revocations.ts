@@ -5,19 +5,19 @@
 
 import type { Keyring } from '../../api/keys.ts';
 import type { Queue } from '../../api/queue.ts';
-import type { Surroundings } from '../app.ts';
+import type { RouteContext } from '../app.ts';
 
 const EVERY_MS = 1_000;
 const LONGEST_BACKOFF_MS = 30_000;
 
 export class Revocations {
-  readonly #surroundings: Surroundings;
+  readonly #surroundings: RouteContext;
   readonly #queue: Pick<Queue, 'endLeasesOfKeys'>;
   readonly #keys: Keyring;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(surroundings: Surroundings, queue: Pick<Queue, 'endLeasesOfKeys'>, keys: Keyring) {
-    this.#surroundings = surroundings;
+  constructor(context: RouteContext, queue: Pick<Queue, 'endLeasesOfKeys'>, keys: Keyring) {
+    this.#surroundings = context;
     this.#queue = queue;
     this.#keys = keys;
     this.#sweepAfter(EVERY_MS);

@@ -69,7 +69,7 @@ const NO_LEASE = '';
  * - A schedule is inside if its name and its topic are. All schedules share their names, so a key that could take any name
  *   would find out which exist.
  */
-export class ConfinedQueue implements TopicQueue {
+export class ScopedQueue implements TopicQueue {
   readonly #queue: TopicQueue;
   readonly #prefixes: readonly string[];
   /** The key sets one schedule at a time, so that concurrent calls cannot exceed its limit. */
@@ -197,12 +197,12 @@ export class ConfinedQueue implements TopicQueue {
     return { topics: found };
   }
 
-  async survey(request: SurveyRequest = {}): Promise<TopicSurvey> {
-    return this.#queue.survey(request, this.#prefixes);
+  async topTopics(request: SurveyRequest = {}): Promise<TopicSurvey> {
+    return this.#queue.topTopics(request, this.#prefixes);
   }
 
-  async letters(prefix?: string): Promise<LetterSurvey> {
-    return this.#queue.letters(prefix, this.#prefixes);
+  async deadLetterSummary(prefix?: string): Promise<LetterSurvey> {
+    return this.#queue.deadLetterSummary(prefix, this.#prefixes);
   }
 
   // ── schedules ─────────────────────────────────────────────────────────────────────────────────────────────────

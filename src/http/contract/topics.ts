@@ -315,7 +315,7 @@ export const Survey = Strict({
       }),
     }),
   ),
-  folders: Type.Array(Strict({ prefix: Type.String(), topics: Count(), counts: TopicCounts }), {
+  prefixes: Type.Array(Strict({ prefix: Type.String(), topics: Count(), counts: TopicCounts }), {
     description:
       'Topics whose names are the same up to the next `/`, and their sums. Those with most topics, at most 100.',
   }),

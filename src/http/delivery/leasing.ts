@@ -1,16 +1,16 @@
 import type { FastifyReply } from 'fastify';
 import type { LeasedTask, LeaseRequest } from '../../api/queue.ts';
-import type { Surroundings } from '../app.ts';
+import type { RouteContext } from '../app.ts';
 import type { Caller } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
 /** Leases over HTTP. They stay within the budgets, and are released if the answer does not reach the client. */
 export class Leasing {
-  readonly #waits: Surroundings['waits'];
-  readonly #budgets: Surroundings['budgets'];
-  readonly #log: Surroundings['log'];
+  readonly #waits: RouteContext['waits'];
+  readonly #budgets: RouteContext['budgets'];
+  readonly #log: RouteContext['log'];
 
-  constructor({ waits, budgets, log }: Surroundings) {
+  constructor({ waits, budgets, log }: RouteContext) {
     this.#waits = waits;
     this.#budgets = budgets;
     this.#log = log;

@@ -12,7 +12,7 @@ import type { QueueLogger } from '../../api/logger.ts';
 import { ABSENT_WORKERS, LEASE_MS } from '../../core/bounds.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 import type { Account } from '../overload/accounts.ts';
-import type { Waits } from '../overload/long-polls.ts';
+import type { LongPolls } from '../overload/long-polls.ts';
 
 /** How often a byte is sent. Proxies close connections that are silent for a minute. */
 const BEAT_MS = 15_000;
@@ -28,14 +28,14 @@ interface Absences {
 }
 
 export class Presence {
-  readonly #waits: Waits;
+  readonly #waits: LongPolls;
   readonly #log: QueueLogger | null;
   readonly #present: string[];
   readonly #absent = new Map<Account, Absences>();
   #isStopped = false;
 
   /** @param present gets the name of each worker, once for each connection, and once while the server waits for its return */
-  constructor(waits: Waits, log: QueueLogger | null, present: string[]) {
+  constructor(waits: LongPolls, log: QueueLogger | null, present: string[]) {
     this.#waits = waits;
     this.#log = log;
     this.#present = present;

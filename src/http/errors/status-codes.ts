@@ -35,7 +35,7 @@ export const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
   'store-unavailable': 503,
   'outcome-unknown': 503,
   'shutting-down': 503,
-  'not-holder': 503,
+  'not-owner': 503,
   busy: 503,
   'store-full': 507,
 };
@@ -47,7 +47,7 @@ export const RETRY_AFTER_S: Readonly<Partial<Record<ErrorCode, number>>> = {
   'store-unavailable': 2,
   'outcome-unknown': 2,
   'shutting-down': 5,
-  'not-holder': 2,
+  'not-owner': 2,
   busy: 1,
 };
 

@@ -12,7 +12,7 @@ const KEPT_MS = 3 * 86_400_000;
 const MOST_KEPT = 100;
 
 /** Lists the servers, and remembers each server that is gone until a new server replaces it. */
-export class Roster {
+export class DepartedServers {
   readonly #queue: Pick<Queue, 'servers'>;
   #last = { at: 0, addresses: new Set<string>() };
   #gone: readonly GoneServer[] = [];

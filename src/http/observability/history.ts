@@ -72,7 +72,7 @@ export class History {
       const key = `${name}/${status.startedAt}`;
       // The counts from before this server was first seen have no known time, so they are left out.
       const before = counted.get(key) ?? status;
-      for (const [nth, counter] of COUNTERS.entries()) this.#totals[nth]! += status[counter] - before[counter];
+      for (const [index, counter] of COUNTERS.entries()) this.#totals[index]! += status[counter] - before[counter];
       counted.set(key, status);
     }
     this.#counted = counted;
@@ -87,7 +87,7 @@ export class History {
   async read(span: Span): Promise<Recording> {
     const present = await this.#present();
     const samples = this.#samples[span].filter(([at]) => at! < present[0]!).concat([present]);
-    const columns = (['at', ...SERIES] as const).map((name, nth) => [name, samples.map((sample) => sample[nth]!)]);
+    const columns = (['at', ...SERIES] as const).map((name, index) => [name, samples.map((sample) => sample[index]!)]);
     return Object.fromEntries(columns) as Recording;
   }
 

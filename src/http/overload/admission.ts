@@ -3,7 +3,7 @@ import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { problemHeaders, problemOf } from '../errors/problem.ts';
 import type { Budgets } from './budgets.ts';
 import { dropRest } from './lingering-close.ts';
@@ -19,7 +19,7 @@ const PEER_GROWTH = 5;
 const CROWDED = { all: 1_024, each: 4 };
 
 /** Closes connections with too many unanswered requests. Call this before adding other hooks: their refusals count as well. */
-export function limitPipelining(app: App, { budgets, waits }: Surroundings): void {
+export function limitPipelining(app: App, { budgets, waits }: RouteContext): void {
   const unanswered = new WeakMap<Socket, number>();
   let behindOthers = 0;
 
@@ -51,8 +51,8 @@ function ignore(reply: FastifyReply): void {
  * Adds the hooks that admit requests. Call this after adding access control, and before adding routes.
  * @param maxBodyBytes the largest body of one request
  */
-export function admitRequests(app: App, surroundings: Surroundings, maxBodyBytes: number): void {
-  const { budgets, waits, answers, connections } = surroundings;
+export function admitRequests(app: App, context: RouteContext, maxBodyBytes: number): void {
+  const { budgets, waits, answers, connections } = context;
   app.decorateRequest('admission');
   app.addHook('onRoute', (route) => {
     const { handler } = route;
@@ -74,7 +74,7 @@ export function admitRequests(app: App, surroundings: Surroundings, maxBodyBytes
     }
     const account = access === 'servers' ? budgets.accounts.peers : caller.account;
     const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
-    const admission = new Admission(surroundings, account, budget, reply.raw, bodyBytes);
+    const admission = new Admission(context, account, budget, reply.raw, bodyBytes);
     request.admission = admission;
     const goOn = (): void => {
       try {

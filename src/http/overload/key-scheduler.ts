@@ -37,7 +37,7 @@ interface Line {
   paidAt: number;
 }
 
-export class Turns {
+export class KeyScheduler {
   /** Keys that have called lately, or are still paused. */
   readonly #lines = new Map<Account, Line>();
   readonly #waiting = new Set<Account>();

@@ -16,7 +16,7 @@ interface Wait {
  * The `close` event of the socket tells that a client is gone. The response to a pipelined request does not always emit one.
  * All requests on a socket share one listener.
  */
-export class Waits {
+export class LongPolls {
   readonly #open = new Map<AbortController, Account>();
   readonly #onClose = new WeakMap<Socket, Set<() => void>>();
   readonly #onLoss = new WeakMap<ServerResponse, () => void>();

@@ -2,8 +2,8 @@ import type { ServerResponse } from 'node:http';
 import { QueueError } from '../../core/errors.ts';
 import type { Account } from './accounts.ts';
 import type { Budgets, Share } from './budgets.ts';
-import type { Turns } from './key-scheduler.ts';
-import type { Waits } from './long-polls.ts';
+import type { KeyScheduler } from './key-scheduler.ts';
+import type { LongPolls } from './long-polls.ts';
 
 /**
  * Which budgets a route uses, in addition to memory for its answer:
@@ -18,8 +18,8 @@ export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
 /** The parts of the server that admit a request. */
 interface AdmissionContext {
   readonly budgets: Budgets;
-  readonly waits: Waits;
-  readonly turns: Turns | null;
+  readonly waits: LongPolls;
+  readonly turns: KeyScheduler | null;
 }
 
 /** A settlement or a presence call up to this size goes on while its key is paused. */

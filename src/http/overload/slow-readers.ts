@@ -15,7 +15,7 @@ interface Answer {
  * Answers that are being sent. If a client does not receive its answer in time, its connection is closed. That frees the
  * memory of the answer, and the tasks that were leased for it are released.
  */
-export class Answers {
+export class SlowReaders {
   readonly #budgets: Budgets;
   readonly #takenMs: number;
   readonly #open = new Map<ServerResponse, Answer>();

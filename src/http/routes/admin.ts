@@ -36,7 +36,7 @@ export function adminRoutes(app: App, queue: Pick<Queue, 'workers'>): void {
       },
       config: { access: OBSERVE },
     },
-    (request) => request.caller.queue.survey(request.query),
+    (request) => request.caller.queue.topTopics(request.query),
   );
 
   app.get(
@@ -51,7 +51,7 @@ export function adminRoutes(app: App, queue: Pick<Queue, 'workers'>): void {
       },
       config: { access: OBSERVE },
     },
-    (request) => request.caller.queue.letters(request.query.prefix),
+    (request) => request.caller.queue.deadLetterSummary(request.query.prefix),
   );
 
   app.get(

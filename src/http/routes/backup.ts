@@ -1,5 +1,5 @@
 import type { Queue } from '../../api/queue.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { NoQuery } from '../contract/service.ts';
 import { backupStream } from '../delivery/backup-stream.ts';
 
@@ -11,7 +11,7 @@ const bytes = (description: string, type: string) => ({
 });
 
 /** Sends a copy of the whole store. */
-export function backupRoute(app: App, { log }: Surroundings, queue: Pick<Queue, 'backup'>): void {
+export function backupRoute(app: App, { log }: RouteContext, queue: Pick<Queue, 'backup'>): void {
   app.get(
     '/v1/admin/backup',
     {

@@ -1,10 +1,10 @@
 import { QueueError } from '../../core/errors.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { readsBytes } from '../parsing/body.ts';
 
 /** Calls from other servers on the same keyspace. */
-export function clusterRoute(app: App, { waits, isStopping }: Surroundings, peers: PeerAnswers): void {
+export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peers: PeerAnswers): void {
   app.register(async (scope) => {
     readsBytes(scope, PEER_CONTENT_TYPE);
     scope.post(

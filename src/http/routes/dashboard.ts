@@ -5,7 +5,7 @@ import { QueueError } from '../../core/errors.ts';
 import type { App } from '../app.ts';
 import { OBSERVE } from '../auth/access.ts';
 import { HistoryQuery, NoQuery, Recording, Servers } from '../contract/service.ts';
-import { Roster } from '../observability/departed-servers.ts';
+import { DepartedServers } from '../observability/departed-servers.ts';
 import { History } from '../observability/history.ts';
 
 /** Where `npm run build` puts the dashboard, seen from `src` and from `dist`. */
@@ -36,7 +36,7 @@ const readFiles = (): ReadonlyMap<string, Buffer> =>
 /** The dashboard, and the history that it shows. Its links are relative, so it works under any path of a proxy. */
 export function dashboardRoutes(app: App, queue: Pick<Queue, 'servers'>, basePath: string): void {
   // The samples of the history keep the roster up to date.
-  const roster = new Roster(queue);
+  const roster = new DepartedServers(queue);
   const history = new History(roster);
   app.addHook('onClose', async () => history.stop());
 

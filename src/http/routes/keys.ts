@@ -1,7 +1,7 @@
 import type { Keyring } from '../../api/keys.ts';
 import { ROLES } from '../../core/api-key.ts';
 import { QueueError } from '../../core/errors.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { ANY_ROLE } from '../auth/access.ts';
 import { ApiKey, KeyBody, KeyList, KeyParams, KeysQuery, Me, NewKey } from '../contract/keys.ts';
 import { Ref } from '../contract/schema.ts';
@@ -14,7 +14,7 @@ const access = { roles: ['admin'], allTopics: true } as const;
  * Makes, lists and revokes API keys.
  * @param keys null: the server does not require keys
  */
-export function keyRoutes(app: App, { log }: Surroundings, keys: Keyring | null): void {
+export function keyRoutes(app: App, { log }: RouteContext, keys: Keyring | null): void {
   /** Without keys, the server cannot tell who an operator is. So it does not let anybody make a key for later. */
   const known = (): Keyring => {
     if (keys !== null) return keys;

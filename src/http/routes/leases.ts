@@ -1,6 +1,6 @@
 import type { SettleRequest } from '../../api/queue.ts';
 import { fromWire, settlementsWith, toWire } from '../../core/wire.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { mayLease } from '../auth/access.ts';
 import { LeaseAnswer, LeaseBody, PresenceAnswer, PresenceBody, SettleAnswer, SettleBody } from '../contract/leases.ts';
 import { NoQuery } from '../contract/service.ts';
@@ -10,9 +10,9 @@ import { orEmpty } from '../parsing/optional-body.ts';
 const tags = ['leases'];
 
 /** Calls for workers: lease tasks, and settle them. */
-export function leaseRoutes(app: App, surroundings: Surroundings): void {
-  const { waits, presence } = surroundings;
-  const leasing = new Leasing(surroundings);
+export function leaseRoutes(app: App, context: RouteContext): void {
+  const { waits, presence } = context;
+  const leasing = new Leasing(context);
 
   app.post(
     '/v1/leases',

@@ -56,7 +56,7 @@ export function scheduleRoutes(app: App): void {
       },
       config: {
         access: { roles: ['produce'] },
-        docs: { codes: ['topic-invalid', 'payload-too-large', 'outcome-unknown', 'not-holder'] },
+        docs: { codes: ['topic-invalid', 'payload-too-large', 'outcome-unknown', 'not-owner'] },
         budget: 'publish',
       },
     },
@@ -79,7 +79,7 @@ export function scheduleRoutes(app: App): void {
       },
       config: {
         access: { roles: ['produce', 'admin'] },
-        docs: { codes: ['schedule-not-found', 'outcome-unknown', 'not-holder'] },
+        docs: { codes: ['schedule-not-found', 'outcome-unknown', 'not-owner'] },
       },
     },
     async (request, reply) => {

@@ -1,4 +1,4 @@
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { OBSERVE } from '../auth/access.ts';
 import { Health, NoQuery, Ready } from '../contract/service.ts';
 import { errorsPage } from '../errors/help-page.ts';
@@ -11,7 +11,7 @@ const text = (description: string, type = 'text/plain') => ({
 });
 
 /** Health checks, metrics, and the page that explains the error codes. */
-export function serviceRoutes(app: App, { metrics, readiness }: Surroundings): void {
+export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): void {
   app.get(
     '/healthz',
     {

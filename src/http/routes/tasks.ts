@@ -2,7 +2,7 @@ import type { EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { fromWire, toWire } from '../../core/wire.ts';
 import { carrying, contextOfHeaders } from '../../telemetry/trace-context.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { ANY_ROLE } from '../auth/access.ts';
 import { Ref } from '../contract/schema.ts';
 import { NoQuery } from '../contract/service.ts';
@@ -27,7 +27,7 @@ import type { TaskIssue } from '../errors/problem.ts';
 const tags = ['tasks'];
 
 /** Calls for tasks. */
-export function taskRoutes(app: App, { waits }: Surroundings): void {
+export function taskRoutes(app: App, { waits }: RouteContext): void {
   app.post(
     '/v1/topics/:topic/tasks',
     {

@@ -1,5 +1,5 @@
 import { QueueError } from '../../core/errors.ts';
-import type { App, Surroundings } from '../app.ts';
+import type { App, RouteContext } from '../app.ts';
 import { ANY_ROLE } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 import { Ref } from '../contract/schema.ts';
@@ -18,7 +18,7 @@ import {
 const tags = ['topics'];
 
 /** Calls for topics. */
-export function topicRoutes(app: App, { waits }: Surroundings): void {
+export function topicRoutes(app: App, { waits }: RouteContext): void {
   app.get(
     '/v1/topics',
     {

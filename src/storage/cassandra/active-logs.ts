@@ -8,11 +8,11 @@ import { shardOf } from '../../core/message.ts';
 import type { KeyOf } from '../tables.ts';
 import type { Cluster, Statement } from './client.ts';
 import { compareText } from './layout.ts';
-import { together } from './request-batcher.ts';
+import { batched } from './request-batcher.ts';
 import { bigint, numberOf } from './values.ts';
 import type { Write } from './writes.ts';
 
-type Key = KeyOf<'log'>;
+type Key = KeyOf<'checkpoint'>;
 
 const WRITE_ROWS = 200;
 
@@ -26,7 +26,7 @@ export class ActiveLogs {
   constructor(cluster: Cluster, shards: number) {
     this.#cluster = cluster;
     this.#write = Array.from({ length: shards }, () =>
-      together(WRITE_ROWS, (statements: readonly Statement[]) => cluster.write(statements)),
+      batched(WRITE_ROWS, (statements: readonly Statement[]) => cluster.write(statements)),
     );
   }
 

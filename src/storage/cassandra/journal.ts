@@ -13,7 +13,7 @@
  * tells whether the first attempt was applied.
  */
 import { randomUUID } from 'node:crypto';
-import { DeposedError } from '../store.ts';
+import { FencedError } from '../store.ts';
 import type { Cluster, Row, Statement } from './client.ts';
 import { definite } from './conditional.ts';
 import { bigint, numberOf, numberOrNull } from './values.ts';
@@ -53,7 +53,7 @@ export class Journal {
 
   /**
    * The time for the rows of the next commit, in microseconds since 1970. It is later than all earlier times, also
-   * those of former holders. It follows the clock. Otherwise a manual deletion or a restored table could hide later
+   * those of former owners. It follows the clock. Otherwise a manual deletion or a restored table could hide later
    * writes.
    */
   nextTime(): number {
@@ -69,7 +69,7 @@ export class Journal {
   /**
    * Makes a record durable. With null, it only checks that the journal is still open.
    * @param needed the number of the oldest record with a change that the tables lack
-   * @throws DeposedError if the journal is closed
+   * @throws FencedError if the journal is closed
    * @throws StoreUnavailableError if nothing was written, and nothing will be
    */
   async append(record: string | null, time: number, needed: number): Promise<void> {
@@ -85,7 +85,7 @@ export class Journal {
     };
     const isThere = () => (record === null ? this.#isAt(time) : this.#has(slot, id));
     const isApplied = await definite(this.#cluster, record === null ? [header] : [header, body], isThere);
-    if (!isApplied) throw new DeposedError('another server has taken the shards of this one');
+    if (!isApplied) throw new FencedError('another server has taken the shards of this one');
     this.#revision = time;
     if (record !== null) this.count++;
   }

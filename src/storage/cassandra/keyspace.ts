@@ -86,7 +86,7 @@ async function missingIn(cluster: Cluster): Promise<{ readonly from: number; rea
     const columns = found.get(table_name as string) ?? new Set();
     found.set(table_name as string, columns.add(column_name as string));
   }
-  if (found.has('checkpoint') || found.get('journal')?.has('number') === false) {
+  if (found.has('log') || found.get('journal')?.has('number') === false) {
     throw new StoreDamagedError(`${cluster.name} has a format that this version cannot read. Choose another keyspace`);
   }
   if (!found.has('journal')) return { from: 0, missing: definitions(cluster.keyspace) };

@@ -44,10 +44,10 @@ export const LAYOUT: { readonly [T in Table]: Layout } = {
   task: { name: 'task', partition: OF_TOPIC, within: ['tier'], order: ['id'] },
   delayed: { name: 'delayed', partition: OF_TOPIC, within: [], order: ['dueAt', 'uid'] },
   message: { name: 'message', partition: ['topic', 'bucket'], within: [], order: ['key'] },
-  log: { name: 'log', partition: OF_TOPIC, within: [], order: ['tier'] },
-  topic: { name: 'log', partition: OF_TOPIC, within: ['tier'], order: [] },
+  checkpoint: { name: 'checkpoint', partition: OF_TOPIC, within: [], order: ['tier'] },
+  topic: { name: 'checkpoint', partition: OF_TOPIC, within: ['tier'], order: [] },
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
-  folder: { name: 'folder', partition: ['prefix'], within: [], order: ['shard'] },
+  prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
   apiKey: { name: 'api_key', partition: ['shard'], within: [], order: ['id'] },
   // Not used, because `largeBytes` is infinite.

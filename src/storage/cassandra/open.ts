@@ -1,7 +1,7 @@
 /** Opens a store in a keyspace, for a single server or for one of several. */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
-import { DeposedError, StoreInUseError } from '../store.ts';
+import { FencedError, StoreInUseError } from '../store.ts';
 import { Journal } from './journal.ts';
 import { type CassandraOptions, type Keyspace, openKeyspace } from './keyspace.ts';
 import { serversOf } from './shards.ts';
@@ -31,7 +31,7 @@ export async function openCassandraStore(options: CassandraOptions): Promise<Cas
       return store;
     } catch (error) {
       // Two servers that start at the same time can close each other's journals.
-      if (error instanceof DeposedError) await wait(Math.random() * RETRY_MS);
+      if (error instanceof FencedError) await wait(Math.random() * RETRY_MS);
       else {
         await keyspace.close();
         throw error;
@@ -61,6 +61,6 @@ async function takeAll({ shardTable }: CassandraStore): Promise<void> {
     const all = (await shardTable.look()).shards;
     const others = all.filter(({ shard }) => !shardTable.holds(shard));
     if (others.length === 0) return;
-    await shardTable.take(others.filter(({ holder }) => holder === others[0]!.holder));
+    await shardTable.take(others.filter(({ owner }) => owner === others[0]!.owner));
   }
 }

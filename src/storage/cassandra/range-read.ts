@@ -2,7 +2,7 @@
 import type { Table } from '../tables.ts';
 import { compareRows, LAYOUT, type Row, rowName, valueIn } from './layout.ts';
 import { checkContent, type Tables } from './tables.ts';
-import { isWithin, type Unwritten } from './write-behind.ts';
+import { isWithin, type WriteBehind } from './write-behind.ts';
 
 /** Use it only inside `Unwritten.during`. Then memory has each row that changed since the first page. */
 export class RangeRead {
@@ -10,14 +10,14 @@ export class RangeRead {
   last: Row | null = null;
   isEnd = false;
   readonly #tables: Tables;
-  readonly #unwritten: Unwritten;
+  readonly #unwritten: WriteBehind;
   readonly #table: Table;
   readonly #than: '>=' | '>';
   readonly #from: object | null;
   readonly #stored: Row[] = [];
 
   /** @param from null: from the beginning */
-  constructor(tables: Tables, unwritten: Unwritten, table: Table, than: '>=' | '>', from: object | null) {
+  constructor(tables: Tables, unwritten: WriteBehind, table: Table, than: '>=' | '>', from: object | null) {
     this.#tables = tables;
     this.#unwritten = unwritten;
     this.#table = table;

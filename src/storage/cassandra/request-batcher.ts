@@ -3,7 +3,7 @@
  * than its content.
  * @param most the most weight in one request. Each call weighs 1, unless it names its weight
  */
-export function together<T, R>(
+export function batched<T, R>(
   most: number,
   work: (items: readonly T[]) => Promise<R>,
 ): (item: T, weight?: number) => Promise<R> {

@@ -1,15 +1,15 @@
 /**
- * Which server holds a shard. The row of a shard has the name of the holder's journal, and a number `since` that rises with each
+ * Which server holds a shard. The row of a shard has the name of the owner's journal, and a number `since` that rises with each
  * change. A change succeeds only if `since` is still the number that the server has read. So two servers cannot both take a shard.
  *
  * A server gets a shard in one of two ways:
  *
- * - **Take.** The new holder closes the journal of the former one, so that no commit can follow. Then it writes the records of
+ * - **Take.** The new owner closes the journal of the former one, so that no commit can follow. Then it writes the records of
  *   the journal to the tables, and takes the shards. Each step is safe to repeat.
- * - **Give.** The holder stops all work on the shard, waits until the tables have all of its rows, and names the new holder.
+ * - **Give.** The owner stops all work on the shard, waits until the tables have all of its rows, and names the new owner.
  *
- * Rows have times, and the latest wins. They come from the revisions of journals. So a new holder first advances its own time
- * past the times of all holders before.
+ * Rows have times, and the latest wins. They come from the revisions of journals. So a new owner first advances its own time
+ * past the times of all owners before.
  */
 
 import { definite } from './conditional.ts';
@@ -32,8 +32,8 @@ export interface Server {
 
 export interface Shard {
   readonly shard: number;
-  /** The name of the holder's journal. Null: the shard never had a holder. */
-  readonly holder: string | null;
+  /** The name of the owner's journal. Null: the shard never had a owner. */
+  readonly owner: string | null;
   readonly since: number | null;
 }
 
@@ -95,24 +95,24 @@ export class Shards {
   }
 
   /**
-   * Takes shards from one former holder.
+   * Takes shards from one former owner.
    * @returns the shards that this server holds now: none if another server was faster
    */
   async take(shards: readonly Shard[]): Promise<readonly number[]> {
     const { cluster, tables } = this.#keyspace;
-    const holder = shards[0]!.holder;
+    const owner = shards[0]!.owner;
     await this.#commit();
-    if (holder !== null) {
-      await closeJournal(cluster, holder);
-      const { revision, writes: all } = await readJournal(cluster, holder);
-      // Other shards of that journal may have had new holders for a long time.
+    if (owner !== null) {
+      await closeJournal(cluster, owner);
+      const { revision, writes: all } = await readJournal(cluster, owner);
+      // Other shards of that journal may have had new owners for a long time.
       const taken = new Set(shards.map(({ shard }) => shard));
       const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
       await tables.writeAll(writes);
       this.#journal.advancePast(revision);
     }
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // The next holder reads this revision. It must be above all times that were written before.
+    // The next owner reads this revision. It must be above all times that were written before.
     await this.#commit();
     const since = await this.#name(this.#journal.name, shards);
     if (since === null) return [];
@@ -123,8 +123,8 @@ export class Shards {
   /** Shards that other servers have given to this one since the last call. */
   accept({ shards }: View): readonly number[] {
     const given = shards.filter(
-      ({ shard, holder, since }) =>
-        holder === this.#journal.name && !this.#held.has(shard) && since! > (this.#given.get(shard) ?? 0),
+      ({ shard, owner, since }) =>
+        owner === this.#journal.name && !this.#held.has(shard) && since! > (this.#given.get(shard) ?? 0),
     );
     for (const { shard, since } of given) {
       this.#journal.advancePast(since!);
@@ -139,13 +139,13 @@ export class Shards {
       const since = this.#held.get(shard);
       if (since === undefined) return [];
       this.#held.delete(shard);
-      // Only the change that names the new holder will have a later `since`.
+      // Only the change that names the new owner will have a later `since`.
       this.#given.set(shard, since);
-      return [{ shard, holder: this.#journal.name, since }];
+      return [{ shard, owner: this.#journal.name, since }];
     });
   }
 
-  /** Names the new holder of shards that this server has left. Call it only when the tables have all of their rows. */
+  /** Names the new owner of shards that this server has left. Call it only when the tables have all of their rows. */
   async give(shards: readonly Shard[], heir: string): Promise<void> {
     const since = await this.#name(heir, shards);
     if (since !== null) for (const { shard } of shards) this.#given.set(shard, since);
@@ -155,7 +155,7 @@ export class Shards {
   async tidy({ servers, shards }: View): Promise<void> {
     const { cluster, clock } = this.#keyspace;
     const { keyspace } = cluster;
-    const named = new Set(shards.map(({ holder }) => holder));
+    const named = new Set(shards.map(({ owner }) => owner));
     for (const { name, secret, revision } of servers) {
       if (named.has(name)) continue;
       if (revision !== null) {
@@ -174,32 +174,32 @@ export class Shards {
   }
 
   /**
-   * Names the holder of all these shards, or of none.
+   * Names the owner of all these shards, or of none.
    * @returns the new `since`. Null: another server has changed a row
    */
-  async #name(holder: string, shards: readonly Shard[]): Promise<number | null> {
+  async #name(owner: string, shards: readonly Shard[]): Promise<number | null> {
     const { cluster } = this.#keyspace;
     const since = this.#journal.nextTime();
-    const query = `UPDATE ${cluster.keyspace}.shard SET holder = ?, since = ? WHERE part = ? AND shard = ? IF holder = ? AND since = ?`;
+    const query = `UPDATE ${cluster.keyspace}.shard SET owner = ?, since = ? WHERE part = ? AND shard = ? IF owner = ? AND since = ?`;
     const statements = shards.map((shard) => ({
       query,
-      params: [holder, bigint(since), PART, shard.shard, shard.holder, bigintOrNull(shard.since)],
+      params: [owner, bigint(since), PART, shard.shard, shard.owner, bigintOrNull(shard.since)],
     }));
     const isThere = async (): Promise<boolean> => {
       const found = (await this.#read(true))[shards[0]!.shard]!;
-      return found.holder === holder && found.since === since;
+      return found.owner === owner && found.since === since;
     };
     return (await definite(cluster, statements, isThere)) ? since : null;
   }
 
   async #read(serial = false): Promise<readonly Shard[]> {
     const { cluster, shards } = this.#keyspace;
-    const query = `SELECT shard, holder, since FROM ${cluster.keyspace}.shard WHERE part = ?`;
+    const query = `SELECT shard, owner, since FROM ${cluster.keyspace}.shard WHERE part = ?`;
     const rows = await cluster.rows(query, [PART], { serial });
     const known = new Map(rows.map((row) => [row.shard as number, row]));
     return Array.from({ length: shards }, (_, shard) => {
       const row = known.get(shard);
-      return { shard, holder: (row?.holder as string | undefined) ?? null, since: numberOrNull(row?.since) };
+      return { shard, owner: (row?.owner as string | undefined) ?? null, since: numberOrNull(row?.since) };
     });
   }
 }
@@ -209,10 +209,10 @@ export async function serversOf({ cluster }: Keyspace): Promise<readonly Server[
   const rows = await cluster.rows(query, [PART]);
   const names = rows.map(({ server }) => server as string);
   const revisions = await readRevisions(cluster, names);
-  return rows.map(({ address, secret }, nth) => ({
-    name: names[nth]!,
+  return rows.map(({ address, secret }, index) => ({
+    name: names[index]!,
     address: (address as string | null) ?? null,
     secret: secret as string,
-    revision: revisions.get(names[nth]!) ?? null,
+    revision: revisions.get(names[index]!) ?? null,
   }));
 }

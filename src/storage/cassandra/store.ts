@@ -12,14 +12,14 @@ import type { Scanned, ScannedStore } from '../scan.ts';
 import {
   type Change,
   type DelayedPage,
-  DeposedError,
   delayedAfter,
+  FencedError,
   type Listed,
   type Paged,
   StoreUnavailableError,
   type TrimmedRange,
 } from '../store.ts';
-import { isActive, type KeyOf, type LogRow, type Rows, shardOfRow, type Table } from '../tables.ts';
+import { type CheckpointRow, isActive, type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { compareLogs } from './active-logs.ts';
 import { type Journal, RECORDS } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
@@ -28,7 +28,7 @@ import { partitionName, type Row, rowName } from './layout.ts';
 import { RangeRead } from './range-read.ts';
 import { type Shard, Shards } from './shards.ts';
 import { checkContent } from './tables.ts';
-import { type Draft, type Sent, Unwritten } from './write-behind.ts';
+import { type Draft, type Sent, WriteBehind } from './write-behind.ts';
 import { toRecord, type Write } from './writes.ts';
 
 /** Commits share a record up to this size. A larger commit gets a record of its own. */
@@ -72,13 +72,13 @@ export class CassandraStore implements ScannedStore {
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
   readonly #large: LargeContent;
-  readonly #unwritten = new Unwritten(() => performance.now());
+  readonly #unwritten = new WriteBehind(() => performance.now());
   readonly #waiting: Waiting[] = [];
   #committing: Promise<void> | null = null;
   /** When the last commit began, by the monotonic clock. The times of the journal can be ahead of the database's clock. */
   #committedAt = Number.NEGATIVE_INFINITY;
   /** Set when another server has taken the shards. Then no more commits are possible. */
-  #deposed: DeposedError | null = null;
+  #deposed: FencedError | null = null;
   readonly #timer: NodeJS.Timeout;
   #warnedAt = Number.NEGATIVE_INFINITY;
   /** Set at the end of `close`. Failed writes are not repeated after that. */
@@ -99,7 +99,7 @@ export class CassandraStore implements ScannedStore {
     return this.#keyspace.clock.now();
   }
 
-  readonly holds = (shard: number): boolean => this.shardTable.holds(shard);
+  readonly owns = (shard: number): boolean => this.shardTable.holds(shard);
 
   isFull(): boolean {
     return this.#unwritten.bytes > MAX_UNWRITTEN_BYTES;
@@ -127,7 +127,7 @@ export class CassandraStore implements ScannedStore {
           const row = stored.get(fullName(table, key));
           return row && checkContent(table, row);
         });
-        const missing = keys.filter((_, nth) => rows[nth] === undefined);
+        const missing = keys.filter((_, index) => rows[index] === undefined);
         if (missing.length === 0) return rows as (Rows[T] | null)[];
         for (const key of missing) stored.set(fullName(table, key), null);
         for (const row of await this.#keyspace.tables.find(table, missing)) stored.set(fullName(table, row), row);
@@ -135,7 +135,7 @@ export class CassandraStore implements ScannedStore {
     });
   }
 
-  async readRange<T extends 'task' | 'delayed' | 'log'>(
+  async readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
     from: KeyOf<T>,
     limit: number,
@@ -154,7 +154,7 @@ export class CassandraStore implements ScannedStore {
         if (rows.length >= limit) return rows.slice(0, limit);
         if (segments.at(-1)?.isEnd ?? true) {
           // The row in `log` tells where the log ends.
-          const [log] = segments.length === 0 ? [] : await this.read('log', [{ topic, tier }]);
+          const [log] = segments.length === 0 ? [] : await this.read('checkpoint', [{ topic, tier }]);
           if (log !== undefined && (log?.nextId ?? 0) <= next) return found().slice(0, limit);
           segments.push(this.#rangeRead('task', '>=', { topic, tier, id: next }));
           next = (Math.floor(next / SEGMENT_SIZE) + 1) * SEGMENT_SIZE;
@@ -179,18 +179,23 @@ export class CassandraStore implements ScannedStore {
     after: KeyOf<T> | null,
     limit: number,
   ): Promise<readonly Listed[T][]> {
-    if (table === 'log') return (await this.#activeLogs(shard, after as KeyOf<'log'> | null, limit)) as never;
+    if (table === 'checkpoint')
+      return (await this.#activeLogs(shard, after as KeyOf<'checkpoint'> | null, limit)) as never;
     if (shard !== 0) return [];
     return (await this.#range(table, '>', after, limit)) as unknown as readonly Listed[T][];
   }
 
-  #activeLogs(shard: number, after: KeyOf<'log'> | null, limit: number): Promise<readonly KeyOf<'log'>[]> {
+  #activeLogs(
+    shard: number,
+    after: KeyOf<'checkpoint'> | null,
+    limit: number,
+  ): Promise<readonly KeyOf<'checkpoint'>[]> {
     return this.#unwritten.during(async () => {
       const keys = [...(await this.#keyspace.tables.active.page(shard, after, limit))];
       // The index may still lack some logs. All of these are in memory.
-      for (const { latest } of this.#unwritten.of('log')) {
-        const log = latest as LogRow | null;
-        if (log === null || !isActive(log) || shardOfRow('log', log, this.shards) !== shard) continue;
+      for (const { latest } of this.#unwritten.of('checkpoint')) {
+        const log = latest as CheckpointRow | null;
+        if (log === null || !isActive(log) || shardOfRow('checkpoint', log, this.shards) !== shard) continue;
         if (after === null || compareLogs(log, after) > 0) keys.push(log);
       }
       return [...new Map(keys.map((key) => [`${key.tier}/${key.topic}`, key])).values()]
@@ -221,15 +226,15 @@ export class CassandraStore implements ScannedStore {
     return (await this.#keyspace.tables.scan(table, after, limit)) as unknown as readonly Rows[T][];
   }
 
-  async reindex(log: LogRow): Promise<void> {
+  async reindex(log: CheckpointRow): Promise<void> {
     // The commit of a new row includes its pointer. Memory must not know the row for that.
     await this.#flush();
-    await this.commit([{ table: 'log', before: null, after: log }], []);
+    await this.commit([{ table: 'checkpoint', before: null, after: log }], []);
   }
 
-  async *logsOfTasks(): AsyncGenerator<KeyOf<'log'>> {
+  async *logsOfTasks(): AsyncGenerator<KeyOf<'checkpoint'>> {
     const { tables } = this.#keyspace;
-    let last: KeyOf<'log'> | null = null;
+    let last: KeyOf<'checkpoint'> | null = null;
     for (const places of [tables.placesOf('task'), tables.placesOf('delayed')]) {
       for await (const page of places) {
         for (const place of page) {
@@ -303,7 +308,7 @@ export class CassandraStore implements ScannedStore {
   }
 
   #refused(commits: readonly Waiting[], error: unknown): void {
-    if (error instanceof DeposedError) this.#deposed = error;
+    if (error instanceof FencedError) this.#deposed = error;
     this.#unwritten.takeBack();
     for (const { reject } of commits) reject(error);
   }
@@ -313,7 +318,7 @@ export class CassandraStore implements ScannedStore {
     if (this.#committing === null && performance.now() - this.#committedAt >= idleMs) await this.commit([], []);
   }
 
-  /** Gives away shards that no longer change. Resolves when the tables have their rows and the new holder is named. */
+  /** Gives away shards that no longer change. Resolves when the tables have their rows and the new owner is named. */
   async give(shards: readonly Shard[], heir: string): Promise<void> {
     await this.commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));
@@ -379,7 +384,7 @@ export class CassandraStore implements ScannedStore {
         await inTime(this.#journal.close());
       }
     } catch (error) {
-      this.#keyspace.log.warn({ err: error }, 'failed to close the journal; the next holder will recover it');
+      this.#keyspace.log.warn({ err: error }, 'failed to close the journal; the next owner will recover it');
     }
     this.#isClosed = true;
     await this.onClose();

@@ -8,7 +8,7 @@
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
-import { DELAYED_TIER, type KeyOf, type LogRow, TABLES, type Table } from '../tables.ts';
+import { type CheckpointRow, DELAYED_TIER, type KeyOf, TABLES, type Table } from '../tables.ts';
 import { ActiveLogs } from './active-logs.ts';
 import type { Cluster, Statement } from './client.ts';
 import { atMost } from './concurrency-limit.ts';
@@ -30,7 +30,7 @@ import {
   type Value,
   valueIn,
 } from './layout.ts';
-import { together } from './request-batcher.ts';
+import { batched } from './request-batcher.ts';
 import { GRACE_S, optionsOf } from './table-options.ts';
 import { bigint, numberOf, numberOrNull } from './values.ts';
 import type { Write } from './writes.ts';
@@ -91,13 +91,13 @@ export class Tables {
     this.#cluster = cluster;
     this.#now = now;
     this.active = new ActiveLogs(cluster, shards);
-    this.#writeShared = together(SHARED.bytes, (some) => this.#writeBatch(some.flat()));
+    this.#writeShared = batched(SHARED.bytes, (some) => this.#writeBatch(some.flat()));
     const tables = Object.keys(TABLES).map((table) => [table, statementsOf(keyspace, table as Table)]);
     this.#statements = Object.fromEntries(tables);
     this.#trim = `DELETE FROM ${keyspace}.task USING TIMESTAMP ? WHERE topic = ? AND segment = ? AND tier = ? AND id >= ? AND id < ?`;
-    const both = new Set([...Object.keys(columnsOf('log')), ...Object.keys(columnsOf('topic'))].map(cqlName));
-    const select = `SELECT ${[...both]} FROM ${keyspace}.log WHERE topic IN ? AND segment = 0`;
-    this.#readTopics = together(READ_TOPICS, (topics) => cluster.rows(select, [[...new Set(topics)]]));
+    const both = new Set([...Object.keys(columnsOf('checkpoint')), ...Object.keys(columnsOf('topic'))].map(cqlName));
+    const select = `SELECT ${[...both]} FROM ${keyspace}.checkpoint WHERE topic IN ? AND segment = 0`;
+    this.#readTopics = batched(READ_TOPICS, (topics) => cluster.rows(select, [[...new Set(topics)]]));
   }
 
   /** Finds rows by their keys. Missing rows are left out. Pass the rows through `checkContent`. */
@@ -107,7 +107,7 @@ export class Tables {
     if (isOfTopic(table)) {
       const found = await Promise.all(keys.map((key) => this.#ofTopic(placeOf(table, key))));
       return found
-        .flatMap((rows, nth) => rows.filter((row) => numberOf(row.tier) === valueIn(table, keys[nth]!, 'tier')))
+        .flatMap((rows, index) => rows.filter((row) => numberOf(row.tier) === valueIn(table, keys[index]!, 'tier')))
         .map((row) => rowOf(table, row));
     }
     const { find } = this.#statements[table];
@@ -147,8 +147,8 @@ export class Tables {
   ): Promise<{ readonly rows: readonly Row[]; readonly last: Row | null }> {
     const { order } = LAYOUT[table];
     if (isOfTopic(table)) {
-      const from = (key as KeyOf<'log'>).tier;
-      const rows = (await this.#ofTopic(placeOf(table, place))).map((row) => rowOf(table, row) as LogRow);
+      const from = (key as KeyOf<'checkpoint'>).tier;
+      const rows = (await this.#ofTopic(placeOf(table, place))).map((row) => rowOf(table, row) as CheckpointRow);
       return { rows: rows.filter(({ tier }) => tier > from || (tier === from && than === '>=')), last: null };
     }
     const names = order.map(cqlName);
@@ -183,7 +183,7 @@ export class Tables {
     const { all } = this.#statements[table];
     const found: CqlRow[] = [];
     if (after !== null && table !== 'topic') {
-      const [columns, start] = table === 'log' ? [partition, ['tier']] : [partition, order];
+      const [columns, start] = table === 'checkpoint' ? [partition, ['tier']] : [partition, order];
       const names = start.map(cqlName);
       const same = columns.map((column) => `${cqlName(column)} = ?`).join(' AND ');
       const values = [...columns, ...start].map((column) => parameter(valueIn(table, after, column)));
@@ -204,7 +204,7 @@ export class Tables {
   }
 
   /** The topics and tiers of all tasks, page by page. */
-  async *placesOf(table: 'task' | 'delayed'): AsyncGenerator<readonly KeyOf<'log'>[]> {
+  async *placesOf(table: 'task' | 'delayed'): AsyncGenerator<readonly KeyOf<'checkpoint'>[]> {
     const columns = table === 'task' ? 'topic, tier' : 'topic';
     for (let after: string | null = null; ; ) {
       const query = `SELECT ${columns}, version FROM ${this.#cluster.keyspace}.${table}`;
@@ -258,8 +258,8 @@ export class Tables {
     const { order } = LAYOUT[table];
     const place = [...placeOf(table, key), ...order.map((column) => key[column]!)].map(parameter);
     const query = this.#partStatement(table);
-    const pieces = [...piecesOf(content, PIECE_CHARACTERS)].map((piece, nth): Statement => {
-      return { query, params: [...place, `${name}/${String(nth).padStart(4, '0')}`, piece, bigint(time)] };
+    const pieces = [...piecesOf(content, PIECE_CHARACTERS)].map((piece, index): Statement => {
+      return { query, params: [...place, `${name}/${String(index).padStart(4, '0')}`, piece, bigint(time)] };
     });
     while (pieces.length > 0) await this.#cluster.write(pieces.splice(0, WRITE_BYTES / PIECE_CHARACTERS));
   }
@@ -327,7 +327,7 @@ const MESSAGE_VALUES = Object.keys(columnsOf('message')).filter((column) => colu
 const isMarker = ({ version }: CqlRow): boolean => numberOrNull(version) === 0;
 
 /** The partition of a topic in these tables has at most a dozen rows, so one read returns all. */
-const isOfTopic = (table: Table): boolean => table === 'log' || table === 'topic';
+const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 
 const idOf = ({ topic, tier, from }: TrimmedRange): Cells => ({ topic, tier, id: from });
 
@@ -412,7 +412,7 @@ export function definitions(keyspace: string): readonly string[] {
   return [
     ...tables.map((table) => make(definitionOf(table))),
     ...additions(keyspace, 'topic', new Set(['topic', 'version'])),
-    make('shard (part text, shard int, holder text, since bigint, PRIMARY KEY (part, shard))'),
+    make('shard (part text, shard int, owner text, since bigint, PRIMARY KEY (part, shard))'),
     make('server (part text, server text, address text, secret text, PRIMARY KEY (part, server))'),
     make('meta (name text PRIMARY KEY, value text)'),
     make('active (shard int, topic text, tier bigint, PRIMARY KEY (shard, topic, tier))'),

@@ -8,7 +8,7 @@
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import type { LogRow, Table } from '../tables.ts';
+import type { CheckpointRow, Table } from '../tables.ts';
 import { type Cells, partitionName, type Row, rowName } from './layout.ts';
 import { difference, keyOf, pointerOf, type Write } from './writes.ts';
 
@@ -56,7 +56,7 @@ export interface Partition {
 
 /** A commit that the journal does not have yet. */
 export interface Sent {
-  readonly nth: number;
+  readonly index: number;
   readonly changes: readonly (readonly [Entry, Row | null])[];
   readonly trims: readonly (readonly [Partition, Trim])[];
   readonly bytes: number;
@@ -72,7 +72,7 @@ export interface Draft {
   readonly writes: readonly Write[];
 }
 
-export class Unwritten {
+export class WriteBehind {
   readonly #partitions = new Map<string, Partition>();
   /**
    * Partitions with durable changes that the tables lack. Each has the number of the oldest record with such a change.
@@ -95,12 +95,12 @@ export class Unwritten {
 
   /** Runs a read. All rows that are unwritten now, or change meanwhile, stay in memory until it has ended. */
   async during<T>(read: () => Promise<T>): Promise<T> {
-    const nth = ++this.#readNth;
-    this.#reads.add(nth);
+    const index = ++this.#readNth;
+    this.#reads.add(index);
     try {
       return await read();
     } finally {
-      this.#reads.delete(nth);
+      this.#reads.delete(index);
       this.#letGo();
     }
   }
@@ -126,13 +126,13 @@ export class Unwritten {
 
   /** Adds a commit. From now on reads return its changes. */
   send(changes: readonly Change[], ranges: readonly TrimmedRange[]): Sent {
-    const nth = ++this.#sentNth;
+    const index = ++this.#sentNth;
     let bytes = 0;
     const steps = changes.map(({ table, before, after }) => {
       const entry = this.#entry(table, (after ?? before)!, before);
       bytes += bytesOf(entry.latest, after);
       entry.latest = after;
-      entry.sentNth = nth;
+      entry.sentNth = index;
       this.#weigh(entry, bytesOf(entry.written, after));
       return [entry, after] as const;
     });
@@ -142,7 +142,7 @@ export class Unwritten {
       partition.trims.push(trim);
       return [partition, trim] as const;
     });
-    return { nth, changes: steps, trims, bytes };
+    return { index, changes: steps, trims, bytes };
   }
 
   /**
@@ -170,7 +170,7 @@ export class Unwritten {
     for (const partition of moved) {
       for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
     }
-    return { upTo: commits.at(-1)?.nth ?? this.#durableNth, states, trims, moved, writes };
+    return { upTo: commits.at(-1)?.index ?? this.#durableNth, states, trims, moved, writes };
   }
 
   /** The journal has the record. Now its rows can be written to the tables. */
@@ -347,7 +347,8 @@ function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row
   const { table, key } = entry;
   if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
   else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
-  const pointer = table === 'log' ? pointerOf(before as LogRow | null, after as LogRow | null, time) : null;
+  const pointer =
+    table === 'checkpoint' ? pointerOf(before as CheckpointRow | null, after as CheckpointRow | null, time) : null;
   if (pointer !== null) writes.push(pointer);
 }
 
@@ -374,7 +375,7 @@ function fromStart(ranges: readonly TrimmedRange[], changes: readonly Change[]):
   if (ranges.length === 0) return ranges;
   const trimmed = new Map<string, number>();
   for (const { table, after } of changes) {
-    if (table === 'log' && after !== null) trimmed.set(`${after.tier}/${after.topic}`, after.trimmed);
+    if (table === 'checkpoint' && after !== null) trimmed.set(`${after.tier}/${after.topic}`, after.trimmed);
   }
   return ranges.map((range) => {
     const isFront = range.to <= (trimmed.get(`${range.tier}/${range.topic}`) ?? 0);

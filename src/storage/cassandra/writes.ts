@@ -4,7 +4,7 @@
  * Cassandra keeps the latest value of each column.
  */
 import type { TrimmedRange } from '../store.ts';
-import { isActive, type LogRow, shardOfRow, TABLES, type Table } from '../tables.ts';
+import { type CheckpointRow, isActive, shardOfRow, TABLES, type Table } from '../tables.ts';
 import { type Cells, columnsOf, contentText, isContent, type Row, type Value } from './layout.ts';
 
 /** Microseconds since 1970, by the clock of the writer. Later than all of its earlier writes. */
@@ -14,17 +14,22 @@ export type Write =
   | ({ readonly kind: 'row'; readonly table: Table; readonly cells: Cells } & Timed)
   | ({ readonly kind: 'gone'; readonly table: Table; readonly cells: Cells } & Timed)
   /** A change of the index of active logs. The cells are the key of the log, and `isActive` as 1 or 0. */
-  | ({ readonly kind: 'pointer'; readonly table: 'log'; readonly cells: Cells } & Timed)
+  | ({ readonly kind: 'pointer'; readonly table: 'checkpoint'; readonly cells: Cells } & Timed)
   | ({ readonly kind: 'trimmed'; readonly range: TrimmedRange } & Timed);
 
 export const shardOfWrite = (write: Write, shards: number): number =>
   write.kind === 'trimmed' ? shardOfRow('task', write.range, shards) : shardOfRow(write.table, write.cells, shards);
 
 /** The change of the index of active logs that follows from the change of a log. Null: the index stays as it is. */
-export function pointerOf(before: LogRow | null, after: LogRow | null, time: number): Write | null {
+export function pointerOf(before: CheckpointRow | null, after: CheckpointRow | null, time: number): Write | null {
   const [was, is] = [before !== null && isActive(before), after !== null && isActive(after)];
   if (was === is) return null;
-  return { kind: 'pointer', table: 'log', cells: { ...keyOf('log', (after ?? before)!), isActive: Number(is) }, time };
+  return {
+    kind: 'pointer',
+    table: 'checkpoint',
+    cells: { ...keyOf('checkpoint', (after ?? before)!), isActive: Number(is) },
+    time,
+  };
 }
 
 /**
@@ -80,7 +85,7 @@ export function toRecord(writes: readonly Write[]): string {
 export function fromRecord(text: string): readonly Write[] {
   return (JSON.parse(text) as readonly Group[]).flatMap(({ kind, table, time, columns, rows }) =>
     rows.map((values): Write => {
-      const cells = Object.fromEntries(columns.map((column, nth) => [column, values[nth]!]));
+      const cells = Object.fromEntries(columns.map((column, index) => [column, values[index]!]));
       return kind === 'trimmed'
         ? { kind, time, range: cells as unknown as TrimmedRange }
         : ({ kind, table, time, cells } as Write);

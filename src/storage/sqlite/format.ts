@@ -107,7 +107,7 @@ export const definitions = (): readonly string[] => [
   ...PORT_TABLES.map(definitionOf),
   ...Object.values(OWN_TABLES).flat(),
   'CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL',
-  'CREATE INDEX log_active ON log (topic, tier) WHERE trimmed < next_id OR delayed > 0',
+  'CREATE INDEX checkpoint_active ON checkpoint (topic, tier) WHERE trimmed < next_id OR delayed > 0',
 ];
 
 const TYPES = { text: 'TEXT', integer: 'INTEGER', content: 'ANY' } as const;

@@ -15,7 +15,7 @@
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
-import { isActive, isApart, type LogRow, type Table, type TaskRow } from '../tables.ts';
+import { type CheckpointRow, isActive, isApart, type Table, type TaskRow } from '../tables.ts';
 import type { RowChange, TableRows, Update } from './rows.ts';
 
 /** A commit gets a record if it updates at least so many logs. For one log, a record saved nothing: 20 µs a task against 18. */
@@ -30,7 +30,7 @@ const MOST_LENGTH = 8 * 1024 * 1024;
 /** Records are deleted in bulk, because each deletion writes several pages. */
 const DELETED_TOGETHER = 64;
 
-type Row = TaskRow | LogRow;
+type Row = TaskRow | CheckpointRow;
 type Waiting = { readonly table: Table; readonly before: Row; after: Row };
 
 /** Rows that go to their table together: neighbours in a log, or the row of a log. */
@@ -213,16 +213,16 @@ export class Journal {
 
 function isScattered(changes: readonly RowChange[]): boolean {
   let logs = 0;
-  for (const { table, before } of changes) if (table === 'log' && before !== null) logs++;
+  for (const { table, before } of changes) if (table === 'checkpoint' && before !== null) logs++;
   return logs >= RECORD_LOGS;
 }
 
-const mayWait = (table: Table): boolean => table === 'task' || table === 'log';
+const mayWait = (table: Table): boolean => table === 'task' || table === 'checkpoint';
 
 function canWait({ table, before, after }: RowChange): boolean {
   if (before === null || after === null || !mayWait(table)) return false;
   // A start reads the index of active logs, which knows nothing of the journal.
-  if (table === 'log') return isActive(before as never) === isActive(after as never);
+  if (table === 'checkpoint') return isActive(before as never) === isActive(after as never);
   return (
     fits(before.payload, after.payload) && fits(before.result, after.result) && fits(before.progress, after.progress)
   );

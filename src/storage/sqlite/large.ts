@@ -31,7 +31,7 @@ export class LargeContent {
   readonly #writes: Writes;
   /** Loose content that a commit may still name. */
   readonly #ahead = new LRUCache<string, Ahead>(REMEMBERED);
-  readonly #addPiece: (name: string, nth: number, piece: Content) => void;
+  readonly #addPiece: (name: string, index: number, piece: Content) => void;
   readonly #deletePieces: (name: string) => void;
   readonly #pieces: Statement<[string], Content>;
   readonly #loose: Statement<[], string>;
@@ -45,9 +45,9 @@ export class LargeContent {
     const loosen = db.prepare('INSERT OR IGNORE INTO loose (name) VALUES (?)');
     const insert = db.prepare('INSERT INTO piece (name, nth, value) VALUES (?, ?, ?)');
     const remove = db.prepare('DELETE FROM piece WHERE name = ?');
-    this.#addPiece = db.transaction((name: string, nth: number, piece: Content) => {
+    this.#addPiece = db.transaction((name: string, index: number, piece: Content) => {
       loosen.run(name);
-      insert.run(name, nth, piece);
+      insert.run(name, index, piece);
     });
     this.#deletePieces = db.transaction((name: string) => {
       remove.run(name);
@@ -66,9 +66,9 @@ export class LargeContent {
       const [name, ahead] = [`@${randomUUID()}`, { content, isWritten: false }];
       this.#ahead.set(name, ahead);
       try {
-        let nth = 0;
+        let index = 0;
         for (const piece of piecesOf(content, PIECE_LENGTH)) {
-          await this.#writes.whenIdle(() => this.#addPiece(name, nth++, piece));
+          await this.#writes.whenIdle(() => this.#addPiece(name, index++, piece));
         }
         ahead.isWritten = true;
       } catch (error) {

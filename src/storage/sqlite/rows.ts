@@ -84,7 +84,7 @@ export class TableRows<T extends Table> {
     this.#range =
       within === 0 ? null : db.prepare(`${select} ${same.join(' ')} ${isBehind(rest, '>=')} ${inOrder(parts)}`).raw();
     // SQLite uses the index of active logs only if the condition has the same text.
-    this.#shown = this.#pagesOf(table === 'log' ? '(trimmed < next_id OR delayed > 0)' : 'true');
+    this.#shown = this.#pagesOf(table === 'checkpoint' ? '(trimmed < next_id OR delayed > 0)' : 'true');
   }
 
   find(key: object): Rows[T] | null {
@@ -163,8 +163,8 @@ export class TableRows<T extends Table> {
   #insertSeveral(changes: readonly RowChange[], at: number): boolean {
     const first = changes[at]!.after as never;
     let own = 0;
-    for (let nth = at + 1; nth < at + ROWS_AT_ONCE; nth++) {
-      const other = changes[nth];
+    for (let index = at + 1; index < at + ROWS_AT_ONCE; index++) {
+      const other = changes[index];
       if (other?.table !== this.#table || other.before !== null) return false;
       own |= this.#columns.differences(first, other.after as never);
     }
@@ -172,8 +172,8 @@ export class TableRows<T extends Table> {
     const { statement, valuesOf, sharedOf } =
       this.#severals.get(`${shared} ${own}`) ?? this.#prepareSeveral(shared, own);
     const values = sharedOf(first);
-    for (let nth = at; nth < at + ROWS_AT_ONCE; nth++) {
-      for (const value of valuesOf(changes[nth]!.after as never)) values.push(value);
+    for (let index = at; index < at + ROWS_AT_ONCE; index++) {
+      for (const value of valuesOf(changes[index]!.after as never)) values.push(value);
     }
     statement.run(...values);
     return true;
@@ -191,7 +191,7 @@ export class TableRows<T extends Table> {
   }
 
   #namesOf(columns: number): readonly string[] {
-    return this.#columns.names.filter((_, nth) => columns & (1 << nth));
+    return this.#columns.names.filter((_, index) => columns & (1 << index));
   }
 
   #remove(row: Row): number {

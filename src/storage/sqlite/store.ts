@@ -205,7 +205,7 @@ export class SqliteStore implements ScannedStore, Writes {
     });
   }
 
-  readRange<T extends 'task' | 'delayed' | 'log'>(
+  readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
     from: KeyOf<T>,
     limit: number,
@@ -234,10 +234,10 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   reindex(): Promise<void> {
-    return this.#do(() => void this.#db.exec('REINDEX log_active'));
+    return this.#do(() => void this.#db.exec('REINDEX checkpoint_active'));
   }
 
-  logsOfTasks(): AsyncIterable<KeyOf<'log'>> {
+  logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>> {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);
   }
 

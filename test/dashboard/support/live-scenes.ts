@@ -28,9 +28,9 @@ export function startWorkers(queue: Queue | HttpQueue, topics: readonly string[]
       await queue.enqueue(topic, [{ payload }]);
     }
   };
-  const loops = [1, 2, 3].map(async (nth) => {
+  const loops = [1, 2, 3].map(async (index) => {
     // Calls fail while a server dies.
-    while (isRunning) await work(`worker-${nth}`).catch(() => wait(500));
+    while (isRunning) await work(`worker-${index}`).catch(() => wait(500));
   });
   return async () => {
     isRunning = false;

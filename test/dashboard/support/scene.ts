@@ -39,25 +39,27 @@ export const startScene = (hosts: number, agoMs = 0) =>
 
 export async function addCrawl(queue: Queue | HttpQueue, hosts: number): Promise<void> {
   const pages = (host: number): { payload: { url: string } }[] =>
-    Array.from({ length: 1 + (host % 7) }, (_, nth) => ({ payload: { url: `https://host-${host}.example/${nth}` } }));
+    Array.from({ length: 1 + (host % 7) }, (_, index) => ({
+      payload: { url: `https://host-${host}.example/${index}` },
+    }));
   for (let host = 0; host < hosts; host += 500) {
-    const some = Array.from({ length: Math.min(500, hosts - host) }, (_, nth) => host + nth);
+    const some = Array.from({ length: Math.min(500, hosts - host) }, (_, index) => host + index);
     await Promise.all(some.map((one) => queue.enqueue(`crawl/host-${one}.example`, pages(one))));
   }
 }
 
 async function addShop(queue: Queue): Promise<void> {
   const mails = (count: number, priority: number) =>
-    Array.from({ length: count }, (_, nth) => ({ payload: { to: `user-${nth}@example.org` }, priority }));
+    Array.from({ length: count }, (_, index) => ({ payload: { to: `user-${index}@example.org` }, priority }));
   await queue.enqueue('mail/welcome', mails(240, 5));
   await queue.enqueue('mail/welcome', mails(60, 9));
   await queue.enqueue('mail/newsletter', mails(800, 2));
   await queue.pause('mail/newsletter');
   await queue.enqueue('reports/weekly', [{ payload: { week: 51 }, delayMs: 3_600_000 }]);
   const invoices = (first: number, count: number, priority: number) =>
-    Array.from({ length: count }, (_, nth) => ({
-      payload: { invoice: first + nth, customer: `customer-${(first + nth) % 17}` },
-      messageId: `invoice-${first + nth}`,
+    Array.from({ length: count }, (_, index) => ({
+      payload: { invoice: first + index, customer: `customer-${(first + index) % 17}` },
+      messageId: `invoice-${first + index}`,
       priority,
     }));
   await queue.enqueue('billing/invoices', [
@@ -84,10 +86,10 @@ async function addShop(queue: Queue): Promise<void> {
   const sent = await queue.lease({ topics: ['mail/welcome'], max: 100, leaseMs: 3_600_000, worker: 'mailer-1' });
   await queue.settle({
     ack: sent.slice(0, 70).map(({ leaseId }) => ({ leaseId, result: { sent: true } })),
-    nack: sent.slice(70, 92).map(({ leaseId }, nth) => ({
+    nack: sent.slice(70, 92).map(({ leaseId }, index) => ({
       leaseId,
       dead: true,
-      reason: nth % 3 === 0 ? `550 mailbox ${nth} is full` : 'connect ETIMEDOUT smtp.example.org:25',
+      reason: index % 3 === 0 ? `550 mailbox ${index} is full` : 'connect ETIMEDOUT smtp.example.org:25',
     })),
   });
 }

@@ -2,7 +2,7 @@
 import { TIERS } from '../../../src/core/bounds.ts';
 import type { MemoryStore } from '../../../src/storage/memory.ts';
 import type { Store } from '../../../src/storage/store.ts';
-import type { DelayedRow, LogRow, MessageRow, TaskRow } from '../../../src/storage/tables.ts';
+import type { CheckpointRow, DelayedRow, MessageRow, TaskRow } from '../../../src/storage/tables.ts';
 import { DELAYED_TIER, isActive } from '../../../src/storage/tables.ts';
 
 const MANY = 1_000_000;
@@ -10,7 +10,7 @@ const MANY = 1_000_000;
 /** @returns what is wrong, in words; empty: nothing */
 export async function auditStore(store: MemoryStore): Promise<readonly string[]> {
   const faults: string[] = [];
-  const logs = (await store.scan('log', null, MANY)).filter(isActive);
+  const logs = (await store.scan('checkpoint', null, MANY)).filter(isActive);
   for (const log of logs) {
     const tell = (fault: string): void => void faults.push(`${log.topic}/${log.tier}: ${fault}`);
     if (log.tier === DELAYED_TIER) await auditDelayed(store, log, tell);
@@ -18,10 +18,10 @@ export async function auditStore(store: MemoryStore): Promise<readonly string[]>
   }
   // As long as none is deleted, the tasks that are done can be counted.
   const rows = await store.scan('task', null, MANY);
-  const ids = (await store.scan('log', null, MANY)).reduce((sum, { nextId }) => sum + nextId, 0);
+  const ids = (await store.scan('checkpoint', null, MANY)).reduce((sum, { nextId }) => sum + nextId, 0);
   if (rows.length < ids) return faults;
   const tasks = rows.filter(({ status }) => status === 'done');
-  for (const { prefix, done, generation } of await store.scan('folder', null, MANY)) {
+  for (const { prefix, done, generation } of await store.scan('prefixCount', null, MANY)) {
     const below = tasks.filter(({ topic }) => topic.startsWith(prefix.slice(0, -1)));
     if (generation === 0 && below.length !== done)
       faults.push(`${below.length} tasks of ${prefix} are done, and it says ${done}`);
@@ -29,7 +29,7 @@ export async function auditStore(store: MemoryStore): Promise<readonly string[]>
   return faults;
 }
 
-async function auditDelayed(store: Store, log: LogRow, tell: (fault: string) => void): Promise<void> {
+async function auditDelayed(store: Store, log: CheckpointRow, tell: (fault: string) => void): Promise<void> {
   const rows = await store.readRange('delayed', { topic: log.topic, dueAt: 0, uid: '' }, MANY);
   if (log.delayed !== rows.length) tell(`${rows.length} tasks are delayed, and it says ${log.delayed}`);
   const [first] = rows;
@@ -37,10 +37,10 @@ async function auditDelayed(store: Store, log: LogRow, tell: (fault: string) => 
   for (const row of rows) await auditMessage(store, row, `d${row.dueAt}`, tell);
 }
 
-async function auditLog(store: Store, log: LogRow, tell: (fault: string) => void): Promise<void> {
-  const { topic, tier, nextId, scan, completion, trimmed } = log;
-  if (!(trimmed <= completion && completion <= scan && scan <= nextId)) {
-    tell(`its cursors are ${trimmed} ≤ ${completion} ≤ ${scan} ≤ ${nextId}`);
+async function auditLog(store: Store, log: CheckpointRow, tell: (fault: string) => void): Promise<void> {
+  const { topic, tier, nextId, scanCursor, completionCursor, trimmed } = log;
+  if (!(trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId)) {
+    tell(`its cursors are ${trimmed} ≤ ${completionCursor} ≤ ${scanCursor} ≤ ${nextId}`);
   }
   const rows = await store.readRange('task', { topic, tier, id: 0 }, MANY);
   const counts = { ready: 0, delayed: 0, leased: 0 };
@@ -49,9 +49,11 @@ async function auditLog(store: Store, log: LogRow, tell: (fault: string) => void
     if (row.id >= nextId) tell(`task ${row.id} stands behind its end`);
     if (where === null) continue;
     counts[where]++;
-    if (row.id < completion) tell(`task ${row.id} is ${row.status}, below the completion cursor ${completion}`);
-    if (where === 'leased' && row.id >= scan) tell(`task ${row.id} is leased, above the scan cursor ${scan}`);
-    if (where === 'ready' && row.leasedAt === null && row.id < scan) tell(`task ${row.id} was passed over`);
+    if (row.id < completionCursor)
+      tell(`task ${row.id} is ${row.status}, below the completion cursor ${completionCursor}`);
+    if (where === 'leased' && row.id >= scanCursor)
+      tell(`task ${row.id} is leased, above the scan cursor ${scanCursor}`);
+    if (where === 'ready' && row.leasedAt === null && row.id < scanCursor) tell(`task ${row.id} was passed over`);
     await auditMessage(store, row, `${tier}.${row.id}`, tell);
   }
   for (const where of ['ready', 'delayed', 'leased'] as const) {

@@ -18,11 +18,11 @@ const enqueue = (topic: string, task: object): Command => ({
 
 /** A settlement for each of the first three leased tasks: `ack 1`, `ack 2`, `ack 3`. */
 function settle(name: string, kind: 'ack' | 'nack' | 'release', more: object = {}): Record<string, Command> {
-  const forLease = (nth: number): Command => ({
-    isPossible: (world) => validLeases(world).length >= nth,
-    run: (world) => world.queue.settle({ [kind]: [{ leaseId: validLeases(world)[nth - 1]!, ...more }] }),
+  const forLease = (index: number): Command => ({
+    isPossible: (world) => validLeases(world).length >= index,
+    run: (world) => world.queue.settle({ [kind]: [{ leaseId: validLeases(world)[index - 1]!, ...more }] }),
   });
-  return Object.fromEntries([1, 2, 3].map((nth) => [`${name} ${nth}`, forLease(nth)]));
+  return Object.fromEntries([1, 2, 3].map((index) => [`${name} ${index}`, forLease(index)]));
 }
 
 /** For the first task that is not settled. */
@@ -82,16 +82,16 @@ export const commandsIn = (world: World, mostTasks: number): readonly string[] =
 
 export interface Step {
   readonly command: string;
-  readonly trouble: { readonly nth: number; readonly kind: Trouble } | null;
+  readonly trouble: { readonly index: number; readonly kind: Trouble } | null;
 }
 
 export const nameOf = ({ command, trouble }: Step): string =>
-  trouble === null ? command : `${command} (commit ${trouble.nth}: ${trouble.kind})`;
+  trouble === null ? command : `${command} (commit ${trouble.index}: ${trouble.kind})`;
 
 /** Carries a step out, and starts the server again if it has died. */
 export async function take(world: World, { command, trouble }: Step): Promise<void> {
   const { store } = world;
-  if (trouble !== null) store.hasTrouble(trouble.nth, trouble.kind);
+  if (trouble !== null) store.hasTrouble(trouble.index, trouble.kind);
   const done = COMMANDS[command]!.run(world).then(
     () => 'answered',
     (error: { readonly code?: string }) => {

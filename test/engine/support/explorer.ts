@@ -92,7 +92,9 @@ export class Explorer {
       if (commits > 0 && commits < crashes.length - 1) await check(crash, () => faultsOf(start, before, after));
       await this.#restart(crash);
     }
-    return crashes.slice(1).map((_, nth) => ({ step: { command, trouble: { nth: nth + 1, kind: 'refused' } }, after }));
+    return crashes
+      .slice(1)
+      .map((_, index) => ({ step: { command, trouble: { index: index + 1, kind: 'refused' } }, after }));
   }
 
   /** A refusal that leaves the tables unchanged leaves the state unchanged. So the same server gets the next refusal. */

@@ -1,7 +1,7 @@
 /** A queue whose time stands still, on a store in memory that fails when a test says so. */
 
 import { silentLogger } from '../../../src/api/logger.ts';
-import type { Surroundings } from '../../../src/engine/engine.ts';
+import type { EngineOptions } from '../../../src/engine/engine.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import { type Change, StoreUnavailableError, type TrimmedRange } from '../../../src/storage/store.ts';
@@ -36,8 +36,8 @@ export class UnsteadyStore extends MemoryStore {
   }
 
   /** Has trouble with one of the next commits that change something. @param nth 1: the next one; 0: none */
-  hasTrouble(nth: number, kind: Trouble = 'refused'): void {
-    this.#trouble = nth === 0 ? null : { at: this.commits + nth, kind };
+  hasTrouble(index: number, kind: Trouble = 'refused'): void {
+    this.#trouble = index === 0 ? null : { at: this.commits + index, kind };
   }
 
   /** Ranges are read one by one, when `answerRange` says so, and hold what was there when the read began. */
@@ -54,7 +54,7 @@ export class UnsteadyStore extends MemoryStore {
     return super.read(table, keys);
   }
 
-  override async readRange<T extends 'task' | 'delayed' | 'log'>(
+  override async readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
     from: KeyOf<T>,
     limit: number,
@@ -100,10 +100,10 @@ export class Server {
   }
 
   /** Starts the server, also after a crash: the one before is simply forgotten. */
-  async start(options: Pick<Surroundings, 'heldBytes' | 'restingTopics' | 'topicBytes'> = {}): Promise<EngineQueue> {
+  async start(options: Pick<EngineOptions, 'cacheBytes' | 'restingTopics' | 'topicBytes'> = {}): Promise<EngineQueue> {
     this.store = new UnsteadyStore(this.tables, this.clock.environment.now);
-    const surroundings = { ...this.clock.environment, soon: queueMicrotask, ...options };
-    this.queue = await EngineQueue.start(this.store, surroundings, silentLogger);
+    const context = { ...this.clock.environment, soon: queueMicrotask, ...options };
+    this.queue = await EngineQueue.start(this.store, context, silentLogger);
     return this.queue;
   }
 

@@ -14,7 +14,7 @@
 
 import type { AnyTask } from '../../../src/engine/state/task-id.ts';
 import { isSettled, isUntouched } from '../../../src/engine/state/topic.ts';
-import type { LogRow, TaskRow } from '../../../src/storage/tables.ts';
+import type { CheckpointRow, TaskRow } from '../../../src/storage/tables.ts';
 import { isPurged, type Snapshot } from './world.ts';
 
 export function signatureOf(snapshot: Snapshot): string {
@@ -29,14 +29,14 @@ export function signatureOf(snapshot: Snapshot): string {
     (task.leaseUntil ?? task.dueAt ?? now) < now,
   ];
   return JSON.stringify([
-    live.map((task) => [describe(task), task.tier, turnOf(task, live), isBehindGap(task, live, rows.log)]),
+    live.map((task) => [describe(task), task.tier, turnOf(task, live), isBehindGap(task, live, rows.checkpoint)]),
     rows.delayed.map(describe),
     named?.generation === generation,
     purging,
   ]);
 }
 
-const isSameLog = (a: TaskRow | LogRow, b: TaskRow): boolean => a.topic === b.topic && a.tier === b.tier;
+const isSameLog = (a: TaskRow | CheckpointRow, b: TaskRow): boolean => a.topic === b.topic && a.tier === b.tier;
 
 /** Within a log, the time of the last change orders the tasks that wait, and the leases that run out. */
 const turnOf = (task: TaskRow, live: readonly TaskRow[]): number =>
@@ -44,7 +44,7 @@ const turnOf = (task: TaskRow, live: readonly TaskRow[]): number =>
     .length;
 
 /** Whether the scan cursor has to pass settled rows right before this task. That takes other code, and other reads. */
-const isBehindGap = (task: TaskRow, live: readonly TaskRow[], logs: readonly LogRow[]): boolean =>
+const isBehindGap = (task: TaskRow, live: readonly TaskRow[], logs: readonly CheckpointRow[]): boolean =>
   isUntouched(task) &&
-  task.id > logs.find((log) => isSameLog(log, task))!.scan &&
+  task.id > logs.find((log) => isSameLog(log, task))!.scanCursor &&
   !live.some((other) => isSameLog(other, task) && other.id === task.id - 1);

@@ -164,19 +164,19 @@ export async function simulate(seed: number): Promise<Simulated> {
   // Processes, and what happens to them.
   let isOver = false;
   const pipelines: { host: Host; pipeline: Pipeline<string, Database.Database> }[] = [];
-  const boot = (nth: number): void => {
+  const boot = (index: number): void => {
     const host = new Host(time, stream());
     const pipeline = start(host);
-    pipelines[nth] = { host, pipeline };
+    pipelines[index] = { host, pipeline };
     pipeline.run().catch((error: unknown) => complain(`run failed: ${error}`));
   };
-  const trouble = (nth: number): void => {
+  const trouble = (index: number): void => {
     time.after(anyMs(SECOND_MS, HOUR_MS / 2), () => {
       if (time.now > TROUBLE_MS) return;
-      const { host, pipeline } = pipelines[nth]!;
+      const { host, pipeline } = pipelines[index]!;
       const what = random.next();
       // One of them may be away until its inputs are done and forgotten. The others do them.
-      if (what < 0.4) host.pause(anyMs(MINUTE_MS, nth === 0 ? HOUR_MS : 6 * MINUTE_MS));
+      if (what < 0.4) host.pause(anyMs(MINUTE_MS, index === 0 ? HOUR_MS : 6 * MINUTE_MS));
       else if (what < 0.5) sink.downUntil = time.now + anyMs(SECOND_MS, 5 * MINUTE_MS);
       else {
         const isKilled = what < 0.85;
@@ -184,17 +184,17 @@ export async function simulate(seed: number): Promise<Simulated> {
         // A process that drains is killed if it takes too long.
         time.after(isKilled ? 0 : 30 * SECOND_MS, () => {
           host.isDead = true;
-          time.after(anyMs(SECOND_MS, 2 * MINUTE_MS), () => boot(nth));
+          time.after(anyMs(SECOND_MS, 2 * MINUTE_MS), () => boot(index));
         });
-        time.after(3 * MINUTE_MS, () => trouble(nth));
+        time.after(3 * MINUTE_MS, () => trouble(index));
         return;
       }
-      trouble(nth);
+      trouble(index);
     });
   };
-  for (let nth = 0; nth < HOSTS; nth++) {
-    boot(nth);
-    trouble(nth);
+  for (let index = 0; index < HOSTS; index++) {
+    boot(index);
+    trouble(index);
   }
 
   // In the end all is well, and somebody redrives what was set aside.

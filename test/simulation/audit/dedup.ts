@@ -8,8 +8,8 @@ const PASSED_ON_MS = 5_000;
 export function oneTaskPerMessageId(facts: Facts): readonly string[] {
   const violations: string[] = [];
   for (const tasks of byMessageId(facts).values()) {
-    for (const [nth, task] of tasks.entries()) {
-      for (const other of tasks.slice(nth + 1)) {
+    for (const [index, task] of tasks.entries()) {
+      for (const other of tasks.slice(index + 1)) {
         violations.push(
           ...bothAlive(facts, task, other),
           ...tooEarly(facts, task, other),
@@ -78,7 +78,7 @@ export function mayBeSettledAt(facts: Facts, task: TaskFacts): number {
     }
   }
   // A delivery whose answer was lost may have been the last.
-  if (task.grants.some(({ task: { attempt } }, nth) => attempt > nth + 1) || !facts.history.calm) {
+  if (task.grants.some(({ task: { attempt } }, index) => attempt > index + 1) || !facts.history.calm) {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }

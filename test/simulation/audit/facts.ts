@@ -128,8 +128,8 @@ export class Facts {
 
   #enqueued(call: Call<'enqueue'>): void {
     const { topic, tasks, key } = call.args;
-    for (const [nth, sent] of tasks.entries()) {
-      const result = call.answer?.kind === 'ok' ? call.answer.value[nth]! : null;
+    for (const [index, sent] of tasks.entries()) {
+      const result = call.answer?.kind === 'ok' ? call.answer.value[index]! : null;
       const fate =
         result !== null
           ? result.id === null
@@ -140,7 +140,7 @@ export class Facts {
           : unsureOf(call)
             ? 'doubtful'
             : 'refused';
-      const messageId = sent.input.messageId ?? (key === undefined ? null : `idempotency-key:${key}:${nth}`);
+      const messageId = sent.input.messageId ?? (key === undefined ? null : `idempotency-key:${key}:${index}`);
       const attempt: Attempt = { call, sent, topic, messageId, fate, id: result?.id ?? null };
       this.attempts.push(attempt);
       const same = this.byToken.get(sent.token);
@@ -170,10 +170,10 @@ export class Facts {
   #settled(call: Call<'settle'>): void {
     const { answer, args } = call;
     for (const kind of ['ack', 'nack', 'extend', 'progress', 'release'] as const) {
-      for (const [nth, item] of (args[kind] ?? []).entries()) {
+      for (const [index, item] of (args[kind] ?? []).entries()) {
         const grant = this.leases.get(item.leaseId);
         if (grant === undefined) continue;
-        const told = answer?.kind === 'ok' ? answer.value[kind][nth]! : null;
+        const told = answer?.kind === 'ok' ? answer.value[kind][index]! : null;
         const asked = 'leaseMs' in item ? (item.leaseMs as number) : null;
         const latest = asked === null ? null : (call.ended?.clock ?? Number.POSITIVE_INFINITY) + asked;
         grant.settlements.push({

@@ -16,8 +16,8 @@ export function oneLease(facts: Facts): readonly string[] {
   const violations: string[] = [];
   for (const task of facts.tasks.values()) {
     const grants = inOrder(facts, task.grants);
-    for (const [nth, later] of grants.entries()) {
-      const earlier = grants[nth - 1];
+    for (const [index, later] of grants.entries()) {
+      const earlier = grants[index - 1];
       if (earlier === undefined || mayBeOver(facts, earlier, later)) continue;
       if (isOrderUnknown(facts, earlier, later) && mayBeOver(facts, later, earlier)) continue;
       violations.push(

@@ -103,8 +103,8 @@ function surelyHeldAt(facts: Facts, held: Grant, at: Grant): boolean {
 }
 
 function intervals(facts: Facts, topic: string, grants: readonly Grant[]): readonly string[] {
-  return grants.flatMap((grant, nth) => {
-    const before = grants[nth - 1];
+  return grants.flatMap((grant, index) => {
+    const before = grants[index - 1];
     if (before === undefined) return [];
     const passed = passedMost(facts, before.call, before.claimedAt, grant);
     const from = Math.min(before.call.began.at, grant.call.began.at);

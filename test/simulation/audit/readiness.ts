@@ -51,16 +51,16 @@ export function readyStretches(facts: Facts): readonly Ready[] {
     if (accepted === undefined || priority === undefined) continue;
     const { delayMs } = accepted.sent.input;
     const slack = delayMs === undefined ? 0 : delayMs + facts.history.delayedLateMs;
-    const handedOut = (nth: number): number => {
-      const grant = grants[nth];
+    const handedOut = (index: number): number => {
+      const grant = grants[index];
       if (grant === undefined) return Number.POSITIVE_INFINITY;
       // A call that takes many has chosen them all before it claims the last.
       return Math.max(grant.call.began.at, grant.claimedAt - epoch - CHOSEN_BEFORE_MS);
     };
     stretches.push({ task, priority, from: accepted.call.ended!.at + slack, to: handedOut(0), why: 'it was enqueued' });
-    for (const [nth, grant] of grants.entries()) {
+    for (const [index, grant] of grants.entries()) {
       const back = backBy(facts, grant, accepted.sent.input.maxAttempts);
-      if (back !== null) stretches.push({ task, priority, ...back, to: handedOut(nth + 1) });
+      if (back !== null) stretches.push({ task, priority, ...back, to: handedOut(index + 1) });
     }
   }
   return stretches;

@@ -23,8 +23,8 @@ export function neverEarly(facts: Facts): readonly string[] {
         );
       }
     }
-    for (const [nth, grant] of grants.entries()) {
-      const next = grants[nth + 1];
+    for (const [index, grant] of grants.entries()) {
+      const next = grants[index + 1];
       const back = onlyNack(grant);
       if (
         next === undefined ||
@@ -68,13 +68,13 @@ export function attemptsCount(facts: Facts): readonly string[] {
     const accepted = task.attempts.find(({ fate }) => fate === 'accepted');
     const most = accepted?.sent.input.maxAttempts ?? facts.settings(task.topic).maxAttempts;
     const grants = inOrder(facts, task.grants);
-    for (const [nth, grant] of grants.entries()) {
+    for (const [index, grant] of grants.entries()) {
       const { attempt } = grant.task;
       const say = (what: string) =>
         violations.push(`attempts: ${task.id} came as attempt ${attempt} (${name(grant.call)}), ${what}`);
       if (accepted !== undefined && attempt > most) say(`and has ${most}`);
       if (redriven.has(task.topic)) continue;
-      const before = grants[nth - 1];
+      const before = grants[index - 1];
       if (before !== undefined && isOrderUnknown(facts, before, grant)) continue;
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
       const uncounted = released || (before !== undefined && mayComeBack(facts, before));

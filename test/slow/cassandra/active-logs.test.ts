@@ -13,30 +13,30 @@ describe.skipIf(database === null)('the index of active logs', () => {
   it.each(['stop', 'crash'])('has exactly the active logs after a %s', async (end) => {
     const address = database!.newAddress('replication=1');
     onTestFinished(() => database!.drop(address));
-    const topics = Array.from({ length: 10_000 }, (_, nth) => `t/${nth}`).filter((name) => shardOf(name, 32) === 3);
+    const topics = Array.from({ length: 10_000 }, (_, index) => `t/${index}`).filter((name) => shardOf(name, 32) === 3);
     const active = (topic: string) => log(topic, 5);
     const resting = (topic: string) => ({ ...active(topic), trimmed: active(topic).nextId, delayed: 0 });
     const first = await openCassandraStore({ address });
     await first.commit(
-      topics.map((topic) => put('log', null, active(topic))),
+      topics.map((topic) => put('checkpoint', null, active(topic))),
       [],
     );
     await first.close();
     const store = await openCassandraStore({ address });
     onTestFinished(() => store.close());
     await store.commit(
-      topics.slice(10).map((topic) => put('log', active(topic), resting(topic))),
+      topics.slice(10).map((topic) => put('checkpoint', active(topic), resting(topic))),
       [],
     );
     await store.commit(
-      topics.slice(-10).map((topic) => put('log', resting(topic), active(topic))),
+      topics.slice(-10).map((topic) => put('checkpoint', resting(topic), active(topic))),
       [],
     );
     if (end === 'stop') await store.close();
 
     const heir = await openCassandraStore({ address });
     onTestFinished(() => heir.close());
-    const listed = (await heir.readPage('log', 3, null, topics.length)).map(({ topic }) => topic);
+    const listed = (await heir.readPage('checkpoint', 3, null, topics.length)).map(({ topic }) => topic);
     expect(listed).toEqual([...topics.slice(0, 10), ...topics.slice(-10)].sort());
   });
 

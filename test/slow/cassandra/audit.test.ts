@@ -12,13 +12,13 @@ describe.skipIf(database === null)('an audit on Cassandra', () => {
     const store = database!.newAddress('replication=1');
     onTestFinished(() => database!.drop(store));
     const first = await openQueue({ store });
-    for (let nth = 0; nth < 30; nth++) {
+    for (let index = 0; index < 30; index++) {
       const tasks = [
-        { payload: nth },
-        { payload: 'named', messageId: `m${nth}` },
+        { payload: index },
+        { payload: 'named', messageId: `m${index}` },
         { payload: 'later', delayMs: 60_000 },
       ];
-      await first.enqueue(`t/${nth % 10}`, tasks);
+      await first.enqueue(`t/${index % 10}`, tasks);
     }
     const [done, retried] = await first.lease({ max: 2 });
     await first.settle({ ack: [{ leaseId: done!.leaseId }], nack: [{ leaseId: retried!.leaseId, delayMs: 0 }] });
@@ -27,8 +27,8 @@ describe.skipIf(database === null)('an audit on Cassandra', () => {
     expect(await auditAt({ store }, {})).toMatchObject({ entries: 90, messages: 30, rules: [] });
 
     const damaged = await openCassandraStore({ address: store });
-    const [log] = await damaged.read('log', [{ topic: 't/3', tier: 5 }]);
-    await damaged.commit([{ table: 'log', before: log!, after: null }], []);
+    const [log] = await damaged.read('checkpoint', [{ topic: 't/3', tier: 5 }]);
+    await damaged.commit([{ table: 'checkpoint', before: log!, after: null }], []);
     await damaged.close();
     const { rules } = await auditAt({ store }, { repair: true });
     expect(rules).toContainEqual(expect.objectContaining({ rule: 'missing-log', found: 1, mended: 1 }));

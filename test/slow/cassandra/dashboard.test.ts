@@ -28,7 +28,7 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
 
   it('lists the topics of both, changes them, and shows who holds what', async () => {
     const [first, second] = servers as [ServerProcess, ServerProcess];
-    const names = Array.from({ length: 12 }, (_, nth) => `mail/${nth}`);
+    const names = Array.from({ length: 12 }, (_, index) => `mail/${index}`);
     for (const name of names) await first.queue.enqueue(name, [{ payload: 1 }]);
     const { page, faults } = await openPage(browser, `${second.url}/ui/#/topics?prefix=mail%2F`);
     await page.getByText('12 active topics: ').waitFor();

@@ -47,14 +47,14 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
     for (let round = 0; round < 3; round++) {
       const server = await serve(address);
       const { queue } = server;
-      const atIts = async (work: (nth: number) => Promise<void>): Promise<void> => {
-        for (let nth = 0; ; nth++) await work(nth);
+      const atIts = async (work: (index: number) => Promise<void>): Promise<void> => {
+        for (let index = 0; ; index++) await work(index);
       };
       const producers = Array.from({ length: 8 }, (_, producer) =>
-        atIts(async (nth) => {
-          const topic = `t/${producer % 2 === 0 ? 'one' : `${round}/${producer}/${nth}`}`;
+        atIts(async (index) => {
+          const topic = `t/${producer % 2 === 0 ? 'one' : `${round}/${producer}/${index}`}`;
           const tasks = await queue.enqueue(topic, [
-            { payload: 1, maxAttempts: 100, messageId: `${round}/${producer}/${nth}` },
+            { payload: 1, maxAttempts: 100, messageId: `${round}/${producer}/${index}` },
             { payload: 2, maxAttempts: 100 },
           ]);
           for (const { id } of tasks) {
@@ -66,10 +66,10 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
       const worker = atIts(async () => {
         const tasks = await queue.lease({ max: 20, waitMs: 100, leaseMs: 1_000 });
         // Half of them are never settled: their leases run out.
-        const half = tasks.filter((_, nth) => nth % 2 === 0);
+        const half = tasks.filter((_, index) => index % 2 === 0);
         for (const { id } of half) asked.add(id);
         const { ack = [] } = await queue.settle({ ack: half.map(({ leaseId }) => ({ leaseId })) });
-        for (const [nth, { ok }] of ack.entries()) if (ok) settled.add(half[nth]!.id);
+        for (const [index, { ok }] of ack.entries()) if (ok) settled.add(half[index]!.id);
       });
       const ended = Promise.allSettled([...producers, worker]);
       // A few of the journal's rounds.
@@ -123,7 +123,9 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
   it('counts all tasks of a prefix, also while servers join and load their topics', async () => {
     const [address, topics] = [newAddress(), 2_000];
     const first = await embed(address);
-    await Promise.all(Array.from({ length: topics }, (_, nth) => first.enqueue(`crawl/${nth}`, { payload: nth })));
+    await Promise.all(
+      Array.from({ length: topics }, (_, index) => first.enqueue(`crawl/${index}`, { payload: index })),
+    );
     const joined = embed(address).then(() => embed(address));
     const counts = new Set<number>();
     do counts.add((await first.topic('crawl/*')).counts.ready);
@@ -170,7 +172,7 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
     const row = (id: number): TaskRow => ({ ...TASK, id });
     for (let round = 0; round < 5; round++) {
       proxy.hold();
-      const ids = Array.from({ length: 10 }, (_, nth) => round * 10 + nth);
+      const ids = Array.from({ length: 10 }, (_, index) => round * 10 + index);
       const commits = ids.map((id) => store.commit([{ table: 'task', before: null, after: row(id) }], []));
       // The batch is on its way, and its answer never comes.
       await new Promise((resolve) => setTimeout(resolve, 50));

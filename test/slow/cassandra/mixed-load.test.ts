@@ -119,7 +119,7 @@ const PRODUCERS: Record<string, (load: Load, name: string, round: number) => Pro
   retried: (load, name, round) => load.put(`work/${round % 16}`, name, FAILS_ONCE),
   large: (load, name) => load.put('work/large', name, { payload: randomBytes(100_000).toString('base64') }),
   ordered: (load, name, round) => load.put('work/ordered', name, round % 5 === 0 ? FAILS_ONCE : {}),
-  limited: (load, name) => Promise.all([1, 2, 3].map((nth) => load.put('work/limited', `${name}/${nth}`))),
+  limited: (load, name) => Promise.all([1, 2, 3].map((index) => load.put('work/limited', `${name}/${index}`))),
   expired: (load, name) => load.put('idle/expired', name, { ttlMs: 1_000 }, 'expired'),
   kept: (load, name) => load.put('idle/kept', name, {}, 'ready'),
   async replaced(load, name, round) {

@@ -50,8 +50,8 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
   });
 
   it('pass payloads on unchanged, and accept the same sizes', async () => {
-    const [holder, other] = servers as [Proxied, Proxied];
-    const topic = topicOf(holder, 'same-');
+    const [owner, other] = servers as [Proxied, Proxied];
+    const topic = topicOf(owner, 'same-');
     const payloads = [`\uFEFF${'a;b\n'.repeat(99)}`, `${'x'.repeat(300)}\ud83d`, new Uint8Array([0, 255])];
     await other.queue.enqueue(
       topic,
@@ -64,14 +64,14 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
   });
 
   it('release the tasks of a lease call whose answer was lost between them', async () => {
-    const [holder, other] = servers as [Proxied, Proxied];
-    const topic = topicOf(holder, 'lost-');
-    await holder.queue.enqueue(topic, [{ payload: 1, maxAttempts: 1 }]);
+    const [owner, other] = servers as [Proxied, Proxied];
+    const topic = topicOf(owner, 'lost-');
+    await owner.queue.enqueue(topic, [{ payload: 1, maxAttempts: 1 }]);
     const request = { topics: [topic], leaseMs: 3_600_000 };
-    const leased = async (count: number) => expect((await holder.queue.topic(topic)).counts.leased).toBe(count);
-    holder.proxy.hold();
+    const leased = async (count: number) => expect((await owner.queue.topic(topic)).counts.leased).toBe(count);
+    owner.proxy.hold();
     expect(await other.queue.lease(request)).toEqual([]);
-    holder.proxy.cut();
+    owner.proxy.cut();
     await until(SOON_MS, () => leased(0));
     expect(await other.queue.lease({ ...request, waitMs: SOON_MS })).toMatchObject([{ attempt: 1 }]);
     await untilEven(servers);

@@ -18,9 +18,9 @@ describe.skipIf(database === null)('politeness', () => {
   const servers: ServerProcess[] = [];
   beforeAll(async () => {
     address = database!.newAddress('replication=1');
-    for (let nth = 0; nth < 2; nth++) {
+    for (let index = 0; index < 2; index++) {
       servers.push(await startServer(address));
-      await untilReady(servers[nth]!);
+      await untilReady(servers[index]!);
     }
     await untilEven(servers);
   });
@@ -31,9 +31,9 @@ describe.skipIf(database === null)('politeness', () => {
 
   it('holds while a server is killed, and while it comes back', async () => {
     const [first, second] = servers as [ServerProcess, ServerProcess];
-    const hosts = Array.from({ length: HOSTS }, (_, nth) => `host-${nth}.example`);
-    for (const [nth, host] of hosts.entries()) {
-      const { queue } = nth % 2 === 0 ? first : second;
+    const hosts = Array.from({ length: HOSTS }, (_, index) => `host-${index}.example`);
+    for (const [index, host] of hosts.entries()) {
+      const { queue } = index % 2 === 0 ? first : second;
       await queue.configure(host, { maxInFlight: 1, cooldownMs: REST_MS });
       await queue.enqueue(
         host,

@@ -24,11 +24,11 @@ describe.skipIf(database === null)('schedules on two servers', () => {
 
     // One server has all schedules: that one will die.
     const [stays, dies] = shardsOf(first).includes(0) ? [second, first] : [first, second];
-    const names = Array.from({ length: SCHEDULES }, (_, nth) => `s${nth}`);
+    const names = Array.from({ length: SCHEDULES }, (_, index) => `s${index}`);
     const made = new Map<string, number>();
-    for (const [nth, name] of names.entries()) {
+    for (const [index, name] of names.entries()) {
       // Whichever is asked, and a topic that forgets message ids at once.
-      const { queue } = nth % 2 === 0 ? stays : dies;
+      const { queue } = index % 2 === 0 ? stays : dies;
       await queue.configure(name, { dedupWindowMs: 0 });
       const { createdAt } = await queue.setSchedule(name, { topic: name, pattern: '* * * * * *', payload: name });
       made.set(name, createdAt);

@@ -74,8 +74,8 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
   it('wake each other’s long polls, and waits for a result, within a second', async () => {
     const tookMs: number[] = [];
     const resultMs: number[] = [];
-    for (const [nth, [put, wait]] of [[first, second] as const, [second, first] as const].entries()) {
-      for (const topic of new Probes(`wake-${nth}-`, 8).topics) {
+    for (const [index, [put, wait]] of [[first, second] as const, [second, first] as const].entries()) {
+      for (const topic of new Probes(`wake-${index}-`, 8).topics) {
         const waiting = wait.queue.lease({ topics: [topic], waitMs: SOON_MS });
         await until(SOON_MS, async () => expect((await wait.queue.status()).queue.waiting).toBe(1));
         const [task] = await put.queue.enqueue(topic, [{ payload: topic }]);

@@ -1,7 +1,7 @@
-/** Servers that take the shards of each other, two at a time, while the former holder writes at full speed. */
+/** Servers that take the shards of each other, two at a time, while the former owner writes at full speed. */
 import { afterAll, describe, expect, it } from 'vitest';
 import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
-import { DeposedError, type Store } from '../../../src/storage/store.ts';
+import { FencedError, type Store } from '../../../src/storage/store.ts';
 import type { TopicRow } from '../../../src/storage/tables.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 
@@ -27,7 +27,7 @@ describe.skipIf(database === null)('the shards of a server that is presumed dead
         try {
           await store.commit([{ table: 'topic', before: row ?? null, after: next }], []);
         } catch (error) {
-          expect(error).toBeInstanceOf(DeposedError);
+          expect(error).toBeInstanceOf(FencedError);
           return;
         }
         expect(acknowledged.get(version), `version ${version} was acknowledged twice`).toBeUndefined();

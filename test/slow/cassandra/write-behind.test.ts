@@ -65,7 +65,9 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
       warnings.push(...((await client.batch(batch, { prepare: true, logged: false })).info.warnings ?? []));
       await write(statements);
     };
-    const rows = Array.from({ length: 300 }, (_, nth) => task(`b/${nth}`, 0, { payload: `"${'é'.repeat(nth * 30)}"` }));
+    const rows = Array.from({ length: 300 }, (_, index) =>
+      task(`b/${index}`, 0, { payload: `"${'é'.repeat(index * 30)}"` }),
+    );
     await store.commit(
       rows.map((row) => put('task', null, row)),
       [],
@@ -81,13 +83,13 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
   it('can be read after more deletions than Cassandra allows tombstones in a read', async () => {
     const store = await openCassandraStore({ address });
     const dueAt = Date.now() + 86_400_000;
-    const gone = (nth: number): Change => {
-      const before = { ...delayed('remind'), dueAt, uid: String(nth).padStart(26, '0') };
+    const gone = (index: number): Change => {
+      const before = { ...delayed('remind'), dueAt, uid: String(index).padStart(26, '0') };
       return { table: 'delayed', before, after: null };
     };
     for (let at = 0; at < 52_000; at += 2_000) {
       await store.commit(
-        Array.from({ length: 2_000 }, (_, nth) => gone(at + nth)),
+        Array.from({ length: 2_000 }, (_, index) => gone(at + index)),
         [],
       );
       await store.scan('apiKey', null, 1);

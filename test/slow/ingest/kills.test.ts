@@ -80,7 +80,7 @@ describe.skipIf(noPostgres !== null)(
           await writeFile(path, Array.from({ length: RECORDS }, (_, line) => `${file * RECORDS + line}\n`).join(''));
           await publisher.publish(`numbers/${file % 5}`, path);
         };
-        await Promise.all(Array.from({ length: count }, (_, nth) => publish(killed * count + nth)));
+        await Promise.all(Array.from({ length: count }, (_, index) => publish(killed * count + index)));
         const victim = killed % PIPELINES;
         await running.get(pipelines[victim]!);
         // At any moment of its work.

@@ -33,41 +33,41 @@ export async function fetchAll(options: CrewOptions): Promise<readonly Fetch[]> 
   const over = new AbortController();
 
   /** Asks one server after the other until one of them answers. */
-  const ask = async <T>(nth: number, call: (queue: HttpQueue) => Promise<T>): Promise<T> => {
+  const ask = async <T>(index: number, call: (queue: HttpQueue) => Promise<T>): Promise<T> => {
     for (let tries = 0; ; tries++) {
       try {
-        return await call(options.queues[(nth + tries) % options.queues.length]!);
+        return await call(options.queues[(index + tries) % options.queues.length]!);
       } catch (error) {
         if (over.signal.aborted) throw error;
         await wait(AGAIN_MS);
       }
     }
   };
-  const fetchOne = async (nth: number, { topic, id, leaseId }: LeasedTask): Promise<void> => {
+  const fetchOne = async (index: number, { topic, id, leaseId }: LeasedTask): Promise<void> => {
     const start = performance.now();
     await wait(options.fetchMs);
     log.push({ host: topic, id, start, end: performance.now() });
     options.onFetch?.(log);
-    const { ack } = await ask(nth, (queue) => queue.settle({ ack: [{ leaseId }] }));
+    const { ack } = await ask(index, (queue) => queue.settle({ ack: [{ leaseId }] }));
     if (ack[0]!.ok) done.add(id);
     if (done.size === options.tasks) over.abort();
   };
-  const work = async (nth: number): Promise<void> => {
+  const work = async (index: number): Promise<void> => {
     const atOnce = Math.ceil(200 / options.workers);
     const fetching = new Set<Promise<void>>();
     while (!over.signal.aborted) {
       const max = atOnce - fetching.size;
-      const request = { max, waitMs: WAIT_MS, leaseMs: LEASE_MS, worker: `crew-${nth}`, signal: over.signal };
-      const got = max > 0 ? await ask(nth, (queue) => queue.lease(request)).catch(() => []) : [];
+      const request = { max, waitMs: WAIT_MS, leaseMs: LEASE_MS, worker: `crew-${index}`, signal: over.signal };
+      const got = max > 0 ? await ask(index, (queue) => queue.lease(request)).catch(() => []) : [];
       for (const task of got) {
-        const fetched = fetchOne(nth, task).finally(() => fetching.delete(fetched));
+        const fetched = fetchOne(index, task).finally(() => fetching.delete(fetched));
         fetching.add(fetched);
       }
       if (fetching.size === atOnce) await Promise.race(fetching);
     }
     await Promise.all(fetching);
   };
-  await Promise.all(Array.from({ length: options.workers }, (_, nth) => work(nth)));
+  await Promise.all(Array.from({ length: options.workers }, (_, index) => work(index)));
   return log;
 }
 

@@ -1,7 +1,8 @@
 import type { Store } from '../../../src/storage/store.ts';
 import { put, task } from '../rows.ts';
 
-export const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, nth) => from + nth);
+export const range = (from: number, to: number): number[] =>
+  Array.from({ length: to - from }, (_, index) => from + index);
 
 /** Stores tasks with these ids, in one commit. */
 export const fill = (store: Store, from: number, count: number, bytes = 1_000, tier = 5): Promise<void> =>

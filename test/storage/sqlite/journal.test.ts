@@ -12,33 +12,36 @@ import { log, put, task } from '../rows.ts';
 import { range } from './fill.ts';
 import { opened, scratch } from './support.ts';
 
-const TOPICS = range(0, 10).map((nth) => `t${nth}`);
+const TOPICS = range(0, 10).map((index) => `t${index}`);
 const TASKS = 70;
 const ALL = 1_000_000;
 
 const tasksOf = (store: Store, topic: string) => store.readRange('task', { topic, tier: 5, id: 0 }, ALL);
 const logsOf = (store: Store) =>
   store.read(
-    'log',
+    'checkpoint',
     TOPICS.map((topic) => ({ topic, tier: 5 })),
   );
 const contentOf = async (store: Store) => ({
   tasks: await Promise.all(TOPICS.map((topic) => tasksOf(store, topic))),
   logs: await logsOf(store),
-  active: await store.readPage('log', 0, null, ALL),
+  active: await store.readPage('checkpoint', 0, null, ALL),
 });
 
 const firstRows = (tasks = TASKS): Change[] =>
   TOPICS.flatMap((topic) => [
-    put('log', null, log(topic, 5)),
+    put('checkpoint', null, log(topic, 5)),
     ...range(0, tasks).map((id) => put('task', null, task(topic, id))),
   ]);
 
-const next = <R extends { readonly version: number }>(table: 'task' | 'log', row: R, patch: Partial<R>): Change =>
-  put(table, row, { ...row, ...patch, version: row.version + 1 });
+const next = <R extends { readonly version: number }>(
+  table: 'task' | 'checkpoint',
+  row: R,
+  patch: Partial<R>,
+): Change => put(table, row, { ...row, ...patch, version: row.version + 1 });
 
 const touchLogs = async (store: Store): Promise<Change[]> =>
-  (await logsOf(store)).map((row) => next('log', row!, { scan: row!.scan + 1 }));
+  (await logsOf(store)).map((row) => next('checkpoint', row!, { scanCursor: row!.scanCursor + 1 }));
 
 /** The file as a crash would leave it now. */
 function afterCrash(path: string): string {
@@ -75,9 +78,11 @@ test('the store agrees with the one in memory: at once, after a crash, and after
     for (const { topics, ids, patch, also } of steps) {
       const [changes, trimmed]: [Change[], TrimmedRange[]] = [[], []];
       for (const topic of topics) {
-        const row = (await model.read('log', [{ topic, tier: 5 }]))[0]!;
+        const row = (await model.read('checkpoint', [{ topic, tier: 5 }]))[0]!;
         const rests = also === 'rest' && topic === topics[0];
-        changes.push(next('log', row, { scan: row.scan + 1, delayed: 0, trimmed: rests ? row.nextId : 0 }));
+        changes.push(
+          next('checkpoint', row, { scanCursor: row.scanCursor + 1, delayed: 0, trimmed: rests ? row.nextId : 0 }),
+        );
         for (const one of await tasksOf(model, topic)) if (ids.includes(one.id)) changes.push(next('task', one, patch));
       }
       if (also === 'trim') trimmed.push({ topic: topics[0]!, tier: 5, from: 1, to: 65 });
@@ -103,8 +108,8 @@ test.each([
   const path = join(scratch(), 'store.db');
   const store = opened(path);
   await store.commit(firstRows(commits * tasks), []);
-  for (const nth of range(0, commits)) {
-    const rows = TOPICS.flatMap((topic) => range(nth * tasks, (nth + 1) * tasks).map((id) => task(topic, id)));
+  for (const index of range(0, commits)) {
+    const rows = TOPICS.flatMap((topic) => range(index * tasks, (index + 1) * tasks).map((id) => task(topic, id)));
     await store.commit([...(await touchLogs(store)), ...rows.map((row) => next('task', row, { status: 'done' }))], []);
   }
   expect(recordsIn(afterCrash(path))).toBeLessThanOrEqual(most);
@@ -117,9 +122,9 @@ test('the journal is bounded by its length, and a quiet store empties it', async
   const path = join(scratch(), 'store.db');
   const store = opened(path);
   await store.commit(firstRows(10), []);
-  for (const nth of range(0, 150)) {
+  for (const index of range(0, 150)) {
     const rows = (await Promise.all(TOPICS.map((topic) => tasksOf(store, topic)))).flat();
-    const withProgress = (row: TaskRow) => next('task', row, { progress: `"${nth} ${row.id} ${'x'.repeat(2_000)}"` });
+    const withProgress = (row: TaskRow) => next('task', row, { progress: `"${index} ${row.id} ${'x'.repeat(2_000)}"` });
     await store.commit([...(await touchLogs(store)), ...rows.map(withProgress)], []);
   }
   expect(recordsIn(afterCrash(path))).toBeLessThan(110);

@@ -34,7 +34,7 @@ test('a call for two priorities keeps its place, although large tasks keep comin
   await queue.resume('t');
   const stored: string[] = [];
   const produce = async (priority: number, bytes: number): Promise<void> => {
-    for (let nth = 0; nth < 3; nth++) {
+    for (let index = 0; index < 3; index++) {
       await queue.enqueue('t', { priority, payload: randomBytes(bytes) });
       stored.push('large');
     }

@@ -82,9 +82,9 @@ export class Rig {
     const rig = new Rig(directory, nodes, options, address, proxy);
     try {
       // The first one makes the keyspace.
-      for (let nth = 0; nth < setup.servers; nth++) {
+      for (let index = 0; index < setup.servers; index++) {
         rig.servers.push(await startServer(address));
-        await untilReady(rig.servers[nth]!, PHASE_MS);
+        await untilReady(rig.servers[index]!, PHASE_MS);
       }
       return rig;
     } catch (error) {
@@ -148,9 +148,9 @@ export class Rig {
     await this.untilServers(true);
     const urls = this.servers.map(({ url }) => url);
     const clients = new Clients(`${scenario.name}-${this.#rounds++}-`, urls);
-    for (let nth = 0; nth < CLIENTS; nth++) {
+    for (let index = 0; index < CLIENTS; index++) {
       const tasksPerSecond = measure.tasksPerSecond / CLIENTS;
-      clients.start(`client${nth}`, { topics: TOPICS, workers: 2, tasksPerSecond, keys: true });
+      clients.start(`client${index}`, { topics: TOPICS, workers: 2, tasksPerSecond, keys: true });
     }
     const result = await underLoad(scenario, measure, clients, (note) => faults(clients, note)).catch(
       (error: Error) => {
@@ -180,7 +180,7 @@ interface TakeOver {
 /** Puts a task into each shard of a server, takes it away, and measures until others hand out the last of them. */
 async function takenOver(rig: Rig, at: number, take: (server: ServerProcess) => Promise<void>): Promise<TakeOver> {
   const probes = rig.probes(at);
-  const others = rig.servers.filter((_, nth) => nth !== at);
+  const others = rig.servers.filter((_, index) => index !== at);
   await probes.put(others[0]!.queue);
   const began = Date.now();
   await take(rig.servers[at]!);
@@ -200,8 +200,8 @@ const serverKilled = (servers: number): CassandraScenario => ({
   run(rig, measure) {
     return rig.under(this, measure, async (clients, note) => {
       const all: TakeOver[] = [];
-      for (let nth = 0; nth < measure.kills; nth++) {
-        const at = nth % servers;
+      for (let index = 0; index < measure.kills; index++) {
+        const at = index % servers;
         all.push(await takenOver(rig, at, kill));
         await clients.acknowledge(measure.tasksPerPhase / 4, PHASE_MS);
         await rig.restartServer(at);

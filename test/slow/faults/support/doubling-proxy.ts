@@ -33,12 +33,12 @@ export class DoublingProxy {
   }
 
   async #pass(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
-    const nth = this.requests++;
+    const index = this.requests++;
     const body = await bytesOf(request);
     const answers = [this.#send(request, body), this.#send(request, body)] as const;
     // What is answered to the other one reaches nobody.
-    answers[(nth + 1) % 2]!.catch(() => {});
-    const { status, headers, bytes } = await answers[nth % 2]!;
+    answers[(index + 1) % 2]!.catch(() => {});
+    const { status, headers, bytes } = await answers[index % 2]!;
     response.writeHead(status, headers).end(bytes);
   }
 

@@ -126,17 +126,17 @@ interface Batch {
 }
 
 function nextBatch(): Batch {
-  const nth = batches++;
-  const topic = `${options.prefix}${nth % options.topics}`;
-  const ids = Array.from({ length: options.batch }, (_, i) => `${topic}#${name}/${nth}/${i}`);
-  const isKeyed = options.keys && nth % 2 === 1;
+  const index = batches++;
+  const topic = `${options.prefix}${index % options.topics}`;
+  const ids = Array.from({ length: options.batch }, (_, i) => `${topic}#${name}/${index}/${i}`);
+  const isKeyed = options.keys && index % 2 === 1;
   const tasks = ids.map((id, i) => ({
     payload: id + pad,
-    priority: (nth + i) % 10,
+    priority: (index + i) % 10,
     maxAttempts: MAX_ATTEMPTS,
     ...(isKeyed ? {} : { messageId: id }),
   }));
-  return { topic, ids, tasks, headers: isKeyed ? { 'idempotency-key': `${name}/${nth}` } : {} };
+  return { topic, ids, tasks, headers: isKeyed ? { 'idempotency-key': `${name}/${index}` } : {} };
 }
 
 interface EnqueueAnswer {

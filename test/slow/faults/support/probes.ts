@@ -5,7 +5,7 @@ import { until } from './servers.ts';
 
 /** As keyspaces are made. */
 const SHARDS = 32;
-const everyNth = (step: number) => Array.from({ length: SHARDS / step }, (_, nth) => nth * step);
+const everyNth = (step: number) => Array.from({ length: SHARDS / step }, (_, index) => index * step);
 const LEASE_MS = 300_000;
 const WAIT_MS = 1_000;
 /** Topics that one call puts something into at a time: each is a conditional write of its own. */

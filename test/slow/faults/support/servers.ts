@@ -72,7 +72,7 @@ export const untilEven = (servers: readonly (ServerProcess | Pick<ServerProcess,
     const of = all[0]!.shards.of;
     const isEven = Math.max(...held) - Math.min(...held) <= 1 && held.reduce((sum, one) => sum + one, 0) === of;
     // A server logs its shards after it has loaded their topics.
-    const isLoaded = servers.every((server, nth) => !('out' in server) || shardsOf(server).length >= held[nth]!);
+    const isLoaded = servers.every((server, index) => !('out' in server) || shardsOf(server).length >= held[index]!);
     if (isEven && isLoaded && all.every((one) => one.servers === servers.length)) return held;
     throw new Error(
       `shares are ${held.join(', ')} of ${of}; servers known: ${all.map((one) => one.servers).join(', ')}`,

@@ -85,7 +85,7 @@ const serverKilled: SqliteScenario = {
       const clients = twoClients(measure, place.server.url, { batch: 25, keys: true, leaseMs: MEDIUM_LEASE_MS });
       return await underLoad(this, measure, clients, async (note) => {
         const tookMs: number[] = [];
-        for (let nth = 0; nth < measure.kills; nth++) {
+        for (let index = 0; index < measure.kills; index++) {
           await clients.acknowledge(measure.tasksPerPhase, PHASE_MS);
           // A batch is on its way now.
           await next(clients, ({ kind }) => kind === 'sent');
@@ -112,8 +112,8 @@ const workerKilled: SqliteScenario = {
       const clients = twoClients(measure, place.server.url, options);
       return await underLoad(this, measure, clients, async (note) => {
         let held = 0;
-        for (let nth = 0; nth < measure.kills; nth++) {
-          const name = `killed${nth}`;
+        for (let index = 0; index < measure.kills; index++) {
+          const name = `killed${index}`;
           const worker = clients.start(name, { ...options, workMs: 250 });
           const had = await leasedBy(clients, name);
           await worker.kill();
@@ -153,7 +153,7 @@ const workerPaused: SqliteScenario = {
       const worker = clients.start('paused', { ...options, workMs: 500 });
       return await underLoad(this, measure, clients, async (note) => {
         let [held, refused] = [0, 0];
-        for (let nth = 0; nth < measure.kills; nth++) {
+        for (let index = 0; index < measure.kills; index++) {
           const [some, late] = await pausedBeyondItsLeases(clients, worker);
           held += some;
           refused += late;
@@ -297,7 +297,7 @@ const restarted: SqliteScenario = {
       const clients = twoClients(measure, place.server.url, { keys: true, leaseMs: MEDIUM_LEASE_MS });
       return await underLoad(this, measure, clients, async (note) => {
         const tookMs: number[] = [];
-        for (let nth = 0; nth < measure.kills; nth++) {
+        for (let index = 0; index < measure.kills; index++) {
           await clients.acknowledge(measure.tasksPerPhase, PHASE_MS);
           const at = performance.now();
           place.server.child.kill('SIGTERM');
