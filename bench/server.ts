@@ -43,8 +43,8 @@ type Open = ServerOrder & { readonly kind: 'open' };
 
 async function open({ store, port = 0, budgets = {}, storeDelayMs = 0 }: Open): Promise<void> {
   const { createServer } = await built<typeof import('../src/http/server.ts')>('http/server.js');
-  const contract = await built<typeof import('../src/http/contract/tasks.ts')>('http/contract/tasks.js');
-  const { TopicParams } = await built<typeof import('../src/http/contract/topics.ts')>('http/contract/topics.js');
+  const contract = await built<typeof import('../src/api/schemas/tasks.ts')>('api/schemas/tasks.js');
+  const { TopicParams } = await built<typeof import('../src/api/schemas/topics.ts')>('api/schemas/topics.js');
   const { openLocalQueue } = await built<typeof import('../src/open.ts')>('open.js');
   const opened = storeDelayMs === 0 ? await openLocalQueue({ store }) : await openDelayed(store, storeDelayMs);
   queue = opened;

@@ -1,8 +1,8 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider } from 'fastify';
 import type { TSchema } from 'typebox';
+import type { Wire } from '../api/schemas/schema.ts';
 import type { ErrorCode } from '../core/errors.ts';
-import type { Wire } from './contract/schema.ts';
 import type { Presence } from './delivery/presence.ts';
 import type { Metrics } from './observability/metrics.ts';
 import type { ReadinessCheck } from './observability/readiness.ts';

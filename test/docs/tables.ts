@@ -4,9 +4,9 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { SettingsPatch } from '../../src/api/schemas/topics.ts';
 import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
 import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
-import { SettingsPatch } from '../../src/http/contract/topics.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { TestQueue } from '../../src/testing/index.ts';
 import { parseMetrics } from '../http/support/prometheus.ts';

@@ -1,8 +1,8 @@
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv';
 import type { FastifySchemaCompiler } from 'fastify';
 import type { TSchema } from 'typebox';
+import { BASE64 } from '../../api/schemas/tasks.ts';
 import { type InputIssue, QueueError } from '../../core/errors.ts';
-import { BASE64 } from '../contract/tasks.ts';
 import { issuesOf } from '../errors/validation-messages.ts';
 import { isBadQuery } from './query.ts';
 

@@ -1,8 +1,6 @@
 import type { Queue } from '../../api/queue.ts';
-import type { App } from '../app.ts';
-import { OBSERVE } from '../auth/access.ts';
-import { Ref } from '../contract/schema.ts';
-import { NoBody, NoQuery } from '../contract/service.ts';
+import { Ref } from '../../api/schemas/schema.ts';
+import { NoBody, NoQuery } from '../../api/schemas/service.ts';
 import {
   CursorsRef,
   Explanation,
@@ -17,7 +15,9 @@ import {
   TopicsParams,
   WhyQuery,
   Workers,
-} from '../contract/topics.ts';
+} from '../../api/schemas/topics.ts';
+import type { App } from '../app.ts';
+import { OBSERVE } from '../auth/access.ts';
 import { orEmpty } from '../parsing/optional-body.ts';
 
 const tags = ['admin'];

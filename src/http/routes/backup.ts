@@ -1,6 +1,6 @@
 import type { Queue } from '../../api/queue.ts';
+import { NoQuery } from '../../api/schemas/service.ts';
 import type { App, RouteContext } from '../app.ts';
-import { NoQuery } from '../contract/service.ts';
 import { backupStream } from '../delivery/backup-stream.ts';
 
 const SQLITE_TYPE = 'application/vnd.sqlite3';

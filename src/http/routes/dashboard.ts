@@ -1,12 +1,31 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
+import Type from 'typebox';
 import type { Queue } from '../../api/queue.ts';
+import { OneOf, Strict } from '../../api/schemas/schema.ts';
+import { NoQuery, Servers } from '../../api/schemas/service.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { App } from '../app.ts';
 import { OBSERVE } from '../auth/access.ts';
-import { HistoryQuery, NoQuery, Recording, Servers } from '../contract/service.ts';
 import { DepartedServers } from '../observability/departed-servers.ts';
-import { History } from '../observability/history.ts';
+import { History, SERIES, SPANS, type Span } from '../observability/history.ts';
+
+const HistoryQuery = Strict({
+  span: Type.Optional(
+    OneOf(Object.keys(SPANS) as Span[], {
+      description: '`hour` has a sample every 10 seconds, `days` one every 5 minutes. Default: `hour`.',
+    }),
+  ),
+});
+
+const Samples = Type.Array(Type.Integer({ minimum: 0 }));
+const Recording = Strict(
+  {
+    at: Samples,
+    ...(Object.fromEntries(SERIES.map((name) => [name, Samples])) as Record<(typeof SERIES)[number], typeof Samples>),
+  },
+  { description: 'The same number of samples for each name, the oldest first; `at` has their times.' },
+);
 
 /** Where `npm run build` puts the dashboard, seen from `src` and from `dist`. */
 const FOLDER = new URL('../../../dist/dashboard/', import.meta.url);

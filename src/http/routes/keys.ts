@@ -1,11 +1,11 @@
 import type { Keyring } from '../../api/keys.ts';
+import { ApiKey, KeyBody, KeyList, KeyParams, KeysQuery, Me, NewKey } from '../../api/schemas/keys.ts';
+import { Ref } from '../../api/schemas/schema.ts';
+import { NoQuery } from '../../api/schemas/service.ts';
 import { ROLES } from '../../core/api-key.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
 import { ANY_ROLE } from '../auth/access.ts';
-import { ApiKey, KeyBody, KeyList, KeyParams, KeysQuery, Me, NewKey } from '../contract/keys.ts';
-import { Ref } from '../contract/schema.ts';
-import { NoQuery } from '../contract/service.ts';
 
 const tags = ['keys'];
 const access = { roles: ['admin'], allTopics: true } as const;

@@ -1,9 +1,16 @@
 import type { SettleRequest } from '../../api/queue.ts';
+import {
+  LeaseAnswer,
+  LeaseBody,
+  PresenceAnswer,
+  PresenceBody,
+  SettleAnswer,
+  SettleBody,
+} from '../../api/schemas/leases.ts';
+import { NoQuery } from '../../api/schemas/service.ts';
 import { fromWire, settlementsWith, toWire } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import { mayLease } from '../auth/access.ts';
-import { LeaseAnswer, LeaseBody, PresenceAnswer, PresenceBody, SettleAnswer, SettleBody } from '../contract/leases.ts';
-import { NoQuery } from '../contract/service.ts';
 import { Leasing } from '../delivery/leasing.ts';
 import { orEmpty } from '../parsing/optional-body.ts';
 

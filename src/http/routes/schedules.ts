@@ -1,9 +1,9 @@
 import type { ScheduleInput } from '../../api/queue.ts';
+import { Schedule, ScheduleBody, SchedulePage, ScheduleParams, SchedulesQuery } from '../../api/schemas/schedules.ts';
+import { Ref } from '../../api/schemas/schema.ts';
+import { NoQuery } from '../../api/schemas/service.ts';
 import { fromWire, toWire } from '../../core/wire.ts';
 import type { App } from '../app.ts';
-import { Schedule, ScheduleBody, SchedulePage, ScheduleParams, SchedulesQuery } from '../contract/schedules.ts';
-import { Ref } from '../contract/schema.ts';
-import { NoQuery } from '../contract/service.ts';
 
 const tags = ['schedules'];
 

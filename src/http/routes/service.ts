@@ -1,6 +1,6 @@
+import { Health, NoQuery, Ready } from '../../api/schemas/service.ts';
 import type { App, RouteContext } from '../app.ts';
 import { OBSERVE } from '../auth/access.ts';
-import { Health, NoQuery, Ready } from '../contract/service.ts';
 import { errorsPage } from '../errors/help-page.ts';
 
 const tags = ['service'];

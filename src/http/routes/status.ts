@@ -1,6 +1,6 @@
+import { NoQuery, StatusAnswer } from '../../api/schemas/service.ts';
 import type { App } from '../app.ts';
 import { OBSERVE } from '../auth/access.ts';
-import { NoQuery, StatusAnswer } from '../contract/service.ts';
 import { type StatusDesk, statusText } from '../observability/status-page.ts';
 
 /** The status page: plain text for people, JSON for programs. */

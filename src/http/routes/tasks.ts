@@ -1,11 +1,6 @@
 import type { EnqueueResult, TaskInput } from '../../api/queue.ts';
-import { QueueError } from '../../core/errors.ts';
-import { fromWire, toWire } from '../../core/wire.ts';
-import { carrying, contextOfHeaders } from '../../telemetry/trace-context.ts';
-import type { App, RouteContext } from '../app.ts';
-import { ANY_ROLE } from '../auth/access.ts';
-import { Ref } from '../contract/schema.ts';
-import { NoQuery } from '../contract/service.ts';
+import { Ref } from '../../api/schemas/schema.ts';
+import { NoQuery } from '../../api/schemas/service.ts';
 import {
   CancelAnswer,
   CancelBody,
@@ -19,8 +14,13 @@ import {
   TaskPage,
   TaskParams,
   TaskQuery,
-} from '../contract/tasks.ts';
-import { TopicParams } from '../contract/topics.ts';
+} from '../../api/schemas/tasks.ts';
+import { TopicParams } from '../../api/schemas/topics.ts';
+import { QueueError } from '../../core/errors.ts';
+import { fromWire, toWire } from '../../core/wire.ts';
+import { carrying, contextOfHeaders } from '../../telemetry/trace-context.ts';
+import type { App, RouteContext } from '../app.ts';
+import { ANY_ROLE } from '../auth/access.ts';
 import { checkRepetition } from '../delivery/idempotency.ts';
 import type { TaskIssue } from '../errors/problem.ts';
 

@@ -1,9 +1,5 @@
-import { QueueError } from '../../core/errors.ts';
-import type { App, RouteContext } from '../app.ts';
-import { ANY_ROLE } from '../auth/access.ts';
-import type { TopicQueue } from '../auth/scoped-queue.ts';
-import { Ref } from '../contract/schema.ts';
-import { NoQuery } from '../contract/service.ts';
+import { Ref } from '../../api/schemas/schema.ts';
+import { NoQuery } from '../../api/schemas/service.ts';
 import {
   PurgeQuery,
   SettingsBody,
@@ -13,7 +9,11 @@ import {
   TopicQuery,
   TopicsParams,
   TopicsQuery,
-} from '../contract/topics.ts';
+} from '../../api/schemas/topics.ts';
+import { QueueError } from '../../core/errors.ts';
+import type { App, RouteContext } from '../app.ts';
+import { ANY_ROLE } from '../auth/access.ts';
+import type { TopicQueue } from '../auth/scoped-queue.ts';
 
 const tags = ['topics'];
 

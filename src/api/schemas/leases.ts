@@ -1,6 +1,5 @@
 /** Leases: how workers take tasks, and settle them. */
 import Type, { type TObjectOptions, type TProperties } from 'typebox';
-import type { LeaseOrder } from '../../api/queue.ts';
 import {
   DELAY_MS,
   LEASE_MS,
@@ -12,6 +11,7 @@ import {
   WAIT_MS,
   WORKER_BYTES,
 } from '../../core/bounds.ts';
+import type { LeaseOrder } from '../queue.ts';
 import { AnyJson, Count, Ms, Nullable, OneOf, Strict, Strings, Time } from './schema.ts';
 import { Base64, Priority, progressOrBytes, Task } from './tasks.ts';
 

@@ -1,7 +1,6 @@
 /** Error answers, and the state of the server. */
 import Type, { type Static } from 'typebox';
-import { SERIES, SPANS, type Span } from '../observability/history.ts';
-import { Count, Nullable, OneOf, Strict, Time } from './schema.ts';
+import { Count, Nullable, Strict, Time } from './schema.ts';
 import { BusyTopic } from './topics.ts';
 
 /** RFC 9457. */
@@ -104,23 +103,6 @@ export const Servers = Strict({
       'Servers that stopped or died in the last three days, and that no new server has replaced. The latest comes first.',
   }),
 });
-
-export const HistoryQuery = Strict({
-  span: Type.Optional(
-    OneOf(Object.keys(SPANS) as Span[], {
-      description: '`hour` has a sample every 10 seconds, `days` one every 5 minutes. Default: `hour`.',
-    }),
-  ),
-});
-
-const Samples = Type.Array(Type.Integer({ minimum: 0 }));
-export const Recording = Strict(
-  {
-    at: Samples,
-    ...(Object.fromEntries(SERIES.map((name) => [name, Samples])) as Record<(typeof SERIES)[number], typeof Samples>),
-  },
-  { description: 'The same number of samples for each name, the oldest first; `at` has their times.' },
-);
 
 const Use = Strict({ now: Count(), limit: Count() });
 const BudgetUsage = Strict({

@@ -1,8 +1,8 @@
 /** Topics: counts, settings, cursors, and calls for operators. */
 import Type, { type Static } from 'typebox';
-import { OBSTACLES, SURVEY_ORDERS, TASK_STATES } from '../../api/queue.ts';
 import { PAGE_TASKS, SETTING_BOUNDS, TOPIC_BYTES, WAIT_MS } from '../../core/bounds.ts';
 import { DEFAULT_SETTINGS } from '../../core/settings.ts';
+import { OBSTACLES, SURVEY_ORDERS, TASK_STATES } from '../queue.ts';
 import { Count, Ms, Nullable, OneOf, Ref, Strict, Strings, Time, Within } from './schema.ts';
 
 const D = DEFAULT_SETTINGS;

@@ -3,7 +3,7 @@
  * come from it.
  */
 import Type, { type Static, type TObject, type TProperties, type TSchema } from 'typebox';
-import type { JsonValue } from '../../api/queue.ts';
+import type { JsonValue } from '../queue.ts';
 
 /** The static type as handlers see it: deeply readonly, like the queue's types. JSON stays as it is: its type is recursive. */
 export type DeepReadonly<T> = [JsonValue] extends [T]

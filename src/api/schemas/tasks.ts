@@ -1,7 +1,7 @@
 /** Tasks: enqueue, read, list, cancel, reschedule. */
 import Type from 'typebox';
-import { LIST_ORDERS, type OnDuplicate, TASK_STATES } from '../../api/queue.ts';
 import { DELAY_MS, ENQUEUE_TASKS, MESSAGE_ID_BYTES, PAGE_TASKS, WAIT_MS } from '../../core/bounds.ts';
+import { LIST_ORDERS, type OnDuplicate, TASK_STATES } from '../queue.ts';
 import { AnyJson, Count, Ms, Nullable, OneOf, Ref, Strict, Strings, Time } from './schema.ts';
 
 /** Base64 of RFC 4648, section 4, with padding. */

@@ -4,7 +4,7 @@
  * There are three intended differences. HTTP sends bytes as `payloadBase64`, and likewise for results and progress. Where the queue has a union for results, HTTP has
  * one flat shape. And an HTTP answer can have more fields.
  */
-import type * as Api from '../../api/queue.ts';
+import type * as Api from '../queue.ts';
 import type * as Leases from './leases.ts';
 import type * as Schedules from './schedules.ts';
 import type { DeepReadonly, Wire } from './schema.ts';
