@@ -81,7 +81,7 @@ export const SUITES: readonly Suite[] = [
     short: 'test/http/schemathesis.sh --max-examples 10 --seed 1',
     full: 'test/http/schemathesis.sh',
   },
-  { name: 'python', minutes: 5, short: 'python/test.sh', full: 'python/test.sh --long' },
+  { name: 'python', minutes: 5, short: 'clients/python/test.sh', full: 'clients/python/test.sh --long' },
 ];
 
 interface Counts {

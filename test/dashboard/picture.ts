@@ -8,7 +8,7 @@
  */
 import { resolve } from 'node:path';
 import type { Page } from 'playwright-core';
-import { build } from '../../build.ts';
+import { build } from '../../scripts/build.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { type LiveScene, SCENES } from './support/live-scenes.ts';
 

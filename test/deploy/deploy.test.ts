@@ -21,23 +21,28 @@ async function scratch(): Promise<string> {
 }
 
 test('the build context has exactly the files that the Dockerfile copies', async () => {
-  const copies = [...(await read('Dockerfile')).matchAll(/^COPY (?!--from)(.+) \S+$/gm)];
+  const copies = [...(await read('deploy/Dockerfile')).matchAll(/^COPY (?!--from)(.+) \S+$/gm)];
   const copied = new Set(copies.flatMap(([, sources]) => sources!.split(' ')));
-  const lines = (await read('.dockerignore')).split('\n').filter((line) => line !== '' && !line.startsWith('#'));
+  const lines = (await read('deploy/Dockerfile.dockerignore'))
+    .split('\n')
+    .filter((line) => line !== '' && !line.startsWith('#'));
   // Everything is ignored, then some names are let in again.
   expect(lines[0]).toBe('*');
   expect(lines.slice(1).sort()).toEqual([...copied].map((name) => `!${name}`).sort());
   expect(await readdir(root)).toEqual(expect.arrayContaining([...copied]));
 });
 
-test('the compose files set only what the server knows, and declare their volumes', async () => {
-  const settings = settingsTable(SERVER_SETTINGS);
-  const files = await Promise.all(['docker-compose.yml', 'docker-compose.cassandra.yml'].map(read));
-  for (const { services, volumes } of files.map((text) => parse(text))) {
-    for (const name of Object.keys(services.ebbmark.environment)) expect(settings).toContain(name);
-    const used = Object.values<{ volumes?: string[] }>(services).flatMap((service) => service.volumes ?? []);
-    expect(used.map((volume) => volume.split(':')[0])).toEqual(Object.keys(volumes));
-  }
+test('the compose file starts the server on Cassandra, with valid settings', async () => {
+  const { services, volumes } = parse(await read('docker-compose.yml'));
+  const { build, environment, depends_on: dependencies } = services.ebbmark;
+  expect(await read(join(build.context, build.dockerfile))).toContain('ENTRYPOINT');
+  for (const name of Object.keys(environment)) expect(settingsTable(SERVER_SETTINGS)).toContain(name);
+  const { protocol, hostname } = new URL(environment.EBBMARK_STORE);
+  expect(protocol).toBe('cassandra:');
+  expect(dependencies).toEqual({ [hostname]: { condition: 'service_healthy' } });
+  expect(services[hostname]).toHaveProperty('healthcheck');
+  const mounted = Object.values<{ volumes?: string[] }>(services).flatMap((service) => service.volumes ?? []);
+  expect(mounted.map((volume) => volume.split(':')[0])).toEqual(Object.keys(volumes));
 });
 
 test('systemd accepts the units', async ({ skip }) => {

@@ -16,7 +16,7 @@ const CRAWLEE = ['crawlee@3.18.1', '@crawlee/core@3.18.1', '@types/node@20'];
 let project: Project;
 
 beforeAll(async () => {
-  project = await install(null, [...CRAWLEE, '--install-links', join(root, 'crawlee')]);
+  project = await install(null, [...CRAWLEE, '--install-links', join(root, 'clients/crawlee')]);
 });
 afterAll(() => project?.remove());
 
@@ -175,7 +175,7 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
 });
 
 test('its types are right', async () => {
-  await project.write('manager.mjs', await readFile(join(root, 'crawlee/index.js'), 'utf8'));
+  await project.write('manager.mjs', await readFile(join(root, 'clients/crawlee/index.js'), 'utf8'));
   await project.write(
     'use.ts',
     `import type { IRequestManager } from '@crawlee/core';

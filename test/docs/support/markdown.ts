@@ -13,6 +13,7 @@ export interface Block {
 
 export const PAGES: readonly string[] = [
   'README.md',
+  'clients/README.md',
   'crawler-example/README.md',
   ...readdirSync(join(ROOT, 'docs'))
     .filter((name) => name.endsWith('.md'))

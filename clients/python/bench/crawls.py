@@ -1,6 +1,6 @@
 """Measures Scrapy and Crawlee on Ebbmark, beside their own queues: rounds in turns, on one server.
 
-    npm run build && python python/bench/crawls.py [--rounds 5] [--pages 3000] [--no-duplicates]
+    npm run build && python clients/python/bench/crawls.py [--rounds 5] [--pages 3000] [--no-duplicates]
 
 Scrapy crawls a local site of so many pages. Its own scheduler keeps requests in memory. Crawlee adds as many requests
 to a queue, then 50 tasks fetch and handle them. Its own queue is a SQLite file, by `SqlStorageClient`.

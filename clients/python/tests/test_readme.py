@@ -18,7 +18,7 @@ from support import PATIENCE, REPOSITORY, Server, eventually, programs_of
 
 from ebbmark import Client, TaskFailedError
 
-PROGRAMS = programs_of(REPOSITORY / "python/README.md")
+PROGRAMS = programs_of(REPOSITORY / "clients/python/README.md")
 
 
 @pytest.fixture(autouse=True)

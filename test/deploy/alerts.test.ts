@@ -1,4 +1,4 @@
-/** The rules of monitoring/alerts.yml, against what a running server tells, and the book that they lead to. */
+/** The rules of deploy/alerts.yml, against what a running server tells, and the book that they lead to. */
 import { readFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import type { Tree } from '@lezer/common';
@@ -17,7 +17,7 @@ interface Rule {
 }
 
 const root = resolve(import.meta.dirname, '../..');
-const file = parse(await readFile(join(root, 'monitoring/alerts.yml'), 'utf8')) as {
+const file = parse(await readFile(join(root, 'deploy/alerts.yml'), 'utf8')) as {
   readonly groups: readonly { readonly name: string; readonly rules: readonly Rule[] }[];
 };
 const rules = file.groups.flatMap((group) => group.rules);

@@ -1,4 +1,7 @@
 # The server, with drivers for SQLite and Cassandra. docker-compose.yml and deploy/kubernetes show how to run it.
+# Build it at the top of the repository:
+#
+#     docker build -f deploy/Dockerfile -t ebbmark .
 #
 # It listens on loopback, which nothing outside the container reaches. Set EBBMARK_LISTEN=0.0.0.0:8080, and either create an
 # API key first (docs/keys.md), or set EBBMARK_ALLOW_PUBLIC=on and let only trusted programs reach the port.
@@ -10,7 +13,8 @@ WORKDIR /app
 # Docker keeps the installed packages until one of these two files changes.
 COPY package.json package-lock.json ./
 RUN npm ci --no-audit --no-fund
-COPY tsconfig.json tsconfig.build.json build.ts ./
+COPY tsconfig.json ./
+COPY scripts scripts
 COPY schema schema
 COPY src src
 RUN npm run build && npm prune --omit=dev --no-audit --no-fund

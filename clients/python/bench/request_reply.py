@@ -1,6 +1,6 @@
 """Measures publish to result with 32 callers, beside the TypeScript client: rounds in turns, on one server.
 
-    npm run build && python python/bench/request_reply.py [--rounds 5] [--seconds 4]
+    npm run build && python clients/python/bench/request_reply.py [--rounds 5] [--seconds 4]
 
 In each round one process publishes and waits for results, another one answers. Prints round trips a second, and the
 processor time that both processes take for one, start included: other programs on the machine disturb that less.

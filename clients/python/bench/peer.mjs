@@ -1,5 +1,5 @@
 // The same two roles as in request_reply.py, by the TypeScript client.
-import { Client } from '../../dist/client/index.js';
+import { Client } from '../../../dist/client/index.js';
 
 const [role, url, topic, callers, seconds] = process.argv.slice(2);
 const client = new Client(url);

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Checks and tests the Python client against the real server. Needs python3 (3.10 or later) and, the first time, the network.
 #
-#   python/test.sh [--long] [more options of pytest]     about two minutes; --long has higher counts
+#   clients/python/test.sh [--long] [more options of pytest]     about two minutes; --long has higher counts
 #
 # PYTHON chooses the interpreter.
 set -euo pipefail
 cd "$(dirname "$0")"
 
 python=${PYTHON:-python3}
-venv=../node_modules/.cache/python-$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+venv=../../node_modules/.cache/python-$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 if ! cmp -s pyproject.toml "$venv/pyproject.toml"; then
   "$python" -m venv --clear "$venv"
   # `pip install --group` would need a newer pip than Python brings.
@@ -22,7 +22,7 @@ if ! cmp -s pyproject.toml "$venv/pyproject.toml"; then
   done
   cp pyproject.toml "$venv/"
 fi
-(cd .. && npm run --silent build)
+(cd ../.. && npm run --silent build)
 
 export PATH="$PWD/$venv/bin:$PATH"
 ruff check --quiet .

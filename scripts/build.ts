@@ -14,10 +14,10 @@ import { cp } from 'node:fs/promises';
 import { builtinModules } from 'node:module';
 import { basename, dirname, join, relative } from 'node:path/posix';
 import type { Plugin } from 'rolldown';
-import manifest from './package.json' with { type: 'json' };
+import manifest from '../package.json' with { type: 'json' };
 
-const root = import.meta.dirname;
-const SOURCES = ['src', 'build.ts', 'package.json', 'tsconfig.json', 'tsconfig.build.json'];
+const root = dirname(import.meta.dirname);
+const SOURCES = ['src', 'scripts', 'package.json', 'tsconfig.json'];
 const CJS = 'dist/cjs';
 /** Holds the hash of the sources. It is written last, so a build that was cut short does not count. */
 const STAMP = join(root, 'dist/.built');
@@ -35,7 +35,7 @@ export async function build(): Promise<void> {
   console.error('building…');
   rmSync(join(root, 'dist'), { recursive: true, force: true });
   const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');
-  execFileSync(process.execPath, [tsc, '-p', 'tsconfig.build.json'], { cwd: root, stdio: 'inherit' });
+  execFileSync(process.execPath, [tsc, '-p', 'scripts/tsconfig.build.json'], { cwd: root, stdio: 'inherit' });
   await buildCommonJs();
   await buildDashboard();
   writeFileSync(STAMP, hash);
