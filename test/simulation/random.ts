@@ -31,7 +31,7 @@ export class Random extends SeededRandom {
   }
 
   /** Short mostly, long now and then: exponential around `mean`, at most twenty times that. */
-  around(mean: number): number {
+  exponential(mean: number): number {
     return Math.min(-Math.log(1 - this.next()) * mean, mean * 20);
   }
 

@@ -1,7 +1,7 @@
 /** What a seed stands for: the topics, who does what how often, and what goes wrong. */
 import type { SettingsPatch } from '../../src/api/queue.ts';
-import { type FaultRates, NO_FAULTS } from './faults.ts';
 import type { Random } from './random.ts';
+import { type FaultRates, NO_FAULTS } from './world/faults.ts';
 
 export const PROFILES = [
   'calm',
@@ -39,13 +39,13 @@ export interface Scenario {
    * Producers don't rest between calls, so that more is ready than is handed out for a while, and workers take what they
    * get, from whatever topic: it comes to light whose turn it is.
    */
-  readonly hurried: boolean;
+  readonly saturated: boolean;
   /** Producers and workers take so many times as many tasks to a call. */
-  readonly bulk: number;
+  readonly batchFactor: number;
   /** Priorities that are used, but for those of topics with bands. */
   readonly priorities: readonly number[];
   /** Everybody waits so many times as long: hours instead of seconds. */
-  readonly stretch: number;
+  readonly timeScale: number;
   /** How likely a client goes away before its answer. */
   readonly disconnects: number;
   readonly restartMs: number;
@@ -141,7 +141,7 @@ export function drawScenario(random: Random, only?: Profile): Scenario {
     squatEveryMs: hours ? 2_000 : 300,
     tasks: random.int(100, 300),
     delayed: 0.14,
-    stretch: hours ? random.pick([300, 1000, 4000]) : 1,
+    timeScale: hours ? random.pick([300, 1000, 4000]) : 1,
     disconnects: profile === 'calm' ? 0 : random.pick([0, 0, 0.03]),
     restartMs: random.pick([5, 100, 1500]),
     pauseEveryMs: has('zombies') || profile === 'pauses' ? random.between(1500, 6000) : 0,
@@ -152,9 +152,9 @@ export function drawScenario(random: Random, only?: Profile): Scenario {
     aheadMs: has('clocks') ? random.pick(exclusive ? [0, 300, 1500] : [0, 50, 200]) : 0,
     exclusive,
     limits,
-    hurried: random.chance(0.25),
+    saturated: random.chance(0.25),
     schedule: random.chance(0.2) || profile === 'schedules' ? drawSchedule(random, hours) : null,
-    bulk: random.pick(BULKS),
+    batchFactor: random.pick(BULKS),
     priorities: random.pick(PRIORITIES),
   };
 }

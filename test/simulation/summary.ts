@@ -1,5 +1,5 @@
-import type { FaultCounts } from './faults.ts';
-import type { Report } from './simulation.ts';
+import type { Report } from './simulate.ts';
+import type { FaultCounts } from './world/faults.ts';
 
 export type SummaryNumbers = ReturnType<Summary['numbers']>;
 

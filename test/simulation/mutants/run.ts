@@ -104,7 +104,7 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
     const profile = mutant.profile === undefined ? [] : ['--profile', mutant.profile];
     const program = join(scratch, 'sim.mjs');
     await build({
-      entryPoints: [join(scratch, 'test/simulation/sim.ts')],
+      entryPoints: [join(scratch, 'test/simulation/main.ts')],
       outfile: program,
       bundle: true,
       platform: 'node',

@@ -1,0 +1,130 @@
+/** Delays, attempts, and what is said of a topic as a whole. */
+import type { TaskState } from '../../../src/api/queue.ts';
+import { type Delivery, type Facts, inOrder, isOrderUnknown, mayBeRecalled, name, type TaskFacts } from './facts.ts';
+
+const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']);
+
+/** No task is handed out before its time. */
+export function neverEarly(facts: Facts): readonly string[] {
+  const violations: string[] = [];
+  const tolerance = facts.history.clockErrorMs;
+  const redriven = redrivenTopics(facts);
+  for (const task of facts.tasks.values()) {
+    if (task.reschedules.length > 0 || redriven.has(task.topic) || wasReplaced(facts, task)) continue;
+    const deliveries = inOrder(facts, task.deliveries);
+    const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
+    const delayMs = accepted?.sent.input.delayMs;
+    if (accepted !== undefined && delayMs !== undefined) {
+      const due = accepted.call.began.clock + delayMs;
+      const early = deliveries.find(({ claimedAt }) => claimedAt < due - tolerance);
+      if (early !== undefined) {
+        violations.push(
+          `early: ${task.id} was due at ${due}, and handed out at ${early.claimedAt} (${name(early.call)})`,
+        );
+      }
+    }
+    for (const [index, delivery] of deliveries.entries()) {
+      const next = deliveries[index + 1];
+      const back = onlyNack(delivery);
+      if (
+        next === undefined ||
+        back?.delayMs == null ||
+        mayBeRecalled(facts, delivery) ||
+        isOrderUnknown(facts, delivery, next) ||
+        next.claimedAt >= back.call.began.clock + back.delayMs - tolerance
+      )
+        continue;
+      violations.push(
+        `early: ${task.id} was to wait ${back.delayMs} ms from ${back.call.began.clock}, and was handed out at ${next.claimedAt} (${name(next.call)})`,
+      );
+    }
+  }
+  return violations;
+}
+
+const redrivenTopics = (facts: Facts): ReadonlySet<string> =>
+  new Set(facts.calls('redrive').map(({ args }) => args.topic));
+
+/** The nack that ended a lease, where nothing else can have. */
+function onlyNack({ settlements }: Delivery) {
+  const endings = settlements.filter(({ ending, ok }) => ending && ok !== false);
+  return endings.length === 1 && endings[0]!.kind === 'nack' && endings[0]!.ok === true ? endings[0] : null;
+}
+
+const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
+  task.attempts.some(
+    ({ messageId, topic }) =>
+      messageId !== null &&
+      facts.attempts.some(
+        (other) => other.topic === topic && other.messageId === messageId && other.sent.input.onDuplicate === 'replace',
+      ),
+  );
+
+/** Every delivery counts once, and a release not at all. */
+export function attemptsCount(facts: Facts): readonly string[] {
+  const violations: string[] = [];
+  const redriven = redrivenTopics(facts);
+  for (const task of facts.tasks.values()) {
+    const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
+    const most = accepted?.sent.input.maxAttempts ?? facts.settings(task.topic).maxAttempts;
+    const deliveries = inOrder(facts, task.deliveries);
+    for (const [index, delivery] of deliveries.entries()) {
+      const { attempt } = delivery.task;
+      const say = (what: string) =>
+        violations.push(`attempts: ${task.id} came as attempt ${attempt} (${name(delivery.call)}), ${what}`);
+      if (accepted !== undefined && attempt > most) say(`and has ${most}`);
+      if (redriven.has(task.topic)) continue;
+      const before = deliveries[index - 1];
+      if (before !== undefined && isOrderUnknown(facts, before, delivery)) continue;
+      const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
+      const uncounted = released || (before !== undefined && mayBeRecalled(facts, before));
+      const least = before === undefined ? 1 : before.task.attempt + (uncounted ? 0 : 1);
+      if (attempt < least) say(`after attempt ${before?.task.attempt ?? 0}`);
+      const nacked = before?.settlements.some(({ kind, ok }) => kind === 'nack' && ok !== false) ?? false;
+      const exact = before === undefined ? 1 : before.task.attempt + (released && !nacked ? 0 : 1);
+      // A delivery whose answer was lost counts as well, and nobody saw it.
+      if (facts.history.calm && attempt > exact) say(`and ${exact} was next`);
+    }
+  }
+  return violations;
+}
+
+/** `drained` says so only when nothing is ready, delayed or leased. */
+export function drainedIsDrained(facts: Facts): readonly string[] {
+  const redriven = redrivenTopics(facts);
+  return facts.calls('drained').flatMap((call) => {
+    if (call.answer?.kind !== 'ok' || !call.answer.value || redriven.has(call.args.topic)) return [];
+    for (const task of facts.tasks.values()) {
+      const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
+      if (task.topic !== call.args.topic || accepted === undefined || accepted.call.ended!.at >= call.began.at)
+        continue;
+      const later = task.deliveries.find((delivery) => delivery.call.began.at > call.ended!.at);
+      if (later !== undefined)
+        return [
+          `drained: ${name(call)} said so of ${task.topic}, and then ${task.id} was handed out (${name(later.call)})`,
+        ];
+    }
+    return [];
+  });
+}
+
+/**
+ * When everything was worked off, nothing counts as waiting or leased, and dead is who is listed as dead. A task that nobody
+ * was told of may be found only now: whether one that is listed may still wait, other rules say.
+ */
+export function finalCounts(facts: Facts): readonly string[] {
+  return facts.calls('counts').flatMap((call) => {
+    if (call.began.at < facts.history.quietFrom || call.answer?.kind !== 'ok') return [];
+    const { ready, delayed, leased, dead } = call.answer.value;
+    const list = facts
+      .calls('list')
+      .find(({ args, began }) => args.topic === call.args.topic && args.state === null && began.at > call.ended!.at);
+    const listed = list?.answer?.kind === 'ok' ? list.answer.value.map(({ state }) => state) : null;
+    const listedDead = listed?.filter((state) => state === 'dead').length ?? dead;
+    const unsettled = listed?.filter((state) => UNSETTLED.has(state)).length ?? 0;
+    if (ready + delayed + leased <= unsettled && dead === listedDead) return [];
+    return [
+      `counts: ${name(call)} told ${JSON.stringify(call.answer.value)} of ${call.args.topic}, where ${unsettled} are not settled and ${listedDead} dead`,
+    ];
+  });
+}

@@ -1,0 +1,41 @@
+/**
+ * Says whether a history of calls and answers keeps the promises. It shares no code with the queue and knows nothing of
+ * how the queue works: only what was asked, what was answered, and when.
+ */
+
+import type { History } from '../history.ts';
+import { attemptsCount, drainedIsDrained, finalCounts, neverEarly } from './accounting.ts';
+import { cursorsGrow } from './cursors.ts';
+import { oneTaskPerMessageId } from './dedup.ts';
+import { Facts } from './facts.ts';
+import { highestFirst, matchesRequest, noMissedTasks, noStarvation } from './fairness.ts';
+import { fenced, oneLease } from './fence.ts';
+import { limitsHold } from './limits.ts';
+import { noPhantomTasks, nothingLost, purgedIsGone } from './loss.ts';
+import { firedOnce } from './schedules.ts';
+
+/** Each rule returns what broke it. */
+const RULES: readonly ((facts: Facts) => readonly string[])[] = [
+  noPhantomTasks,
+  nothingLost,
+  purgedIsGone,
+  oneLease,
+  fenced,
+  cursorsGrow,
+  oneTaskPerMessageId,
+  highestFirst,
+  noStarvation,
+  noMissedTasks,
+  matchesRequest,
+  limitsHold,
+  neverEarly,
+  attemptsCount,
+  drainedIsDrained,
+  finalCounts,
+  firedOnce,
+];
+
+export function checkHistory(history: History): readonly string[] {
+  const facts = new Facts(history);
+  return RULES.flatMap((rule) => rule(facts));
+}

@@ -1,0 +1,160 @@
+/** Runs one seed from beginning to end. */
+import { DUE_TICK_MS } from '../../src/core/bounds.ts';
+import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
+import type { World } from './actors/client.ts';
+import type { AnyCall, History } from './history.ts';
+import { checkHistory } from './history-checks/check-history.ts';
+import { Phases } from './phases.ts';
+import { Random } from './random.ts';
+import { drawScenario, type Profile, type Scenario, withOrder } from './scenario.ts';
+import { Cluster } from './world/cluster.ts';
+import { Deployment } from './world/deployment.ts';
+import { EventLoop } from './world/event-loop.ts';
+import { type FaultCounts, Faults, NO_FAULTS, type Trace } from './world/faults.ts';
+import { type ClockFault, EPOCH } from './world/server-process.ts';
+
+export interface SimulationOptions {
+  readonly profile?: Profile;
+  /** Gets a line for everything that happens. */
+  readonly trace?: (line: string) => void;
+}
+
+export interface Report {
+  readonly seed: number;
+  readonly scenario: Scenario;
+  readonly history: History;
+  readonly violations: readonly string[];
+  readonly steps: number;
+  readonly storeCalls: number;
+  readonly faults: FaultCounts;
+  readonly restarts: number;
+  /** Virtual milliseconds. */
+  readonly lastedMs: number;
+  /** A hash over everything that happened, in its order. */
+  readonly fingerprint: string;
+}
+
+const MOST_STEPS = 400_000;
+/** Two ticks: one in which it falls due, and one that its move may take. */
+const DELAYED_LATE_MS = 2 * DUE_TICK_MS;
+
+export async function simulate(seed: number, options: SimulationOptions = {}): Promise<Report> {
+  const random = new Random(seed);
+  const scenario = withOrder(drawScenario(random.fork(), options.profile), new Random(~seed));
+  const loop = new EventLoop();
+  const trace: Trace =
+    options.trace === undefined ? () => {} : (line) => options.trace!(`${loop.now.toFixed(3).padStart(12)}  ${line()}`);
+  trace(() => JSON.stringify(scenario));
+  const calm = { ...NO_FAULTS, delayMs: scenario.rates.delayMs };
+  const faults = new Faults(loop, random.fork(), calm);
+  const clock = (drawn: Random): ClockFault => ({
+    ahead: drawn.pick([-1, 0, 1]) * scenario.aheadMs,
+    drift: scenario.drift,
+  });
+  const { restartMs, exclusive } = scenario;
+  const clusterRandom = random.fork();
+  const clockErrorMs = scenario.jumpEveryMs === 0 ? 0 : exclusive ? 60_000 : 2_000;
+  const deployment = new Deployment(loop, faults, scenario, clockErrorMs, trace);
+  const cluster = new Cluster(loop, clusterRandom, faults, { restartMs, clock, boot: deployment.boot }, trace);
+  let tokens = 0;
+  const world: World = { loop, cluster, scenario, quiet: false, lastDueAt: 0, enqueued: [], nextToken: () => ++tokens };
+  const phases = new Phases(world, random.fork(), faults, deployment);
+  const rejections = watchRejections();
+  let over = false;
+  phases.run().then(
+    () => {
+      over = true;
+    },
+    (error: unknown) => {
+      cluster.unexpectedErrors.push(`the phases failed: ${error instanceof Error ? error.stack : String(error)}`);
+      over = true;
+    },
+  );
+  const found = watchStore(world, deployment, new Random(seed), () => over);
+  const inTime = await loop
+    .run(() => over, MOST_STEPS)
+    .catch((error: Error) => {
+      cluster.unexpectedErrors.push(`a step failed: ${error.stack}`);
+      return true;
+    });
+  const violations = [...cluster.unexpectedErrors, ...rejections.end(), ...phases.violations];
+  if (!inTime) violations.push(`liveness: not over after ${MOST_STEPS} steps, at ${loop.now.toFixed(0)} ms`);
+  else if (!over) violations.push('liveness: nothing is left to run, and yet somebody waits');
+  violations.push(...deployment.violations, ...found, ...(await deployment.auditTables()));
+  const history: History = {
+    calls: cluster.calls,
+    calm: scenario.profile === 'calm',
+    delayedLateMs: DELAYED_LATE_MS,
+    epoch: EPOCH,
+    setup: phases.setup,
+    servers: 1,
+    clockErrorMs,
+    quietFrom: phases.quietFrom,
+    settings: settingsOf(scenario),
+    schedule: scenario.schedule,
+  };
+  if (over) violations.push(...checkHistory(history));
+  return {
+    seed,
+    scenario,
+    history,
+    violations,
+    steps: loop.steps,
+    storeCalls: faults.calls,
+    faults: faults.counts,
+    restarts: cluster.restarts,
+    lastedMs: loop.now,
+    fingerprint: fingerprintOf(cluster.calls, loop),
+  };
+}
+
+function settingsOf({ topics, schedule }: Scenario): History['settings'] {
+  const settings = new Map(topics.map(({ name, patch }) => [name, { ...DEFAULT_SETTINGS, ...patch }]));
+  if (schedule !== null) settings.set(schedule.topic, { ...DEFAULT_SETTINGS, ...schedule.patch });
+  return settings;
+}
+
+/** Looks the store over now and then; tells what was found first. */
+function watchStore(world: World, deployment: Deployment, random: Random, over: () => boolean): readonly string[] {
+  const { loop, scenario } = world;
+  const found: string[] = [];
+  const look = async (): Promise<void> => {
+    // Once it is quiet, the last look is enough.
+    if (over() || world.quiet || found.length > 0) return;
+    const at = loop.now.toFixed(0);
+    found.push(...(await deployment.check()).map((finding) => `at ${at} ms: ${finding}`));
+    later();
+  };
+  const later = (): void => {
+    loop.after(random.exponential(deployment.checkEveryMs * scenario.timeScale), () => {
+      look().catch((error: unknown) => found.push(`the audit failed: ${(error as Error).stack}`));
+    });
+  };
+  later();
+  return found;
+}
+
+/** Collects rejections that nobody handles; a promise that fails behind everybody's back is a fault of its own. */
+function watchRejections(): { end(): readonly string[] } {
+  const found: string[] = [];
+  const listener = (reason: unknown): void => {
+    found.push(`unhandled rejection: ${reason instanceof Error ? (reason.stack ?? reason.message) : String(reason)}`);
+  };
+  process.on('unhandledRejection', listener);
+  return {
+    end: () => {
+      process.off('unhandledRejection', listener);
+      return found;
+    },
+  };
+}
+
+function fingerprintOf(calls: readonly AnyCall[], loop: EventLoop): string {
+  let hash = 0x811c9dc5;
+  const mix = (text: string): void => {
+    for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+  };
+  for (const call of calls) mix(`${call.kind}${call.began.at}${call.ended?.at}${call.answer?.kind}`);
+  mix(`${loop.steps}/${loop.now}`);
+  return (hash >>> 0).toString(16).padStart(8, '0');
+}

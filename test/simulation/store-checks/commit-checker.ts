@@ -1,0 +1,91 @@
+/** Watches the rows that the engine writes, and reports those that must never be there, whatever clients were told. */
+import type { Change } from '../../../src/storage/store.ts';
+import type { CheckpointRow, DelayedRow, TaskRow } from '../../../src/storage/tables.ts';
+import { OrderChecker } from './order-checker.ts';
+import { isLive, nameOf } from './rows.ts';
+
+const MOST = 20;
+
+export class CommitChecker {
+  readonly violations: string[] = [];
+  /** By how much the clocks of two servers may differ. */
+  readonly #clockErrorMs: number;
+  /** Rows of a task that can be leased or settled. */
+  readonly #live = new Map<string, number>();
+  readonly #done = new Set<string>();
+  readonly #order = new OrderChecker((text) => this.report(text));
+
+  constructor(clockErrorMs: number) {
+    this.#clockErrorMs = clockErrorMs;
+  }
+
+  committed(changes: readonly Change[], trimmed: readonly TaskRow[], now: number): void {
+    this.#order.committed(changes);
+    const touched = new Set<string>();
+    for (const { table, before, after } of changes) {
+      if (table === 'task') this.#task(before, after, touched);
+      else if (table === 'delayed') this.#count(before, after, touched);
+      else if (table === 'checkpoint') this.#checkpoint(before, after!);
+    }
+    for (const uid of touched) {
+      const live = this.#live.get(uid)!;
+      if (live > 1) this.report(`Q2: ${uid} has ${live} live rows`);
+      if (live === 0) this.#live.delete(uid);
+    }
+    for (const row of trimmed) {
+      if (isLive(row)) this.report(`Q1: ${nameOf(row)} was deleted while ${row.status}`);
+      else if (row.keepUntil === null || row.keepUntil > now + this.#clockErrorMs)
+        this.report(`Q1: ${nameOf(row)} was deleted ${row.keepUntil! - now} ms before its retention was over`);
+    }
+  }
+
+  /** Rows are as they were before these changes. */
+  rolledBack(changes: readonly Change[]): void {
+    this.#order.rolledBack(changes);
+    for (const { table, before, after } of changes) {
+      if (table !== 'task' && table !== 'delayed') continue;
+      this.#count(after, before, new Set());
+      if (after?.status === 'done') this.#done.delete(after.uid);
+    }
+  }
+
+  report(text: string): void {
+    if (this.violations.length < MOST) this.violations.push(text);
+  }
+
+  #task(before: TaskRow | null, after: TaskRow | null, touched: Set<string>): void {
+    this.#count(before, after, touched);
+    if (after === null) {
+      this.report(`Q1: ${nameOf(before!)} was deleted by a change`);
+      return;
+    }
+    if (before !== null && !isLive(before))
+      this.report(`Q3: ${nameOf(after)} was ${before.status}, and then ${after.status}`);
+    if (before !== null && before.uid !== after.uid)
+      this.report(`Q2: another task has taken the place of ${nameOf(after)}`);
+    if (after.status !== 'done' || before?.status === 'done') return;
+    if (this.#done.has(after.uid))
+      this.report(`Q3: ${after.uid} was completed twice, the last time as ${nameOf(after)}`);
+    this.#done.add(after.uid);
+  }
+
+  #checkpoint(before: CheckpointRow | null, after: CheckpointRow): void {
+    const { topic, tier, trimmed, completionCursor, scanCursor, nextId } = after;
+    const where = `${topic}/${tier}`;
+    if (!(trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId)) {
+      this.report(`Q4: ${where} has the cursors ${trimmed} ≤ ${completionCursor} ≤ ${scanCursor} ≤ ${nextId}`);
+    }
+    for (const cursor of ['trimmed', 'completionCursor', 'scanCursor', 'nextId'] as const) {
+      if (before !== null && after[cursor] < before[cursor]) {
+        this.report(`Q4: ${cursor} of ${where} fell from ${before[cursor]} to ${after[cursor]}`);
+      }
+    }
+  }
+
+  #count(before: TaskRow | DelayedRow | null, after: TaskRow | DelayedRow | null, touched: Set<string>): void {
+    const { uid } = (after ?? before)!;
+    const more = Number(after !== null && isLive(after)) - Number(before !== null && isLive(before));
+    touched.add(uid);
+    this.#live.set(uid, (this.#live.get(uid) ?? 0) + more);
+  }
+}
