@@ -175,8 +175,8 @@ async function leftOver(
   const start = performance.now();
   const of = async () => (await queue.cursors(topic)).priorities.find(({ nextId }) => nextId > 0)!;
   const before = await of();
-  if (before.heldBy?.task !== id)
-    throw new Error(`${before.heldBy?.task} is said to hold the cursor, instead of ${id}`);
+  if (before.oldestUnsettled?.task !== id)
+    throw new Error(`${before.oldestUnsettled?.task} is said to hold the cursor, instead of ${id}`);
   let now = before;
   while (now.segments > SEGMENTS_LEFT && performance.now() - start < TRIMMED_MS) {
     const passed = Math.round((performance.now() - start) / 1_000);

@@ -253,19 +253,19 @@ export interface TopicPage {
  * How a survey sorts topics: by `stuckMs`, by `oldestReadyMs`, by counts, by bytes. `paused` has paused topics only.
  * `stuck` has others, whose ready tasks cannot go out: a limit or the order forbids it, or no worker asks for them.
  */
-export const SURVEY_ORDERS = ['stuck', 'oldest', 'ready', 'delayed', 'leased', 'dead', 'bytes', 'paused'] as const;
-export type SurveyOrder = (typeof SURVEY_ORDERS)[number];
+export const TOPIC_SORTS = ['stuck', 'oldest', 'ready', 'delayed', 'leased', 'dead', 'bytes', 'paused'] as const;
+export type TopicSort = (typeof TOPIC_SORTS)[number];
 
-export interface SurveyRequest {
+export interface TopTopicsRequest {
   /** Only topics whose names begin with this. */
   readonly prefix?: string;
   /** Default `ready`. Topics without any of that are left out. */
-  readonly sort?: SurveyOrder;
+  readonly sort?: TopicSort;
   /** At most this many topics, up to 100. Default 20. */
   readonly limit?: number;
 }
 
-export interface SurveyedTopic extends TopicSummary {
+export interface RankedTopic extends TopicSummary {
   readonly waitingBytes: number;
   /** How long the oldest ready task has waited. Null: no task is ready. */
   readonly oldestReadyMs: number | null;
@@ -273,7 +273,7 @@ export interface SurveyedTopic extends TopicSummary {
   readonly stuckMs: number | null;
   readonly hasWorkers: boolean;
   /** The first reason why workers get no ready task of it. Null: they do. */
-  readonly obstacle: Pick<Obstacle, 'code' | 'detail' | 'until'> | null;
+  readonly blocker: Pick<Blocker, 'code' | 'detail' | 'until'> | null;
 }
 
 /** The topics whose names are the same up to the next `/` behind the prefix. */
@@ -283,18 +283,18 @@ export interface TopicPrefix {
   readonly counts: TopicCounts;
 }
 
-export interface TopicSurvey {
+export interface TopTopics {
   /** How many active topics have the prefix. */
   readonly count: number;
   /** The sums over all of them. */
   readonly counts: TopicCounts;
-  readonly topics: readonly SurveyedTopic[];
+  readonly topics: readonly RankedTopic[];
   /** The 100 with most topics. */
   readonly prefixes: readonly TopicPrefix[];
 }
 
 /** Dead letters that died for the same reason. */
-export interface LetterGroup {
+export interface DeadLetterGroup {
   /** The reason, with `…` for numbers and ids. Empty: workers gave none. */
   readonly reason: string;
   readonly count: number;
@@ -305,13 +305,13 @@ export interface LetterGroup {
   readonly last: { readonly topic: string; readonly id: string; readonly at: number };
 }
 
-export interface LetterSurvey {
+export interface DeadLetterSummary {
   /** All dead letters. */
   readonly dead: number;
   /** How many of them the server has read: the newest ones of the topics with most. */
   readonly read: number;
   /** The 100 largest. */
-  readonly groups: readonly LetterGroup[];
+  readonly groups: readonly DeadLetterGroup[];
 }
 
 /** All lease calls with the same name of a worker. */
@@ -336,7 +336,7 @@ export interface LeaseInfo {
   readonly leaseUntil: number;
 }
 
-export interface WorkerSurvey {
+export interface WorkerList {
   /** The 1,000 that have most tasks. */
   readonly workers: readonly WorkerInfo[];
   /** The 100 tasks that a worker has had for the longest time. */
@@ -362,7 +362,11 @@ export interface PriorityCursors {
   /** Segments of the log that hold tasks. */
   readonly segments: number;
   /** The oldest task that is not settled. */
-  readonly heldBy: { readonly entry: number; readonly task: string; readonly leaseUntil: number | null } | null;
+  readonly oldestUnsettled: {
+    readonly entry: number;
+    readonly task: string;
+    readonly leaseUntil: number | null;
+  } | null;
   /** The first 100 ids between the cursors whose tasks are not settled. */
   readonly open: readonly number[];
 }
@@ -372,8 +376,8 @@ export interface TopicCursors {
   readonly priorities: readonly PriorityCursors[];
 }
 
-export const OBSTACLES = [
-  'no-holder',
+export const BLOCKERS = [
+  'no-owner',
   'paused',
   'blocked',
   'in-flight-limit',
@@ -390,8 +394,8 @@ export const OBSTACLES = [
 ] as const;
 
 /** One reason why a topic or a task is not handed out now. */
-export interface Obstacle {
-  readonly code: (typeof OBSTACLES)[number];
+export interface Blocker {
+  readonly code: (typeof BLOCKERS)[number];
   /** The reason, in a sentence. */
   readonly detail: string;
   /** When it ends by itself, in milliseconds since 1970. Null: unknown, or never. */
@@ -409,7 +413,7 @@ export interface Explanation {
   readonly task: { readonly id: string; readonly state: TaskState } | null;
   /** Whether the next lease call can get it. */
   readonly servable: boolean;
-  readonly obstacles: readonly Obstacle[];
+  readonly blockers: readonly Blocker[];
   /** Whether a worker has asked for the topic within the last minute, or waits for it. */
   readonly hasWorkers?: boolean;
 }
@@ -521,7 +525,7 @@ export interface QueueStatus {
   /** The share of the memory for topics that is in use. From 1 on, the server refuses new topics with `store-full`. */
   readonly topicMemory: number;
   /** Shards of topics: how many this server serves, and how many there are. */
-  readonly shards: { readonly held: number; readonly of: number };
+  readonly shards: { readonly owned: number; readonly total: number };
   /** Servers on this store, including this one. */
   readonly servers: number;
   readonly ready: number;
@@ -635,14 +639,14 @@ export interface Queue {
    * Finds the topics that hold most, or have waited longest. The order is some seconds old if there are very many topics.
    * @param only for callers that see only topics with one of these prefixes
    */
-  topTopics(request?: SurveyRequest, only?: readonly string[]): Promise<TopicSurvey>;
+  topTopics(request?: TopTopicsRequest, only?: readonly string[]): Promise<TopTopics>;
   /**
    * Sorts dead letters by why they died, over all topics whose names begin with a prefix.
    * @param only for callers that see only topics with one of these prefixes
    */
-  deadLetterSummary(prefix?: string, only?: readonly string[]): Promise<LetterSurvey>;
+  deadLetterSummary(prefix?: string, only?: readonly string[]): Promise<DeadLetterSummary>;
   /** Lists workers and their leases. */
-  workers(): Promise<WorkerSurvey>;
+  workers(): Promise<WorkerList>;
   /**
    * Ends the leases of a worker that is gone, as if they had run out. Does nothing if the worker is connected to another server.
    * @param only for callers that see only topics with one of these prefixes

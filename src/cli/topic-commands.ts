@@ -1,6 +1,6 @@
 /** Commands on topics: list, look at, change, operate. */
 import type { Command } from 'commander';
-import type { Explanation, Obstacle, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
+import type { Blocker, Explanation, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
@@ -219,26 +219,28 @@ function cursorsText({ topic, priorities }: TopicCursors): string {
     },
     {},
   );
-  const holders = priorities.flatMap(({ priority, heldBy }) => {
-    if (heldBy === null) return [];
-    const until = heldBy.leaseUntil === null ? '' : `, leased until ${shortTime(heldBy.leaseUntil)}`;
-    return [`Priority ${priority} waits for entry ${heldBy.entry}: task ${shortId(heldBy.task)}${until}.`];
+  const holders = priorities.flatMap(({ priority, oldestUnsettled }) => {
+    if (oldestUnsettled === null) return [];
+    const until = oldestUnsettled.leaseUntil === null ? '' : `, leased until ${shortTime(oldestUnsettled.leaseUntil)}`;
+    return [
+      `Priority ${priority} waits for entry ${oldestUnsettled.entry}: task ${shortId(oldestUnsettled.task)}${until}.`,
+    ];
   });
   return [rows, ...(holders.length === 0 ? [] : ['', ...holders])].join('\n');
 }
 
-export function whyText({ topic, task, servable, obstacles, hasWorkers }: Explanation): string {
+export function whyText({ topic, task, servable, blockers, hasWorkers }: Explanation): string {
   const what = task === null ? safeText(topic) : `Task ${shortId(task.id)} of ${safeText(topic)} (${task.state})`;
   if (servable && hasWorkers === false)
     return `${what} is ready, but no worker has asked for this topic within the last minute: start one that subscribes to it.`;
   if (servable)
     return `${what} is ready: the next worker that asks gets ${task === null ? 'a task' : 'it'}. If none does, all workers are busy, or none subscribes to this topic: see ebbmark status.`;
-  const text = obstacles.map(obstacleText).join('\n\n');
+  const text = blockers.map(blockerText).join('\n\n');
   // The server names the task whole in the commands that it proposes.
   return `${what} is not handed out now:\n\n${task === null ? text : text.replaceAll(task.id, shortId(task.id).replace('…', ''))}`;
 }
 
-function obstacleText({ code, detail, until, remedy, leases }: Obstacle): string {
+function blockerText({ code, detail, until, remedy, leases }: Blocker): string {
   return [
     `  ${code}: ${safeText(detail, 500)}`,
     ...(until === null ? [] : [`    until ${time(until)}`]),

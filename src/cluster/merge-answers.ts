@@ -1,14 +1,14 @@
 /** Each server answers for the topics that it holds. This puts their answers together. */
 import type {
+  RankedTopic,
   RedriveResult,
-  SurveyedTopic,
-  SurveyOrder,
-  SurveyRequest,
   TopicCounts,
   TopicPrefix,
-  TopicSurvey,
+  TopicSort,
+  TopTopics,
+  TopTopicsRequest,
   WorkerInfo,
-  WorkerSurvey,
+  WorkerList,
 } from '../api/queue.ts';
 
 const FOLDERS = 100;
@@ -19,7 +19,7 @@ export const sumOf = (counts: readonly TopicCounts[]): TopicCounts => {
 };
 
 /** The numbers that a survey is sorted by, the highest first. */
-const RANKS: Readonly<Record<SurveyOrder, (topic: SurveyedTopic) => number>> = {
+const RANKS: Readonly<Record<TopicSort, (topic: RankedTopic) => number>> = {
   stuck: ({ stuckMs }) => stuckMs ?? 0,
   oldest: ({ oldestReadyMs }) => oldestReadyMs ?? 0,
   ready: ({ counts }) => counts.ready,
@@ -31,9 +31,9 @@ const RANKS: Readonly<Record<SurveyOrder, (topic: SurveyedTopic) => number>> = {
 };
 
 export function joinSurveys(
-  surveys: readonly TopicSurvey[],
-  { sort = 'ready', limit = 20 }: SurveyRequest,
-): TopicSurvey {
+  surveys: readonly TopTopics[],
+  { sort = 'ready', limit = 20 }: TopTopicsRequest,
+): TopTopics {
   const rankOf = RANKS[sort];
   const prefixes = new Map<string, TopicPrefix>();
   for (const { prefix, topics, counts } of surveys.flatMap((survey) => survey.prefixes)) {
@@ -62,7 +62,7 @@ export const joinRedrives = (results: readonly RedriveResult[]): RedriveResult =
 const WORKERS = 1_000;
 const LEASES = 100;
 
-export function joinWorkers(surveys: readonly WorkerSurvey[]): WorkerSurvey {
+export function joinWorkers(surveys: readonly WorkerList[]): WorkerList {
   const workers = new Map<string | null, WorkerInfo>();
   for (const { name, leases, topics, waiting } of surveys.flatMap((survey) => survey.workers)) {
     const known = workers.get(name) ?? { leases: 0, topics: 0, waiting: 0 };

@@ -292,14 +292,14 @@ export class ClusterQueue implements Queue {
     if (this.#self.session === null) {
       return {
         ...{ startedAt: this.#startedAt, store: 'not reached yet', space: null, activeTopics: 0, topicMemory: 0 },
-        ...{ shards: { held: 0, of: 0 }, servers: 1, ready: 0, delayed: 0, leased: 0, dead: 0 },
+        ...{ shards: { owned: 0, total: 0 }, servers: 1, ready: 0, delayed: 0, leased: 0, dead: 0 },
         ...{ oldestReadyMs: null, waiting: 0, ...new Counters() },
       };
     }
     const { queue, members, store } = this.#self.joined;
     return {
       ...queue.status(),
-      shards: { held: this.#self.held().length, of: store.shards },
+      shards: { owned: this.#self.held().length, total: store.shards },
       servers: members.servers.length,
       waiting: this.#leasing.waiting,
     };

@@ -26,7 +26,7 @@ export const useMay = (...roles: readonly Role[]): boolean => {
   return roles.some((role) => me.roles.includes(role));
 };
 
-/** Whether the caller may see obstacles and cursors of topics. */
+/** Whether the caller may see blockers and cursors of topics. */
 export const useSight = (): boolean => {
   const me = useContext(MeContext);
   return me === NOBODY || me.roles.some((role) => role === 'observe' || role === 'admin');

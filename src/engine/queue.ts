@@ -314,7 +314,7 @@ export class EngineQueue implements Queue {
       space: store.file?.space() ?? null,
       activeTopics: state.activeCount,
       topicMemory: memory.usedBytes / memory.limitBytes,
-      shards: { held: store.shards, of: store.shards },
+      shards: { owned: store.shards, total: store.shards },
       servers: 1,
       ...{ ready, delayed, leased, dead },
       oldestReadyMs: since === null ? null : Math.max(0, env.now() - since),

@@ -21,15 +21,15 @@ export async function timedOut(queue: Queue, what: string, left: readonly TaskIn
   const lines = left.slice(0, NAMED).map((task) => `  ${nameOf(task)}`);
   if (left.length > NAMED) lines.push(`  … and ${left.length - NAMED} more`);
   const topics = [...new Set(left.map(({ topic }) => topic))].slice(0, NAMED);
-  const obstacles = (await Promise.all(topics.map((topic) => obstacleOf(queue, topic)))).flat();
+  const blockers = (await Promise.all(topics.map((topic) => blockerOf(queue, topic)))).flat();
   const unsettled = left.length === 1 ? '1 task is not settled:' : `${left.length} tasks are not settled:`;
-  return new TestTimeoutError([what, unsettled, ...lines, ...obstacles].join('\n'), left);
+  return new TestTimeoutError([what, unsettled, ...lines, ...blockers].join('\n'), left);
 }
 
-async function obstacleOf(queue: Queue, topic: string): Promise<readonly string[]> {
-  const { obstacles } = await queue.why(topic);
+async function blockerOf(queue: Queue, topic: string): Promise<readonly string[]> {
+  const { blockers } = await queue.why(topic);
   // The lines of the tasks already say that they are delayed or leased.
-  const inTheWay = obstacles.filter(({ code }) => code !== 'no-ready-task');
+  const inTheWay = blockers.filter(({ code }) => code !== 'no-ready-task');
   return inTheWay.map(({ detail, remedy }) => `  ${topic}: ${detail} What you can do: ${remedy}`);
 }
 

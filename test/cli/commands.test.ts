@@ -196,7 +196,7 @@ describe('the way of a task, against a running server', () => {
       /^reasons is not handed out now:\n\n {2}in-flight-limit: The limit of tasks in flight is reached: 1 of 1/,
     );
     expect(shown.out).toContain(tasks[0].id);
-    expect((await json(['why', 'reasons', id])).obstacles[0]).toMatchObject({ code: 'leased' });
+    expect((await json(['why', 'reasons', id])).blockers[0]).toMatchObject({ code: 'leased' });
   });
 
   it('topics and status', async () => {

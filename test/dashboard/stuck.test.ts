@@ -123,8 +123,8 @@ describe('a topic is stuck', () => {
     aheadMs += 400_000;
     const page = await open(`${server.url}/ui/`);
     await page.getByRole('heading', { name: '1 topic is stuck' }).waitFor();
-    const [obstacle] = (await queue.why(name)).obstacles;
-    await page.locator('.why', { hasText: obstacle!.detail }).getByRole('link', { name }).click();
+    const [blocker] = (await queue.why(name)).blockers;
+    await page.locator('.why', { hasText: blocker!.detail }).getByRole('link', { name }).click();
     const why = page.locator('.why.held');
     await why.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
     await why.getByText(says).waitFor();

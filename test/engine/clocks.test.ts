@@ -8,11 +8,11 @@ test('a topic that is blocked until a time is served from then on', async () => 
   const blockedUntil = Date.now() + 300;
   await queue.configure('t', { blockedUntil });
   await queue.enqueue('t', { payload: 1 });
-  const [obstacle] = (await queue.why('t')).obstacles;
-  expect(obstacle).toMatchObject({ code: 'blocked' });
+  const [blocker] = (await queue.why('t')).blockers;
+  expect(blocker).toMatchObject({ code: 'blocked' });
   // The two clocks are read one after the other.
-  expect(Math.abs(obstacle!.until! - blockedUntil)).toBeLessThan(50);
+  expect(Math.abs(blocker!.until! - blockedUntil)).toBeLessThan(50);
   expect(await queue.lease({ waitMs: 10_000 })).toHaveLength(1);
   expect(Date.now()).toBeGreaterThanOrEqual(blockedUntil);
-  expect((await queue.why('t')).obstacles).toMatchObject([{ code: 'no-ready-task' }]);
+  expect((await queue.why('t')).blockers).toMatchObject([{ code: 'no-ready-task' }]);
 });

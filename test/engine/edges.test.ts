@@ -53,7 +53,7 @@ test('ids find their task after its message id was used again, also the id in th
   await enqueue();
   expect(await queue.task('a', done)).toMatchObject({ result: 42 });
   expect(await queue.task('a', `${dead.slice(0, 26)}.5.0`)).toMatchObject({ id: dead, state: 'dead' });
-  expect((await queue.why('a', dead)).obstacles[0]!.remedy).toContain('ebbmark cancel');
+  expect((await queue.why('a', dead)).blockers[0]!.remedy).toContain('ebbmark cancel');
   expect(await queue.cancel('a', dead)).toMatchObject({ state: 'cancelled' });
 });
 
@@ -76,7 +76,7 @@ test('after a restart, why and the list of workers name a lease without reading 
   const { id } = leased.at(-1)!;
   expect((await server.queue.workers()).leases).toMatchObject([{ id, worker: 'w' }]);
   const decisions = vi.spyOn(State.prototype, 'attempt');
-  expect((await server.queue.why('a')).obstacles[0]!.leases).toMatchObject([{ id }]);
+  expect((await server.queue.why('a')).blockers[0]!.leases).toMatchObject([{ id }]);
   expect(decisions.mock.calls.length).toBeLessThan(5);
   decisions.mockRestore();
 });

@@ -24,7 +24,7 @@ const put = async (server: Server, ...payloads: number[]): Promise<readonly stri
 const lease = (server: Server, request: LeaseRequest = {}) => server.queue.lease(request);
 const payloads = (tasks: readonly { readonly payload: unknown }[]) => tasks.map(({ payload }) => payload);
 const ids = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
-const codes = async (server: Server) => (await server.queue.why('orders/1')).obstacles.map(({ code }) => code);
+const codes = async (server: Server) => (await server.queue.why('orders/1')).blockers.map(({ code }) => code);
 
 /** Works all off, one after the other. */
 async function drain(server: Server): Promise<readonly unknown[]> {
@@ -72,8 +72,8 @@ test('a failed task keeps its place, also after a restart', async () => {
   await server.queue.settle({ nack: [{ leaseId: held!.leaseId, delayMs: 7_200_000 }] });
   for (let times = 0; times < 2; times++) {
     expect(await lease(server)).toEqual([]);
-    const { obstacles } = await server.queue.why('orders/1');
-    expect(obstacles).toMatchObject([{ code: 'in-order', until: expect.any(Number) }]);
+    const { blockers } = await server.queue.why('orders/1');
+    expect(blockers).toMatchObject([{ code: 'in-order', until: expect.any(Number) }]);
     await server.queue.stop();
     await server.start();
   }

@@ -29,9 +29,9 @@ test('settings of a prefix hold for topics that are there, for later ones, and a
   await server.start();
   expect(await server.queue.lease({ max: 100 })).toEqual([]);
   expect((await server.queue.topic('crawl/c').catch(({ code }) => code)) as unknown).toBe('topic-not-found');
-  const [obstacle] = (await server.queue.why('crawl/b')).obstacles;
-  expect(obstacle).toMatchObject({ code: 'in-flight-limit', leases: [{}] });
-  expect(obstacle!.remedy).toContain("ebbmark set 'crawl/*' maxInFlight=2");
+  const [blocker] = (await server.queue.why('crawl/b')).blockers;
+  expect(blocker).toMatchObject({ code: 'in-flight-limit', leases: [{}] });
+  expect(blocker!.remedy).toContain("ebbmark set 'crawl/*' maxInFlight=2");
 });
 
 test('a limit that is lifted lets a worker go on that waits', async () => {
@@ -40,7 +40,7 @@ test('a limit that is lifted lets a worker go on that waits', async () => {
   await server.queue.enqueue('crawl/a', { payload: 1 });
   const leased = server.queue.lease({ waitMs: 1_000 });
   await server.settle();
-  expect((await server.queue.why('crawl/a')).obstacles[0]).toMatchObject({
+  expect((await server.queue.why('crawl/a')).blockers[0]).toMatchObject({
     code: 'paused',
     remedy: "ebbmark resume 'crawl/*'",
   });

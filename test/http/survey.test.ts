@@ -46,7 +46,7 @@ it('tells which topics are stuck, and why', async () => {
       topic: 'crawl/b',
       stuckMs: expect.any(Number),
       hasWorkers: false,
-      obstacle: { code: 'blocked', detail: expect.any(String), until: 4e12 },
+      blocker: { code: 'blocked', detail: expect.any(String), until: 4e12 },
     },
   ]);
 });
@@ -120,7 +120,7 @@ it('lists workers, and the tasks that they have had for the longest time', async
 
 it('lists the servers', async () => {
   const { servers } = (await server.get('/v1/admin/servers')).json;
-  expect(servers).toMatchObject([{ address: null, shards: [0], status: { shards: { held: 1, of: 1 } } }]);
+  expect(servers).toMatchObject([{ address: null, shards: [0], status: { shards: { owned: 1, total: 1 } } }]);
 });
 
 it('remembers the numbers of the server', async () => {

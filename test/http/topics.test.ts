@@ -189,8 +189,8 @@ describe('/v1/admin/topics/{topic}', () => {
     expect(cursors.status, cursors.text).toBe(200);
     const tier = cursors.json.priorities.find((one: { priority: number | 'dead' }) => one.priority === 5);
     expect(tier).toMatchObject({ nextId: 4, scanCursor: 3, completionCursor: 1, lag: 2, ready: 1, inFlight: 1 });
-    expect(tier.heldBy).toMatchObject({ entry: 1, leaseUntil: tasks[1].leaseUntil });
-    expect(tasks[1].id).toContain(tier.heldBy.task);
+    expect(tier.oldestUnsettled).toMatchObject({ entry: 1, leaseUntil: tasks[1].leaseUntil });
+    expect(tasks[1].id).toContain(tier.oldestUnsettled.task);
   });
 
   it('says why nothing is handed out', async () => {
@@ -199,7 +199,7 @@ describe('/v1/admin/topics/{topic}', () => {
       topic: 'a-why',
       task: null,
       servable: true,
-      obstacles: [],
+      blockers: [],
       hasWorkers: false,
     });
     await server.lease('a-*', { priorities: [9] });
@@ -207,7 +207,7 @@ describe('/v1/admin/topics/{topic}', () => {
     await server.post(admin('a-why', 'pause'));
     const answer = await server.get(`${admin('a-why', 'why')}?task=${encodeURIComponent(ids[0]!)}`);
     expect(answer.status, answer.text).toBe(200);
-    expect(answer.json).toMatchObject({ task: { id: ids[0], state: 'ready' }, obstacles: [{ code: 'paused' }] });
+    expect(answer.json).toMatchObject({ task: { id: ids[0], state: 'ready' }, blockers: [{ code: 'paused' }] });
     expect((await server.get(`${admin('a-why', 'why')}?task=none`)).json.code).toBe('task-not-found');
     expect((await server.get(admin('never-used', 'why'))).json.code).toBe('topic-not-found');
   });

@@ -540,7 +540,7 @@ describe('settling', () => {
     expect(back.every((task) => task.attempt === 2)).toBe(true);
     await ackAll(queue, back);
     const [held] = (await queue.cursors('busy')).priorities;
-    expect(held).toMatchObject({ completionCursor: 0, heldBy: { entry: 0, task: slow!.id } });
+    expect(held).toMatchObject({ completionCursor: 0, oldestUnsettled: { entry: 0, task: slow!.id } });
     // Segments around it go after the retention all the same.
     await queue.configure('busy', { retentionMs: 300_000 });
     for (let index = 0; index < 45; index++) {
@@ -959,11 +959,11 @@ describe('topics', () => {
     const [slow, ...others] = await queue.lease({ max: 45, leaseMs: 3_600_000 });
     await ackAll(queue, others);
     await env.advance(1_000);
-    expect((await queue.cursors('t')).priorities).toMatchObject([{ segments: 5, heldBy: { task: slow!.id } }]);
+    expect((await queue.cursors('t')).priorities).toMatchObject([{ segments: 5, oldestUnsettled: { task: slow!.id } }]);
     await env.advance(360_000);
     expect((await queue.cursors('t')).priorities).toMatchObject([
       // The first one, in which the slow task stands, and the last one, which is not full.
-      { scanCursor: 45, completionCursor: 0, trimmed: 0, segments: 2, heldBy: { entry: 0, task: slow!.id } },
+      { scanCursor: 45, completionCursor: 0, trimmed: 0, segments: 2, oldestUnsettled: { entry: 0, task: slow!.id } },
     ]);
     await ackAll(queue, [slow!]);
   });

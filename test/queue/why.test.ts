@@ -3,13 +3,13 @@ import { describe, expect, test } from 'vitest';
 import type { Explanation, SettingsPatch } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
 
-const codes = ({ obstacles }: Explanation): readonly string[] => obstacles.map(({ code }) => code);
+const codes = ({ blockers }: Explanation): readonly string[] => blockers.map(({ code }) => code);
 
 describe('a topic', () => {
   test('that nothing is in the way of', async () => {
     const { queue } = await testQueue();
     await queue.enqueue('t', { payload: 1 });
-    expect(await queue.why('t')).toMatchObject({ topic: 't', task: null, servable: true, obstacles: [] });
+    expect(await queue.why('t')).toMatchObject({ topic: 't', task: null, servable: true, blockers: [] });
   });
 
   test('that nobody has ever used', async () => {
@@ -30,7 +30,7 @@ describe('a topic', () => {
     await queue.configure('t', patch);
     const why = await queue.why('t');
     expect(codes(why)).toEqual([code]);
-    expect(why).toMatchObject({ servable: false, obstacles: [{ until: lasts === null ? null : env.now() + lasts }] });
+    expect(why).toMatchObject({ servable: false, blockers: [{ until: lasts === null ? null : env.now() + lasts }] });
     expect(await queue.lease()).toEqual([]);
     if (lasts === null) await queue.resume('t');
     else await env.advance(lasts);
@@ -44,7 +44,7 @@ describe('a topic', () => {
     await env.advance(2_000);
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }]);
     await ackAll(queue, await queue.lease());
-    expect(await queue.why('t')).toMatchObject({ obstacles: [{ code: 'cooldown', until: env.now() + 1_000 }] });
+    expect(await queue.why('t')).toMatchObject({ blockers: [{ code: 'cooldown', until: env.now() + 1_000 }] });
     await queue.configure('t', { blockedUntil: env.now() + 60_000 });
     expect(codes(await queue.why('t'))).toEqual(['blocked', 'cooldown']);
   });
@@ -57,8 +57,8 @@ describe('a topic', () => {
       [1, 2, 3].map((payload) => ({ payload })),
     );
     const tasks = await queue.lease({ max: 3, worker: 'w-1', leaseMs: 20_000 });
-    const [obstacle] = (await queue.why('t')).obstacles;
-    expect(obstacle).toMatchObject({
+    const [blocker] = (await queue.why('t')).blockers;
+    expect(blocker).toMatchObject({
       code: 'in-flight-limit',
       leases: tasks.map(({ id }) => ({ id, worker: 'w-1', until: env.now() + 20_000 })),
       remedy: expect.stringContaining('ebbmark set t maxInFlight=3'),
@@ -71,7 +71,7 @@ describe('a topic', () => {
     await queue.lease();
     expect(await queue.why('t')).toMatchObject({
       servable: false,
-      obstacles: [
+      blockers: [
         {
           code: 'no-ready-task',
           detail: expect.stringContaining('1 delayed, 1 leased, 0 dead'),
@@ -88,7 +88,7 @@ describe('a task', () => {
     const [first, , low] = await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }, { payload: 3, priority: 1 }]);
     expect(await queue.why('t', first!.id!)).toMatchObject({ servable: true, task: { id: first!.id, state: 'ready' } });
     const why = await queue.why('t', low!.id!);
-    expect(why.obstacles).toMatchObject([{ code: 'behind-others', detail: expect.stringContaining('2 tasks') }]);
+    expect(why.blockers).toMatchObject([{ code: 'behind-others', detail: expect.stringContaining('2 tasks') }]);
     await queue.pause('t');
     expect(codes(await queue.why('t', low!.id!))).toEqual(['paused', 'behind-others']);
   });
@@ -99,19 +99,19 @@ describe('a task', () => {
     const { id } = await queue.enqueue('t', { payload: 1 });
     const [task] = await queue.lease({ worker: 'w', leaseMs: 5_000 });
     expect(await queue.why('t', id!)).toMatchObject({
-      obstacles: [{ code: 'leased', until: env.now() + 5_000, leases: [{ id, worker: 'w' }] }],
+      blockers: [{ code: 'leased', until: env.now() + 5_000, leases: [{ id, worker: 'w' }] }],
     });
     await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'broken' }] });
     expect(await queue.why('t', id!)).toMatchObject({
-      obstacles: [{ code: 'dead', detail: expect.stringContaining('broken'), remedy: `ebbmark redrive t --id ${id}` }],
+      blockers: [{ code: 'dead', detail: expect.stringContaining('broken'), remedy: `ebbmark redrive t --id ${id}` }],
     });
     const later = await queue.enqueue('t', { payload: 2, delayMs: 7_000 });
     expect(await queue.why('t', later.id!)).toMatchObject({
-      obstacles: [{ code: 'not-due', until: env.now() + 7_000 }],
+      blockers: [{ code: 'not-due', until: env.now() + 7_000 }],
     });
     await queue.cancel('t', later.id!, 'not needed');
     expect(await queue.why('t', later.id!)).toMatchObject({
-      obstacles: [{ code: 'settled', detail: expect.stringContaining('cancelled (not needed)') }],
+      blockers: [{ code: 'settled', detail: expect.stringContaining('cancelled (not needed)') }],
     });
     await expect(queue.why('t', 'nonsense')).rejects.toMatchObject({ code: 'task-not-found' });
   });
@@ -119,7 +119,7 @@ describe('a task', () => {
   test('proposes commands that are safe to copy, whatever the topic is called', async () => {
     const { queue } = await testQueue();
     await queue.pause("$(id)'s");
-    const { obstacles } = await queue.why("$(id)'s");
-    expect(obstacles[0]!.remedy).toBe(`ebbmark resume '$(id)'\\''s'`);
+    const { blockers } = await queue.why("$(id)'s");
+    expect(blockers[0]!.remedy).toBe(`ebbmark resume '$(id)'\\''s'`);
   });
 });

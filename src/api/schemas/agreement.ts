@@ -44,10 +44,10 @@ interface Agreed {
   Topic: Same<Wire<typeof Topics.Topic>, Api.TopicInfo>;
   TopicPage: Same<Wire<typeof Topics.TopicPage>, Api.TopicPage>;
   TopicsQuery: Same<Wire<typeof Topics.TopicsQuery>, NonNullable<Parameters<Api.Queue['topics']>[0]>>;
-  SurveyQuery: Same<Wire<typeof Topics.SurveyQuery>, Api.SurveyRequest>;
-  Survey: Same<Wire<typeof Topics.Survey>, Api.TopicSurvey>;
-  Letters: Same<Wire<typeof Topics.Letters>, Api.LetterSurvey>;
-  Workers: Same<Wire<typeof Topics.Workers>, Api.WorkerSurvey>;
+  SurveyQuery: Same<Wire<typeof Topics.SurveyQuery>, Api.TopTopicsRequest>;
+  Survey: Same<Wire<typeof Topics.Survey>, Api.TopTopics>;
+  Letters: Same<Wire<typeof Topics.Letters>, Api.DeadLetterSummary>;
+  Workers: Same<Wire<typeof Topics.Workers>, Api.WorkerList>;
   Cursors: Same<Wire<typeof Topics.Cursors>, Api.TopicCursors>;
   Explanation: Same<Wire<typeof Topics.Explanation>, Api.Explanation>;
   RedriveBody: Same<Wire<typeof Topics.RedriveBody>, Api.RedriveRequest>;

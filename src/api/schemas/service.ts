@@ -58,7 +58,7 @@ export const QueueStatus = Strict({
     description: 'The share of the memory for topics that is in use. From 1 on, new topics are refused.',
   }),
   shards: Strict(
-    { held: Count(), of: Count() },
+    { owned: Count(), total: Count() },
     { description: 'How many of the shards this server holds. Each topic belongs to one shard.' },
   ),
   servers: Count({ description: 'Servers that share the store, including this one.' }),

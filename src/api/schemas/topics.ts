@@ -2,7 +2,7 @@
 import Type, { type Static } from 'typebox';
 import { PAGE_TASKS, SETTING_BOUNDS, TOPIC_BYTES, WAIT_MS } from '../../core/bounds.ts';
 import { DEFAULT_SETTINGS } from '../../core/settings.ts';
-import { OBSTACLES, SURVEY_ORDERS, TASK_STATES } from '../queue.ts';
+import { BLOCKERS, TASK_STATES, TOPIC_SORTS } from '../queue.ts';
 import { Count, Ms, Nullable, OneOf, Ref, Strict, Strings, Time, Within } from './schema.ts';
 
 const D = DEFAULT_SETTINGS;
@@ -256,10 +256,10 @@ export const TopicPage = Strict({
   ),
 });
 
-const Obstacle = Strict({
-  code: OneOf(OBSTACLES),
+const Blocker = Strict({
+  code: OneOf(BLOCKERS),
   detail: Type.String({ description: 'The reason, in a sentence.' }),
-  until: Nullable(Time({ description: 'When the obstacle goes away by itself. Null: unknown, or never.' })),
+  until: Nullable(Time({ description: 'When the blocker goes away by itself. Null: unknown, or never.' })),
   remedy: Type.String({ description: 'What you can do about it.' }),
   leases: Type.Array(Strict({ id: Type.String(), worker: Nullable(Type.String()), until: Time() }), {
     description: 'The leases that cause it, at most ten.',
@@ -269,7 +269,7 @@ const Obstacle = Strict({
 export const SurveyQuery = Strict({
   prefix: TopicsQuery.properties.prefix,
   sort: Type.Optional(
-    OneOf(SURVEY_ORDERS, {
+    OneOf(TOPIC_SORTS, {
       description:
         'What comes first: the topic whose ready tasks workers could not get for the longest time, because of a limit or its order, or because no worker asks for them (`stuck`), the one whose oldest ready task has waited longest (`oldest`), or the one that has most of these. `paused` lists paused topics only, and `stuck` lists none of them. Default: `ready`.',
     }),
@@ -308,8 +308,8 @@ export const Survey = Strict({
         Count({ description: 'For how long tasks have been ready, and workers got none. Null: no task is ready.' }),
       ),
       hasWorkers: HasWorkers,
-      obstacle: Type.Unsafe<Pick<Static<typeof Obstacle>, 'code' | 'detail' | 'until'> | null>({
-        ...Type.Pick(Obstacle, ['code', 'detail', 'until']),
+      blocker: Type.Unsafe<Pick<Static<typeof Blocker>, 'code' | 'detail' | 'until'> | null>({
+        ...Type.Pick(Blocker, ['code', 'detail', 'until']),
         type: ['object', 'null'],
         description: 'The first reason why workers get no ready task of it. Null: they do.',
       }),
@@ -378,7 +378,7 @@ export const PriorityCursors = Strict({
   inFlight: Count(),
   oldestReadyMs: Nullable(Count({ description: 'How long the oldest ready task has waited. Null: no task is ready.' })),
   segments: Count({ description: 'How many segments of the log hold tasks.' }),
-  heldBy: Nullable(
+  oldestUnsettled: Nullable(
     Strict(
       { entry: Count(), task: Type.String(), leaseUntil: Nullable(Time()) },
       { description: 'The unsettled task that stops the completion cursor.' },
@@ -402,8 +402,8 @@ export const Explanation = Strict(
   {
     topic: Type.String(),
     task: Nullable(Strict({ id: Type.String(), state: OneOf(TASK_STATES) })),
-    servable: Type.Boolean({ description: 'Whether the next lease call can get it. If so, there are no obstacles.' }),
-    obstacles: Type.Array(Obstacle),
+    servable: Type.Boolean({ description: 'Whether the next lease call can get it. If so, there are no blockers.' }),
+    blockers: Type.Array(Blocker),
     hasWorkers: Type.Optional(HasWorkers),
   },
   { $id: 'Explanation' },

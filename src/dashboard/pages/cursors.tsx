@@ -41,10 +41,10 @@ export function Cursors({ topic }: { readonly topic: string }) {
                   ▼ completion cursor {count(log.completionCursor)} · ▲ scan cursor {count(log.scanCursor)} ·{' '}
                   {counted(log.nextId, 'task')} in all
                 </small>
-                {log.heldBy !== null && overtaken(log) > 0 && (
+                {log.oldestUnsettled !== null && overtaken(log) > 0 && (
                   <p class="quiet">
-                    The completion cursor waits for <a href={toTask(topic, log.heldBy.task)}>one open task</a>. Workers
-                    have settled {counted(overtaken(log), 'later task')}.
+                    The completion cursor waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one open task</a>.
+                    Workers have settled {counted(overtaken(log), 'later task')}.
                   </p>
                 )}
               </td>

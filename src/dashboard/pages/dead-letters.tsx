@@ -1,6 +1,6 @@
 /** The dead letters of all topics, or of those below a prefix, grouped by reason. */
 import { useContext } from 'preact/hooks';
-import type { LetterGroup, LetterSurvey, RedriveResult } from '../../api/queue.ts';
+import type { DeadLetterGroup, DeadLetterSummary, RedriveResult } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, count, MeContext, Missing, useReach } from '../parts.tsx';
 import { toTask, toTopic } from '../route.ts';
@@ -10,7 +10,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
   const mayRedrive = useReach(prefix);
-  const live = useLive<LetterSurvey>(withQuery(path('admin', 'dead-letters'), { prefix }), 10_000);
+  const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), 10_000);
   if (live.data === null) return <Missing live={live} />;
   const { dead, read, groups } = live.data;
   return (
@@ -65,7 +65,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
 
 const SHOWN = 3;
 
-const Topics = ({ of: { topics, topicCount } }: { readonly of: LetterGroup }) => (
+const Topics = ({ of: { topics, topicCount } }: { readonly of: DeadLetterGroup }) => (
   <>
     {topics.slice(0, SHOWN).map(({ topic, count: letters }) => (
       <div key={topic}>
@@ -79,7 +79,7 @@ const Topics = ({ of: { topics, topicCount } }: { readonly of: LetterGroup }) =>
   </>
 );
 
-function Redrive(props: { readonly below: string; readonly group: LetterGroup; readonly isAll: boolean }) {
+function Redrive(props: { readonly below: string; readonly group: DeadLetterGroup; readonly isAll: boolean }) {
   const { below, group, isAll } = props;
   const { reason, topicCount, topics } = group;
   const letters = `${isAll ? '' : 'at least '}${count(group.count)} ${group.count === 1 ? 'task' : 'tasks'}`;

@@ -14,11 +14,11 @@ const silent = ({ servers }: Cluster): readonly ServerInfo[] => servers.filter((
 export const countMissing = (cluster: Cluster): number => silent(cluster).length + cluster.gone.length;
 
 export const countShards = ({ servers }: Cluster): number =>
-  Math.max(...servers.map(({ status }) => status?.shards.of ?? 0));
+  Math.max(...servers.map(({ status }) => status?.shards.total ?? 0));
 
 export function Outages({ cluster }: { readonly cluster: Cluster }) {
   const all = countShards(cluster);
-  const unserved = all - cluster.servers.reduce((sum, { status }) => sum + (status?.shards.held ?? 0), 0);
+  const unserved = all - cluster.servers.reduce((sum, { status }) => sum + (status?.shards.owned ?? 0), 0);
   if (countMissing(cluster) === 0 && unserved <= 0) return null;
   return (
     <section class="why held">

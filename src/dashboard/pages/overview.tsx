@@ -1,6 +1,6 @@
 /** An overview of the queue, and what needs attention. */
 import { useContext } from 'preact/hooks';
-import type { SurveyOrder, TopicCounts, TopicSurvey } from '../../api/queue.ts';
+import type { TopicCounts, TopicSort, TopTopics } from '../../api/queue.ts';
 import type { Recording } from '../../http/observability/history.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { Chart } from '../chart.tsx';
@@ -61,15 +61,14 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-const useSurvey = (sort: SurveyOrder) =>
-  useLive<TopicSurvey>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
+const useSurvey = (sort: TopicSort) => useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
 
 const Stuck = ({ topics }: { readonly topics: readonly Surveyed[] }) => (
   <section class="why held">
-    {topics.map(({ topic, counts, stuckMs, obstacle }) => (
+    {topics.map(({ topic, counts, stuckMs, blocker }) => (
       <p key={topic}>
         <TopicLink topic={topic} /> has {counted(counts.ready, 'ready task')}, but workers got none for{' '}
-        {brief(stuckMs!)}. <b>{obstacle?.detail ?? 'No worker asks for it.'}</b>
+        {brief(stuckMs!)}. <b>{blocker?.detail ?? 'No worker asks for it.'}</b>
       </p>
     ))}
     {topics.length === SHOWN && <a href={to(['topics'], { sort: 'stuck' })}>More stuck topics</a>}
@@ -120,7 +119,7 @@ function Numbers({ span, counts }: { readonly span: 'hour' | 'days'; readonly co
   );
 }
 
-type Surveyed = TopicSurvey['topics'][number];
+type Surveyed = TopTopics['topics'][number];
 
 const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
 /** A full list may leave topics out. */

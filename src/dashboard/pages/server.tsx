@@ -35,7 +35,7 @@ function Own() {
             'store limit': space.limitBytes === null ? 'none' : size(space.limitBytes),
           }),
           servers: count(queue.servers),
-          shards: `${count(shards.held)} of ${count(shards.of)}`,
+          shards: `${count(shards.owned)} of ${count(shards.total)}`,
           'active topics': count(queue.activeTopics),
           'waiting workers': count(queue.waiting),
         }}

@@ -4,8 +4,8 @@ import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } 
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, Missing, State, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';
+import { Blockers } from './blockers.tsx';
 import { Cancel } from './change.tsx';
-import { Obstacles } from './obstacles.tsx';
 import type { WireTask } from './tasks.tsx';
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
@@ -116,12 +116,12 @@ function Why({ topic, id }: { readonly topic: string; readonly id: string }) {
   const { data } = useLive<Explanation>(withQuery(path('admin', 'topics', topic, 'why'), { task: id }));
   const info = useLive<TopicInfo>(path('topics', topic));
   if (data === null || info.data === null) return null;
-  const { servable, obstacles, hasWorkers } = data;
+  const { servable, blockers, hasWorkers } = data;
   return (
     <section class={`why ${servable ? 'well' : 'idle'}`}>
       <h2>{servable ? 'The next worker gets it' : 'Why this task waits'}</h2>
       {hasWorkers === false && <p class="held">No worker has asked for this topic within the last minute.</p>}
-      <Obstacles info={info.data} obstacles={obstacles} />
+      <Blockers info={info.data} blockers={blockers} />
     </section>
   );
 }

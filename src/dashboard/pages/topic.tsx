@@ -3,10 +3,10 @@ import type { Explanation, TopicInfo } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
 import { brief, count, Missing, useSight } from '../parts.tsx';
 import { toTopic } from '../route.ts';
+import { Blockers, isSoon } from './blockers.tsx';
 import { admin, Pause, Purge, Redrive, Resume } from './change.tsx';
 import { Cursors } from './cursors.tsx';
 import { EndedKeys } from './ended-keys.tsx';
-import { isSoon, Obstacles } from './obstacles.tsx';
 import { Settings } from './settings.tsx';
 import { Tasks } from './tasks.tsx';
 import { Folders } from './topics.tsx';
@@ -45,16 +45,16 @@ function Why({ info }: { readonly info: TopicInfo }) {
   const { topic, counts } = info;
   const { data } = useLive<Explanation>(admin(topic, 'why'));
   if (data === null) return null;
-  // That no task is ready is the headline, and no obstacle.
-  const obstacles = data.obstacles.filter(({ code }) => code !== 'no-ready-task');
-  if (obstacles.length > 0) {
-    const isHeld = counts.ready > 0 && !obstacles.every(isSoon);
+  // That no task is ready is the headline, and no blocker.
+  const blockers = data.blockers.filter(({ code }) => code !== 'no-ready-task');
+  if (blockers.length > 0) {
+    const isHeld = counts.ready > 0 && !blockers.every(isSoon);
     return (
       <section class={`why ${isHeld ? 'held' : 'idle'}`}>
         <h2>
           {isHeld ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon'}
         </h2>
-        <Obstacles info={info} obstacles={obstacles} />
+        <Blockers info={info} blockers={blockers} />
       </section>
     );
   }
@@ -70,7 +70,7 @@ function Why({ info }: { readonly info: TopicInfo }) {
       </section>
     );
   }
-  const [nothing] = data.obstacles;
+  const [nothing] = data.blockers;
   return (
     <section class={`why ${nothing === undefined ? 'well' : 'idle'}`}>
       <h2>{nothing === undefined ? 'Workers get tasks' : idle(info, nothing.until)}</h2>

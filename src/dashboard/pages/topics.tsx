@@ -1,13 +1,13 @@
 /** Finds a topic among millions: by prefix, by folder, or by what hurts. */
 import type { ComponentChildren } from 'preact';
-import type { Obstacle, SurveyOrder, TopicCounts, TopicInfo, TopicPage, TopicSurvey } from '../../api/queue.ts';
+import type { Blocker, TopicCounts, TopicInfo, TopicPage, TopicSort, TopTopics } from '../../api/queue.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { brief, COUNTED, Count, count, Missing, size, TopicLink, useReach, useSight } from '../parts.tsx';
 import { to, toFolder } from '../route.ts';
 import { Pause, Purge, Redrive, Resume } from './change.tsx';
 import { Settings } from './settings.tsx';
 
-const SORTS: readonly (readonly [SurveyOrder | 'name', string])[] = [
+const SORTS: readonly (readonly [TopicSort | 'name', string])[] = [
   ['ready', 'Most ready'],
   ['stuck', 'Stuck'],
   ['oldest', 'Longest wait'],
@@ -22,12 +22,12 @@ const LIMIT = 100;
 
 /** A topic is stuck if it has had ready tasks for this time, and workers got none of them. */
 const STUCK_MS = 300_000;
-export const isStuck = ({ stuckMs }: TopicSurvey['topics'][number]): boolean => (stuckMs ?? 0) > STUCK_MS;
+export const isStuck = ({ stuckMs }: TopTopics['topics'][number]): boolean => (stuckMs ?? 0) > STUCK_MS;
 
 export function Topics({ query }: { readonly query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
   const isSorted = useSight();
-  const sort = isSorted ? ((query.get('sort') ?? 'ready') as SurveyOrder | 'name') : 'name';
+  const sort = isSorted ? ((query.get('sort') ?? 'ready') as TopicSort | 'name') : 'name';
   const title = (
     <h1>
       <Folders prefix={prefix} />
@@ -114,13 +114,13 @@ function ByName({ prefix, after }: { readonly prefix: string; readonly after: st
 
 function Sorted(props: {
   readonly prefix: string;
-  readonly sort: SurveyOrder;
+  readonly sort: TopicSort;
   readonly title: ComponentChildren;
   readonly tabs: ComponentChildren;
 }) {
   const { prefix, sort, title, tabs } = props;
   const isFolder = useReach(prefix) && (prefix === '' || prefix.endsWith('/'));
-  const live = useLive<TopicSurvey>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
+  const live = useLive<TopTopics>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
   const below = useLive<TopicInfo>(isFolder ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes } = live.data;
@@ -201,7 +201,7 @@ function All(props: {
   );
 }
 
-export function SurveyTable({ topics }: { readonly topics: TopicSurvey['topics'] }) {
+export function SurveyTable({ topics }: { readonly topics: TopTopics['topics'] }) {
   return (
     <table>
       <thead>
@@ -244,8 +244,8 @@ export function SurveyTable({ topics }: { readonly topics: TopicSurvey['topics']
   );
 }
 
-const BRIEFLY: Partial<Record<Obstacle['code'], string>> = {
-  'no-holder': 'no server',
+const BRIEFLY: Partial<Record<Blocker['code'], string>> = {
+  'no-owner': 'no server',
   'in-flight-limit': 'in-flight limit',
   interval: 'paced',
   cooldown: 'cooldown',
@@ -254,12 +254,12 @@ const BRIEFLY: Partial<Record<Obstacle['code'], string>> = {
 };
 
 /** Why a topic is not served, in a few words. */
-export function Reason({ of }: { readonly of: TopicSurvey['topics'][number] }) {
+export function Reason({ of }: { readonly of: TopTopics['topics'][number] }) {
   // A limit is normal until the topic is stuck.
-  if (of.obstacle !== null && of.obstacle.code !== 'paused') {
+  if (of.blocker !== null && of.blocker.code !== 'paused') {
     return (
-      <span class={isStuck(of) ? 'held' : 'quiet'} title={of.obstacle.detail}>
-        {BRIEFLY[of.obstacle.code] ?? of.obstacle.code}
+      <span class={isStuck(of) ? 'held' : 'quiet'} title={of.blocker.detail}>
+        {BRIEFLY[of.blocker.code] ?? of.blocker.code}
       </span>
     );
   }

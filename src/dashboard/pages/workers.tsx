@@ -1,11 +1,11 @@
 /** Workers, their tasks, and how long they have had them. */
-import type { LeaseInfo, WorkerSurvey } from '../../api/queue.ts';
+import type { LeaseInfo, WorkerList } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, Missing, TopicLink } from '../parts.tsx';
 import { toTask } from '../route.ts';
 
 export function Workers() {
-  const live = useLive<WorkerSurvey>(path('admin', 'workers'));
+  const live = useLive<WorkerList>(path('admin', 'workers'));
   if (live.data === null) return <Missing live={live} />;
   const { workers, leases } = live.data;
   return (

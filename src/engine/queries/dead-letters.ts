@@ -1,6 +1,6 @@
 /** Groups the dead letters of many topics by their reason. */
 
-import type { LetterGroup, LetterSurvey } from '../../api/queue.ts';
+import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { reasonKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
@@ -19,10 +19,10 @@ export async function deadLetterSummary(
   engine: Engine,
   prefix: string,
   only: readonly string[] | null,
-): Promise<LetterSurvey> {
+): Promise<DeadLetterSummary> {
   const { counts, first } = await rankingBelow(engine, prefix, only);
-  const look = async (): Promise<LetterSurvey> => {
-    const surveys: LetterSurvey[] = [];
+  const look = async (): Promise<DeadLetterSummary> => {
+    const surveys: DeadLetterSummary[] = [];
     for (const topic of first.dead) {
       if (surveys.reduce((sum, { read }) => sum + read, 0) < READ) surveys.push(await lettersOf(engine, topic));
     }
@@ -32,9 +32,9 @@ export async function deadLetterSummary(
 }
 
 /** Groups the newest dead letters of a topic that has some. */
-async function lettersOf({ store, topicScan: survey }: Engine, topic: Topic): Promise<LetterSurvey> {
+async function lettersOf({ store, topicScan: survey }: Engine, topic: Topic): Promise<DeadLetterSummary> {
   const { completionCursor, nextId, ready } = topic.log(DEAD_TIER);
-  const groups = new Map<string, LetterGroup>();
+  const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
   for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
     await survey.pause();
@@ -51,8 +51,8 @@ async function lettersOf({ store, topicScan: survey }: Engine, topic: Topic): Pr
 }
 
 /** Joins the surveys of different topics. */
-export function joinLetters(surveys: readonly LetterSurvey[]): LetterSurvey {
-  const groups = new Map<string, LetterGroup>();
+export function joinLetters(surveys: readonly DeadLetterSummary[]): DeadLetterSummary {
+  const groups = new Map<string, DeadLetterGroup>();
   for (const group of surveys.flatMap((survey) => survey.groups)) {
     const known = groups.get(group.reason);
     groups.set(group.reason, known === undefined ? group : joinGroups(known, group));
@@ -64,7 +64,7 @@ export function joinLetters(surveys: readonly LetterSurvey[]): LetterSurvey {
   };
 }
 
-const joinGroups = (a: LetterGroup, b: LetterGroup): LetterGroup => ({
+const joinGroups = (a: DeadLetterGroup, b: DeadLetterGroup): DeadLetterGroup => ({
   reason: a.reason,
   count: a.count + b.count,
   topicCount: a.topicCount + b.topicCount,

@@ -1,6 +1,6 @@
 /** Finds the topics with the most tasks, the longest waits or the most failures, among all or below a prefix. */
 
-import { SURVEY_ORDERS, type SurveyOrder, type TopicCounts, type TopicPrefix } from '../../api/queue.ts';
+import { TOPIC_SORTS, type TopicCounts, type TopicPrefix, type TopicSort } from '../../api/queue.ts';
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
@@ -15,7 +15,7 @@ export interface Ranking {
   /** How many topics there are. */
   readonly count: number;
   readonly counts: TopicCounts;
-  readonly first: Readonly<Record<SurveyOrder, readonly Topic[]>>;
+  readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
   /** Those with most topics. */
   readonly prefixes: readonly TopicPrefix[];
 }
@@ -31,7 +31,7 @@ async function rankAll(
 ): Promise<Ranking> {
   // Short looks would otherwise follow each other without a turn of the event loop.
   await survey.pause();
-  const first = SURVEY_ORDERS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
+  const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
   const prefixes = new TopK<TopicPrefix>(FOLDERS);
   const sum = emptyFolder('');
   // Topics of one folder come one after the other.
@@ -119,7 +119,7 @@ export function stuckSince(topic: Topic): number {
 const byAge = (since: number): number => Number.MAX_SAFE_INTEGER - since;
 
 /** Higher comes first. 0: the topic is not in this order. */
-const RANKS: Readonly<Record<SurveyOrder, (seen: Glance, topic: Topic) => number>> = {
+const RANKS: Readonly<Record<TopicSort, (seen: Glance, topic: Topic) => number>> = {
   stuck: ({ ready, readySince, leasedAt }, { settings }) =>
     ready === 0 || settings.paused ? 0 : byAge(Math.max(readySince, leasedAt)),
   oldest: ({ ready, readySince }) => (ready === 0 ? 0 : byAge(readySince)),

@@ -1,6 +1,6 @@
 /** Finds the topics that hold most, or have waited longest. */
 
-import { SURVEY_ORDERS, type SurveyedTopic, type SurveyRequest, type TopicSurvey } from '../../api/queue.ts';
+import { type RankedTopic, TOPIC_SORTS, type TopTopics, type TopTopicsRequest } from '../../api/queue.ts';
 import { invalid } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
@@ -12,10 +12,10 @@ import { gateOf } from './why.ts';
 
 export async function topTopics(
   engine: Engine,
-  { prefix = '', sort = 'ready', limit }: SurveyRequest,
+  { prefix = '', sort = 'ready', limit }: TopTopicsRequest,
   only: readonly string[] | null,
-): Promise<TopicSurvey> {
-  if (!SURVEY_ORDERS.includes(sort)) throw invalid('/sort', sort, `one of ${SURVEY_ORDERS.join(', ')}`, 'oldest');
+): Promise<TopTopics> {
+  if (!TOPIC_SORTS.includes(sort)) throw invalid('/sort', sort, `one of ${TOPIC_SORTS.join(', ')}`, 'oldest');
   const shown = optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
   const { count, counts, first, prefixes } = await rankingBelow(engine, prefix, only);
   return {
@@ -26,7 +26,7 @@ export async function topTopics(
   };
 }
 
-function describe(engine: Engine, topic: Topic): SurveyedTopic {
+function describe(engine: Engine, topic: Topic): RankedTopic {
   const { env } = engine;
   const isReady = topic.hasReady(null);
   const [first] = isReady ? gateOf(engine, topic) : [];
@@ -36,6 +36,6 @@ function describe(engine: Engine, topic: Topic): SurveyedTopic {
     oldestReadyMs: isReady ? Math.max(0, env.now() - readySince(topic)) : null,
     stuckMs: isReady ? Math.max(0, env.now() - stuckSince(topic)) : null,
     hasWorkers: areWorkersThere(engine, topic),
-    obstacle: first === undefined ? null : { code: first.code, detail: first.detail, until: first.until },
+    blocker: first === undefined ? null : { code: first.code, detail: first.detail, until: first.until },
   };
 }

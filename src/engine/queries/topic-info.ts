@@ -127,7 +127,8 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
     oldestReadyMs:
       ready === 0 || log.tier === DEAD_TIER || oldest === null ? null : Math.max(0, now - oldest.changedAt),
     segments: engine.scheduler.retention.segmentsOf(log),
-    heldBy: holder === null ? null : { entry: completionCursor, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
+    oldestUnsettled:
+      holder === null ? null : { entry: completionCursor, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
     open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
   };
 }

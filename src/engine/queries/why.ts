@@ -1,6 +1,6 @@
 /** Explains why workers get no tasks of a topic, or not a certain task, and what would change that. */
 
-import type { Explanation, Obstacle, TaskInfo } from '../../api/queue.ts';
+import type { Blocker, Explanation, TaskInfo } from '../../api/queue.ts';
 import { TIERS } from '../../core/bounds.ts';
 import type { Limit } from '../../core/limits.ts';
 import { shellWord } from '../../core/shell-word.ts';
@@ -25,21 +25,21 @@ export const why = (engine: Engine, name: string, id: string | undefined): Promi
     const gate = gateOf(engine, topic, true);
     const hasWorkers = areWorkersThere(engine, topic);
     if (id === undefined) {
-      const obstacles = [...gate, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
-      return { topic: name, task: null, servable: obstacles.length === 0, obstacles, hasWorkers };
+      const blockers = [...gate, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
+      return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers };
     }
     const now = engine.env.now();
     const task = find(engine.state, topic, id, now);
     const info = outlineOf(topic, task, now);
     const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
-    const obstacles =
+    const blockers =
       info.state === 'ready' ? [...gate, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
-    const servable = obstacles.length === 0;
-    return { topic: name, task: { id: info.id, state: info.state }, servable, obstacles, hasWorkers };
+    const servable = blockers.length === 0;
+    return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
   });
 
-/** @param namesTasks whether the obstacles name the tasks that are in the way. Only a decision can load these */
-export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readonly Obstacle[] {
+/** @param namesTasks whether the blockers name the tasks that are in the way. Only a decision can load these */
+export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readonly Blocker[] {
   const { env } = engine;
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
@@ -52,24 +52,24 @@ export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readon
 }
 
 /** What an ordered topic waits for before it gives its next task. */
-function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Obstacle[] {
+function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Blocker[] {
   const name = shellWord(topic.name);
   const what = waitsFor(topic);
   if (what === null) return [];
-  const obstacle = (detail: string, remedy: string, rest: Partial<Obstacle> = {}): readonly Obstacle[] => [
+  const blocker = (detail: string, remedy: string, rest: Partial<Blocker> = {}): readonly Blocker[] => [
     { code: 'in-order', detail: `The topic is ordered, and ${detail}.`, until: null, remedy, leases: [], ...rest },
   ];
   if (what === 'worker') {
     const remedy = 'It goes on when that task is settled, or its lease runs out.';
-    return obstacle('a worker has the task before', remedy, { leases: namesTasks ? leasesOf(engine, topic) : [] });
+    return blocker('a worker has the task before', remedy, { leases: namesTasks ? leasesOf(engine, topic) : [] });
   }
   if (what === 'dead letter') {
     const remedy = `Send it back to work with: ebbmark redrive ${name}; or cancel it; or: ebbmark set ${name} stopAtDead=false`;
-    return obstacle('a dead letter stops it', remedy);
+    return blocker('a dead letter stops it', remedy);
   }
   const waiting = namesTasks ? firstRetry(engine, topic) : undefined;
   const remedy = runNow(topic.name, waiting === undefined ? 'ID' : taskIdOf(waiting));
-  return obstacle('a task that failed waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
+  return blocker('a task that failed waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
 }
 
 const runNow = (topic: string, id: string): string =>
@@ -82,12 +82,12 @@ function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefin
   return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 
-const leasesOf = ({ state, scheduler }: Engine, topic: Topic): Obstacle['leases'] =>
+const leasesOf = ({ state, scheduler }: Engine, topic: Topic): Blocker['leases'] =>
   state
     .all('task', [...first(scheduler.leases.of(topic), LEASES_SHOWN)])
     .map((row) => ({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! }));
 
-function nothingReady(topic: Topic): Obstacle {
+function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();
   const comesUp = 'Delayed tasks come up when they are due; reschedule one to have it sooner.';
   const comesBack =
@@ -102,7 +102,7 @@ function nothingReady(topic: Topic): Obstacle {
 }
 
 /** Tasks that are handed out before this one: those of higher tiers, and those before it. */
-function behind(topic: Topic, task: AnyTask): readonly Obstacle[] {
+function behind(topic: Topic, task: AnyTask): readonly Blocker[] {
   if (isDelayed(task)) return [];
   let count = 0;
   const { ordered } = topic.settings;
@@ -122,7 +122,7 @@ function ofLimit(
   topic: Topic,
   prefixes: Readonly<Record<string, string>>,
   limit: Limit,
-): Pick<Obstacle, 'code' | 'detail' | 'remedy'> {
+): Pick<Blocker, 'code' | 'detail' | 'remedy'> {
   const { settings, own } = topic;
   // Where the limit was set.
   const name = limit in own ? topic.name : prefixes[limit]!;
@@ -166,29 +166,29 @@ function ofLimit(
 }
 
 /** Why a task that is not ready is not handed out. @param refusal why a redrive would refuse it */
-function ofState({ name }: Topic, task: TaskInfo, refusal: string | null): Obstacle {
+function ofState({ name }: Topic, task: TaskInfo, refusal: string | null): Blocker {
   const { id, state, attempt, maxAttempts, dueAt, leaseUntil } = task;
   const reason = task.reason === null ? '' : ` (${task.reason})`;
-  const obstacle = (code: Obstacle['code'], detail: string, remedy: string, until: number | null = null): Obstacle => ({
+  const blocker = (code: Blocker['code'], detail: string, remedy: string, until: number | null = null): Blocker => ({
     ...{ code, detail, until, remedy, leases: [] },
   });
   if (state === 'leased') {
     const worker = task.attempts.at(-1)?.worker ?? null;
     const detail = `A worker has it${worker === null ? '' : `: ${worker}`}, attempt ${attempt} of ${maxAttempts}.`;
     const remedy = `It comes back when its lease runs out, unless it is settled; ebbmark cancel ${shellWord(name)} ${shellWord(id)} ends it.`;
-    return { ...obstacle('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
+    return { ...blocker('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
   }
   if (state === 'delayed') {
-    return obstacle('not-due', 'It is to run later.', runNow(name, id), dueAt);
+    return blocker('not-due', 'It is to run later.', runNow(name, id), dueAt);
   }
   if (state === 'dead') {
     const detail = `It is a dead letter after ${attempt} of ${maxAttempts} attempts${reason}.`;
     const cancel = `It cannot be redriven: ${refusal} with: ebbmark cancel ${shellWord(name)} ${shellWord(id)}`;
-    return obstacle(
+    return blocker(
       'dead',
       detail,
       refusal !== null ? cancel : `ebbmark redrive ${shellWord(name)} --id ${shellWord(id)}`,
     );
   }
-  return obstacle('settled', `It is ${state}${reason}, for good.`, 'Enqueue it anew.');
+  return blocker('settled', `It is ${state}${reason}, for good.`, 'Enqueue it anew.');
 }

@@ -1,6 +1,6 @@
 /** Lists workers, and the leases that they have held for longest. Ends the leases of a worker that is dead. */
 
-import type { LeaseInfo, WorkerInfo, WorkerSurvey } from '../../api/queue.ts';
+import type { LeaseInfo, WorkerInfo, WorkerList } from '../../api/queue.ts';
 import { mayUse } from '../../core/api-key.ts';
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -44,7 +44,7 @@ function infoOf(row: TaskRow): LeaseInfo {
   return { topic, id: taskIdOf(row), messageId, attempt, worker, leasedAt: leasedAt!, leaseUntil: leaseUntil! };
 }
 
-export const workers = (engine: Engine): Promise<WorkerSurvey> =>
+export const workers = (engine: Engine): Promise<WorkerList> =>
   engine.scanCache.share('workers', async () => {
     const { scheduler } = engine;
     const found = new Map<string | null, Counted>();

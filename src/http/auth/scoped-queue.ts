@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto';
 import type {
+  DeadLetterSummary,
   EnqueueOptions,
   EnqueueResult,
   Explanation,
   LeasedTask,
   LeaseRequest,
-  LetterSurvey,
   ListRequest,
   Queue,
   RedriveRequest,
@@ -18,7 +18,6 @@ import type {
   SettleItem,
   SettleRequest,
   SettleResult,
-  SurveyRequest,
   TaskInfo,
   TaskInput,
   TaskPage,
@@ -26,7 +25,8 @@ import type {
   TopicInfo,
   TopicPage,
   TopicSummary,
-  TopicSurvey,
+  TopTopics,
+  TopTopicsRequest,
 } from '../../api/queue.ts';
 import { checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
 import { mayUse, narrowPrefix } from '../../core/api-key.ts';
@@ -197,11 +197,11 @@ export class ScopedQueue implements TopicQueue {
     return { topics: found };
   }
 
-  async topTopics(request: SurveyRequest = {}): Promise<TopicSurvey> {
+  async topTopics(request: TopTopicsRequest = {}): Promise<TopTopics> {
     return this.#queue.topTopics(request, this.#prefixes);
   }
 
-  async deadLetterSummary(prefix?: string): Promise<LetterSurvey> {
+  async deadLetterSummary(prefix?: string): Promise<DeadLetterSummary> {
     return this.#queue.deadLetterSummary(prefix, this.#prefixes);
   }
 

@@ -48,11 +48,11 @@ const GAUGES: readonly Simple<Values | undefined>[] = [
     ({ status }) => status.topicMemory,
   ],
   ['ebbmark_servers', 'Servers that share the store, as this server sees it.', ({ status }) => status.servers],
-  ['ebbmark_shards', 'Shards of the store. Each topic belongs to one shard.', ({ status }) => status.shards.of],
+  ['ebbmark_shards', 'Shards of the store. Each topic belongs to one shard.', ({ status }) => status.shards.total],
   [
     'ebbmark_shards_held',
     'Shards that this server holds. Only this server works on their topics.',
-    ({ status }) => status.shards.held,
+    ({ status }) => status.shards.owned,
   ],
   ['ebbmark_tasks_ready', 'Tasks that workers can lease now.', ({ status }) => status.ready],
   ['ebbmark_tasks_delayed', 'Tasks that are not due yet.', ({ status }) => status.delayed],

@@ -50,7 +50,7 @@ export function statusText(status: Status): string {
       ['dead', queue.dead, 'redelivered', queue.redelivered],
       ['waiting calls', queue.waiting, 'succeeded', queue.succeeded],
       ['active topics', queue.activeTopics, 'failed', queue.failed],
-      ['shards held', `${queue.shards.held} of ${queue.shards.of}`, 'dead-lettered', queue.deadLettered],
+      ['shards owned', `${queue.shards.owned} of ${queue.shards.total}`, 'dead-lettered', queue.deadLettered],
       ['servers', queue.servers, 'expired', queue.expired],
       [
         'oldest ready',

@@ -159,7 +159,7 @@ const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
   inFlight: 0,
   oldestReadyMs: null,
   segments: 1,
-  heldBy: null,
+  oldestUnsettled: null,
   ...changed,
 });
 

@@ -129,7 +129,7 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
     const joined = embed(address).then(() => embed(address));
     const counts = new Set<number>();
     do counts.add((await first.topic('crawl/*')).counts.ready);
-    while (embedded.length < 3 || embedded.some((queue) => queue.status().shards.held < 10));
+    while (embedded.length < 3 || embedded.some((queue) => queue.status().shards.owned < 10));
     counts.add((await (await joined).topic('crawl/*')).counts.ready);
     expect([...counts]).toEqual([topics]);
   });

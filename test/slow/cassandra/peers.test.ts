@@ -113,7 +113,7 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
     const replacement = await openQueue({ store: address });
     onTestFinished(() => replacement.stop());
     await until(SOON_MS, async () => expect(await replacement.readiness()).toMatchObject({ ready: true }));
-    expect(replacement.status().shards.held).toBe(32);
+    expect(replacement.status().shards.owned).toBe(32);
     expect(await replacement.lease({ topics: ['frozen'] })).toHaveLength(1);
   });
 });

@@ -68,8 +68,8 @@ export const untilReady = (server: ServerProcess, timeoutMs = 60_000) =>
 export const untilEven = (servers: readonly (ServerProcess | Pick<ServerProcess, 'queue'>)[], timeoutMs = 60_000) =>
   until(timeoutMs, async () => {
     const all = await Promise.all(servers.map(async ({ queue }) => (await queue.status()).queue));
-    const held = all.map(({ shards }) => shards.held);
-    const of = all[0]!.shards.of;
+    const held = all.map(({ shards }) => shards.owned);
+    const of = all[0]!.shards.total;
     const isEven = Math.max(...held) - Math.min(...held) <= 1 && held.reduce((sum, one) => sum + one, 0) === of;
     // A server logs its shards after it has loaded their topics.
     const isLoaded = servers.every((server, index) => !('out' in server) || shardsOf(server).length >= held[index]!);

@@ -1,26 +1,26 @@
 /** What keeps workers from a topic or a task, each with its remedy: a button, if there is one. */
-import type { Obstacle, TopicCursors, TopicInfo } from '../../api/queue.ts';
+import type { Blocker, TopicCursors, TopicInfo } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, count } from '../parts.tsx';
 import { toTask } from '../route.ts';
 import { admin, Cancel, Redrive, Resume } from './change.tsx';
 import type { WireTask } from './tasks.tsx';
 
-/** An obstacle that ends within a minute is the normal pace of a topic. */
+/** An blocker that ends within a minute is the normal pace of a topic. */
 const SOON_MS = 60_000;
-export const isSoon = ({ until }: Pick<Obstacle, 'until'>): boolean => until !== null && until < Date.now() + SOON_MS;
+export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== null && until < Date.now() + SOON_MS;
 
 /** Each shown lease costs a call. */
 const LEASES_SHOWN = 3;
 
 interface Props {
   readonly info: TopicInfo;
-  readonly obstacles: readonly Obstacle[];
+  readonly blockers: readonly Blocker[];
 }
 
-export const Obstacles = ({ info, obstacles }: Props) => (
+export const Blockers = ({ info, blockers }: Props) => (
   <ul>
-    {obstacles.map((one) => (
+    {blockers.map((one) => (
       <li key={one.code}>
         <p>
           {one.detail}{' '}
@@ -31,19 +31,19 @@ export const Obstacles = ({ info, obstacles }: Props) => (
           )}
         </p>
         {one.leases.slice(0, LEASES_SHOWN).map(({ id }) => (
-          <Blocker key={id} topic={info.topic} id={id} />
+          <BlockingTask key={id} topic={info.topic} id={id} />
         ))}
         {one.code === 'in-order' &&
           one.leases.length === 0 &&
           (one.until === null ? <DeadBlocker topic={info.topic} /> : <RetriedBlocker topic={info.topic} />)}
-        <Remedy info={info} obstacle={one} />
+        <Remedy info={info} blocker={one} />
       </li>
     ))}
   </ul>
 );
 
 /** A task that keeps other tasks waiting: how long its worker has had it, or why it failed. */
-function Blocker({ topic, id }: { readonly topic: string; readonly id: string }) {
+function BlockingTask({ topic, id }: { readonly topic: string; readonly id: string }) {
   const task = useLive<WireTask>(path('topics', topic, 'tasks', id)).data;
   const last = task?.attempts.at(-1);
   if (task === null || last === undefined || task.state === 'done') return null;
@@ -68,23 +68,23 @@ function DeadBlocker({ topic }: { readonly topic: string }) {
     preview: 'true',
   });
   const id = useLive<{ readonly tasks: readonly WireTask[] }>(newest).data?.tasks[0]?.id;
-  return id === undefined ? null : <Blocker topic={topic} id={id} />;
+  return id === undefined ? null : <BlockingTask topic={topic} id={id} />;
 }
 
 function RetriedBlocker({ topic }: { readonly topic: string }) {
   const id = retriedTask(useLive<TopicCursors>(admin(topic, 'cursors')).data);
-  return id === undefined ? null : <Blocker topic={topic} id={id} />;
+  return id === undefined ? null : <BlockingTask topic={topic} id={id} />;
 }
 
 /** The id of the task whose next attempt an ordered topic waits for. */
 const retriedTask = (cursors: TopicCursors | null): string | undefined =>
-  cursors?.priorities.find(({ heldBy }) => heldBy?.leaseUntil === null)?.heldBy?.task;
+  cursors?.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil === null)?.oldestUnsettled?.task;
 
 const LIMITS = { interval: 'minIntervalMs', cooldown: 'cooldownMs', rate: 'rate' } as const;
 
-function Remedy({ info, obstacle }: { readonly info: TopicInfo; readonly obstacle: Obstacle }) {
+function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker: Blocker }) {
   const { topic, counts, settings, sources } = info;
-  const { code, until, leases, remedy } = obstacle;
+  const { code, until, leases, remedy } = blocker;
   switch (code) {
     case 'paused':
       return <Resume topic={sources?.paused ?? topic} />;
