@@ -15,6 +15,7 @@ import { builtinModules } from 'node:module';
 import { basename, dirname, join, relative } from 'node:path/posix';
 import type { Plugin } from 'rolldown';
 import manifest from '../package.json' with { type: 'json' };
+import { describeSetting, SETTINGS } from '../src/core/settings.ts';
 
 const root = dirname(import.meta.dirname);
 const SOURCES = ['src', 'scripts', 'package.json', 'tsconfig.json'];
@@ -36,10 +37,24 @@ export async function build(): Promise<void> {
   rmSync(join(root, 'dist'), { recursive: true, force: true });
   const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');
   execFileSync(process.execPath, [tsc, '-p', 'scripts/tsconfig.build.json'], { cwd: root, stdio: 'inherit' });
+  documentSettings();
   await buildCommonJs();
   await buildDashboard();
   writeFileSync(STAMP, hash);
   console.error(`built in ${((performance.now() - start) / 1000).toFixed(1)} s`);
+}
+
+/** Adds the description of each topic setting to its type declaration. `TopicSettings` inherits these comments. */
+function documentSettings(): void {
+  const path = join(root, 'dist/core/settings.d.ts');
+  let text = readFileSync(path, 'utf8');
+  for (const [name, setting] of SETTINGS) {
+    const declaration = `\n    readonly ${name}: {`;
+    if (!text.includes(declaration)) throw new Error(`failed to find the declaration of ${name} in ${path}`);
+    const comment = `/** ${describeSetting(setting)} @default ${JSON.stringify(setting.default)} */`;
+    text = text.replace(declaration, () => `\n    ${comment}${declaration}`);
+  }
+  writeFileSync(path, text);
 }
 
 function hashOfSources(): string {

@@ -3,7 +3,7 @@
  * Durations are milliseconds. A refused call rejects with a `QueueError`, whose `code` says why. Each call lists only the
  * codes that are special to it.
  */
-import type { TopicSettings } from '../core/settings.ts';
+import type { SettingName, SettingValues, TopicSettings } from '../core/settings.ts';
 import type { Snapshot, StoreSpace } from '../storage/store.ts';
 import type { QueueMeasures } from './measures.ts';
 
@@ -419,9 +419,9 @@ export interface Explanation {
 }
 
 /** A change of settings. Absent settings stay as they are. Null removes a limit. */
-export type SettingsPatch = { readonly [K in Exclude<keyof TopicSettings, 'purgedAt'>]?: TopicSettings[K] } & {
+export type SettingsPatch = Partial<SettingValues> & {
   /** Settings that a topic takes from its prefix again, or from the defaults. */
-  readonly unset?: readonly Exclude<keyof TopicSettings, 'purgedAt'>[];
+  readonly unset?: readonly SettingName[];
 };
 
 export interface RedriveRequest {

@@ -5,6 +5,7 @@ import {
   LEASE_MS,
   LEASE_TASKS,
   LEASE_TOPICS,
+  MAX_ATTEMPTS,
   MESSAGE_ID_BYTES,
   METADATA_BYTES,
   PAYLOAD_BYTES,
@@ -62,7 +63,7 @@ export function checkTask(
     messageId: input.messageId === undefined ? null : checkMessageId(input.messageId, `${path}/messageId`),
     dueAt: dueAt !== null && dueAt > now ? dueAt : null,
     expiresAt: ttlMs === null ? null : now + ttlMs,
-    maxAttempts: optionalInteger(input.maxAttempts, `${path}/maxAttempts`, 1, 1_000),
+    maxAttempts: optionalInteger(input.maxAttempts, `${path}/maxAttempts`, MAX_ATTEMPTS.min, MAX_ATTEMPTS.max),
     onDuplicate: checkOnDuplicate(input.onDuplicate, `${path}/onDuplicate`),
   };
 }

@@ -34,6 +34,7 @@ export const REFUSALS_SHOWN = 1_000;
 export const WAIT_MS = 60_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
+export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
 export const DELAY_MS = { max: 366 * 86_400_000 } as const;
 /** Delayed tasks that are due within this time become ready together. So a task is late by at most this time. */
 export const DUE_TICK_MS = 25;
@@ -90,38 +91,6 @@ export const TIERS = 10;
 /** Dead letters have their own log, after the logs of the ten tiers. */
 export const DEAD_TIER = TIERS;
 export const DEFAULT_PRIORITY = 5;
-
-const DAY_MS = 86_400_000;
-const LONGEST_MS = 3650 * DAY_MS;
-/** With a shorter retention, a task could be deleted before a caller that retries has asked for it. */
-const SHORTEST_RETENTION_MS = 300_000;
-
-/** The allowed values of topic settings. */
-export const SETTING_BOUNDS = {
-  leaseMs: LEASE_MS,
-  maxAttempts: { min: 1, max: 1_000 },
-  maxRunMs: { min: LEASE_MS.min, max: LONGEST_MS },
-  backoffMs: { min: 0, max: DAY_MS },
-  maxBackoffMs: { min: 0, max: 30 * DAY_MS },
-  maxInFlight: { min: 1, max: 1_000_000 },
-  minIntervalMs: { min: 1, max: DAY_MS },
-  cooldownMs: { min: 1, max: DAY_MS },
-  rateTasks: { min: 1, max: 1_000_000 },
-  ratePerMs: { min: 1, max: DAY_MS },
-  rateBurst: { min: 1, max: 1_000_000 },
-  // The dates of some languages end with the year 9999.
-  blockedUntil: { min: 0, max: Date.UTC(9999, 11, 31) },
-  retentionMs: { min: SHORTEST_RETENTION_MS, max: LONGEST_MS },
-  deadRetentionMs: { min: SHORTEST_RETENTION_MS, max: LONGEST_MS },
-  dedupWindowMs: { min: 0, max: LONGEST_MS },
-  bandFrom: { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER },
-  bands: { min: 1, max: TIERS },
-  buckets: { min: 1, max: TIERS },
-  weight: { min: 1, max: 1_000 },
-  tierShare: { min: 1, max: 50 },
-  maxWaiting: { min: 1, max: 1_000_000_000 },
-  maxWaitingBytes: { min: 1, max: Number.MAX_SAFE_INTEGER },
-} as const;
 
 function assertBounds(): void {
   const rules: readonly (readonly [boolean, string])[] = [

@@ -1,88 +1,136 @@
-/** The settings of a topic. `DEFAULT_SETTINGS` has the defaults. */
-export interface TopicSettings {
-  /** How long a lease lasts, in milliseconds. A lease call can ask for another time. */
-  readonly leaseMs: number;
-  /** After this many failed attempts a task becomes a dead letter. */
-  readonly maxAttempts: number;
-  /** How long one attempt may run in all, however often the worker extends its lease, in milliseconds. Null: no limit. */
-  readonly maxRunMs: number | null;
-  /** Delay before the second attempt, in milliseconds. It doubles with each further attempt, up to `maxBackoffMs`. */
-  readonly backoffMs: number;
-  readonly maxBackoffMs: number;
-  /** How many tasks of the topic can be leased at the same time. Null: no limit. */
-  readonly maxInFlight: number | null;
-  /** The least time between two leases, in milliseconds. Null: no limit. */
-  readonly minIntervalMs: number | null;
-  /** The least time between a settled task and the next lease, in milliseconds. Null: no limit. */
-  readonly cooldownMs: number | null;
-  /** On average `tasks` in `perMs` milliseconds; after a pause, up to `burst` at once. Null: no limit. */
-  readonly rate: RateSettings | null;
-  /** No task is leased before this time, in milliseconds since 1970. Null: not blocked. */
-  readonly blockedUntil: number | null;
-  /** How long a settled task is kept, in milliseconds. */
-  readonly retentionMs: number;
-  /** How long a dead letter is kept, in milliseconds. */
-  readonly deadRetentionMs: number;
-  /** How long a message id stays taken after its task was settled, in milliseconds. Null: for ever. */
-  readonly dedupWindowMs: number | null;
-  /**
-   * Maps priorities beyond 0–9 to priority levels. [1, 101, 1001] maps 1–100 to level 0, 101–1000 to level 1, and larger
-   * ones to level 2. Null: priorities are 0–9.
-   */
-  readonly bands: readonly number[] | null;
-  /** For topics without priorities: spreads the tasks over this many levels, which are leased in turn. Null: off. */
-  readonly buckets: number | null;
-  /** Hands a task out only when all before it are settled. Priorities do not count. */
-  readonly ordered: boolean;
-  /** Of an ordered topic: a dead letter stops it. */
-  readonly stopAtDead: boolean;
-  /** The share of the topic when a lease serves several topics: 2 gets twice as many tasks as 1. */
-  readonly weight: number;
-  /**
-   * Share of leases, in percent, that goes to the priority served least recently. It keeps low priorities from starving.
-   * Null: the highest priority always goes first.
-   */
-  readonly tierShare: number | null;
-  /** How many tasks can wait, ready or delayed. Further ones are refused. Null: no quota. */
-  readonly maxWaiting: number | null;
-  /** How many bytes the waiting tasks can take. Further tasks are refused. Null: no quota. */
-  readonly maxWaitingBytes: number | null;
-  readonly paused: boolean;
-  /** Waiting tasks enqueued up to this time are purged. Only a purge sets it. */
-  readonly purgedAt: number | null;
-}
+/**
+ * The table of topic settings. The type, the defaults, the validation, the HTTP schema, the CLI, the dashboard's form and
+ * the documentation derive from it. The build copies each `about` into the type declarations, so editors show it.
+ */
+import { LEASE_MS, MAX_ATTEMPTS, TIERS } from './bounds.ts';
 
+/** A token bucket: `tasks` leases in `perMs` milliseconds on average, and up to `burst` at once. */
 export interface RateSettings {
   readonly tasks: number;
   readonly perMs: number;
   readonly burst: number;
 }
 
-export const DEFAULT_SETTINGS: TopicSettings = {
-  leaseMs: 30_000,
-  maxAttempts: 5,
-  maxRunMs: null,
-  backoffMs: 1_000,
-  maxBackoffMs: 3_600_000,
-  maxInFlight: null,
-  minIntervalMs: null,
-  cooldownMs: null,
-  rate: null,
-  blockedUntil: null,
-  retentionMs: 3_600_000,
-  deadRetentionMs: 14 * 86_400_000,
-  dedupWindowMs: 86_400_000,
-  bands: null,
-  buckets: null,
-  ordered: false,
-  stopAtDead: false,
-  weight: 1,
-  tierShare: null,
-  maxWaiting: null,
-  maxWaitingBytes: null,
-  paused: false,
-  purgedAt: null,
+/** The value of each type of setting. A `duration` is in milliseconds, and a `time` in milliseconds since 1970. */
+interface Values {
+  count: number;
+  duration: number;
+  time: number;
+  boolean: boolean;
+  rate: RateSettings;
+  bands: readonly number[];
+}
+
+/** A setting that is off by default needs an example. `nullable` allows null for a setting with another default. */
+type Definition<T extends keyof Values> = { readonly type: T; readonly about: string } & (
+  | { readonly default: Values[T]; readonly example?: Values[T]; readonly nullable?: true }
+  | { readonly default: null; readonly example: Values[T] }
+);
+
+export type Setting =
+  | (Definition<'count' | 'duration' | 'time'> & { readonly min: number; readonly max: number })
+  | Definition<'boolean'>
+  | Definition<'rate'>
+  | Definition<'bands'>;
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+const LONGEST_MS = 3650 * DAY_MS;
+/** With a shorter retention, the queue could delete a task before a retrying caller asks for it. */
+const RETENTION_MS = { min: 300_000, max: LONGEST_MS };
+
+/** The bounds of the fields of a `rate`. */
+export const RATE_BOUNDS = {
+  tasks: { min: 1, max: 1_000_000 },
+  perMs: { min: 1, max: DAY_MS },
+  burst: { min: 1, max: 1_000_000 },
+} as const;
+
+// biome-ignore format: two lines for each setting keep the table readable
+export const TOPIC_SETTINGS = {
+  leaseMs: { type: 'duration', ...LEASE_MS, default: 30_000,
+    about: 'How long a lease lasts, unless the worker asks for another duration.' },
+  maxAttempts: { type: 'count', ...MAX_ATTEMPTS, default: 5,
+    about: 'After this many failed attempts, a task becomes a dead letter.' },
+  maxRunMs: { type: 'duration', min: LEASE_MS.min, max: LONGEST_MS, default: null, example: HOUR_MS,
+    about: 'How long one attempt may run, including all extensions of its lease. Null: no limit.' },
+  backoffMs: { type: 'duration', min: 0, max: DAY_MS, default: 1_000,
+    about: 'The delay before the second attempt. It doubles with each further attempt.' },
+  maxBackoffMs: { type: 'duration', min: 0, max: 30 * DAY_MS, default: HOUR_MS,
+    about: 'The longest delay between two attempts.' },
+  maxInFlight: { type: 'count', min: 1, max: 1_000_000, default: null, example: 1,
+    about: 'How many tasks workers can hold at the same time. Null: no limit.' },
+  minIntervalMs: { type: 'duration', min: 1, max: DAY_MS, default: null, example: 1_000,
+    about: 'The shortest time between two leases. Null: no limit.' },
+  cooldownMs: { type: 'duration', min: 1, max: DAY_MS, default: null, example: 1_000,
+    about: 'The shortest time from the end of one lease to the next lease. Null: no limit.' },
+  rate: { type: 'rate', default: null, example: { tasks: 10, perMs: 1_000, burst: 10 },
+    about: 'Workers get `tasks` in `perMs` on average, and up to `burst` at once after a pause. Null: no limit.' },
+  // The date types of some languages end with the year 9999.
+  blockedUntil: { type: 'time', min: 0, max: Date.UTC(9999, 11, 31), default: null, example: Date.UTC(2030, 0, 31, 8),
+    about: 'Workers get no tasks before this time. Null: not blocked.' },
+  retentionMs: { type: 'duration', ...RETENTION_MS, default: HOUR_MS,
+    about: 'How long the queue keeps a settled task and its result; at least five minutes.' },
+  deadRetentionMs: { type: 'duration', ...RETENTION_MS, default: 14 * DAY_MS,
+    about: 'How long the queue keeps a dead letter.' },
+  dedupWindowMs: { type: 'duration', min: 0, max: LONGEST_MS, default: DAY_MS, nullable: true,
+    about: 'How long a message id stays taken after its task is settled. Null: for ever.' },
+  bands: { type: 'bands', default: null, example: [1, 101, 1001],
+    about: 'Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of one band are equally urgent. Null: priorities 0–9.' },
+  buckets: { type: 'count', min: 1, max: TIERS, default: null, example: 4,
+    about: 'Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. Null: off.' },
+  ordered: { type: 'boolean', default: false, example: true,
+    about: 'Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task keeps its place, and the topic waits for its next attempt.' },
+  stopAtDead: { type: 'boolean', default: false, example: true,
+    about: 'Whether a dead letter stops an `ordered` topic until you redrive or cancel it.' },
+  weight: { type: 'count', min: 1, max: 1_000, default: 1, example: 3,
+    about: 'The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1.' },
+  tierShare: { type: 'count', min: 1, max: 50, default: null, example: 10,
+    about: 'The percentage of leases for the priority that has waited longest, so that low priorities do not starve. Null: the highest priority always comes first.' },
+  maxWaiting: { type: 'count', min: 1, max: 1_000_000_000, default: null, example: 100_000,
+    about: 'How many ready and delayed tasks the topic can hold. It refuses further tasks with `topic-full`, but never a retry. Null: no quota.' },
+  maxWaitingBytes: { type: 'count', min: 1, max: Number.MAX_SAFE_INTEGER, default: null, example: 1024 ** 3,
+    about: 'How many bytes of ready and delayed tasks the topic can hold. A task counts its payload, metadata and message id, and 120 bytes more. Null: no quota.' },
+  paused: { type: 'boolean', default: false, example: true,
+    about: 'Whether workers get no tasks.' },
+} as const satisfies Record<string, Setting>;
+
+type Table = typeof TOPIC_SETTINGS;
+export type SettingName = keyof Table;
+
+/** The settings that a caller can change. */
+export type SettingValues = {
+  readonly [Name in keyof Table]:
+    | Values[Table[Name]['type']]
+    | (Table[Name] extends { default: null } | { nullable: true } ? null : never);
 };
+
+/** The settings of a topic. `DEFAULT_SETTINGS` has the defaults. */
+export interface TopicSettings extends SettingValues {
+  /** When the topic was last purged, in milliseconds since 1970. Null: never. Only a purge sets it. */
+  readonly purgedAt: number | null;
+}
+
+/** The rows of the table, in its order. */
+export const SETTINGS = Object.entries(TOPIC_SETTINGS) as readonly (readonly [SettingName, Setting])[];
+export const SETTING_NAMES: readonly SettingName[] = SETTINGS.map(([name]) => name);
+
+export const DEFAULT_SETTINGS = Object.fromEntries([
+  ...SETTINGS.map(([name, setting]) => [name, setting.default]),
+  ['purgedAt', null],
+]) as TopicSettings;
+
+export const isSettingName = (name: string): name is SettingName => Object.hasOwn(TOPIC_SETTINGS, name);
+export const isNullable = (setting: Setting): boolean => setting.default === null || 'nullable' in setting;
+export const exampleOf = (setting: Setting): Values[keyof Values] => setting.example ?? setting.default!;
+
+const UNITS: Partial<Record<keyof Values, string>> = {
+  duration: ' In milliseconds.',
+  time: ' In milliseconds since 1970.',
+};
+
+/** The description of a setting with its unit, for readers who write plain numbers. */
+export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
 /** Parses stored settings, and fills in the defaults. */
 export const parseSettings = (text: string | null): TopicSettings =>

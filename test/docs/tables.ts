@@ -4,9 +4,8 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SettingsPatch } from '../../src/api/schemas/topics.ts';
 import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
-import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
+import { describeSetting, SETTINGS } from '../../src/core/settings.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { TestQueue } from '../../src/testing/index.ts';
 import { parseMetrics } from '../http/support/prometheus.ts';
@@ -16,13 +15,11 @@ const table = (head: readonly string[], rows: readonly (readonly string[])[]): s
   [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n');
 
 function topicsTable(): string {
-  const properties = SettingsPatch.properties as Readonly<Record<string, object>>;
-  const settings = Object.entries(properties).filter(([name]) => name in DEFAULT_SETTINGS);
-  const rows = settings.map(([name, property]) => {
-    const description = 'description' in property ? String(property.description) : '';
-    const value = DEFAULT_SETTINGS[name as keyof typeof DEFAULT_SETTINGS];
-    return [`\`${name}\``, value === null ? 'none' : `\`${value}\``, description];
-  });
+  const rows = SETTINGS.map(([name, setting]) => [
+    `\`${name}\``,
+    setting.default === null ? 'none' : `\`${setting.default}\``,
+    describeSetting(setting),
+  ]);
   return table(['setting', 'default', 'meaning'], rows);
 }
 

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { SETTING_BOUNDS } from '../../src/core/bounds.ts';
+import { RATE_BOUNDS, SETTINGS } from '../../src/core/settings.ts';
 import { expectProblem, startServer, type TestServer, topicPath } from './support/server.ts';
 
 let server: TestServer;
@@ -128,15 +128,10 @@ describe('GET, PUT and DELETE /v1/topics/{topic}', () => {
     }
   });
 
-  it('has the bounds of the queue', async () => {
-    const B = SETTING_BOUNDS;
-    const longest = {
-      maxRunMs: B.maxRunMs.max,
-      retentionMs: B.retentionMs.max,
-      deadRetentionMs: B.deadRetentionMs.max,
-    };
-    const most = { maxInFlight: B.maxInFlight.max, rate: { tasks: 1, perMs: B.ratePerMs.max, burst: B.rateBurst.max } };
-    const body = { ...longest, ...most, dedupWindowMs: B.dedupWindowMs.max };
+  it('accepts the largest value of each setting', async () => {
+    const largest = SETTINGS.flatMap(([name, setting]) => ('max' in setting ? [[name, setting.max]] : []));
+    const rate = { tasks: 1, perMs: RATE_BOUNDS.perMs.max, burst: RATE_BOUNDS.burst.max };
+    const body = { ...Object.fromEntries(largest), rate };
     const answer = await server.call('PUT', topicPath('t8'), { body });
     expect(answer.status, answer.text).toBe(200);
     expect(answer.json.settings).toMatchObject(body);

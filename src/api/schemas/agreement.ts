@@ -40,7 +40,6 @@ interface Agreed {
   Release: Same<ItemOf<Wire<typeof Leases.SettleBody>, 'release'>, ItemOf<Api.SettleRequest, 'release'>>;
   SettleItem: Flattened<Wire<typeof Leases.SettleItem>, Api.SettleItem>;
   SettleAnswer: Same<keyof Wire<typeof Leases.SettleAnswer>, keyof Api.SettleResult>;
-  SettingsPatch: Same<Wire<typeof Topics.SettingsPatch>, Api.SettingsPatch>;
   Topic: Same<Wire<typeof Topics.Topic>, Api.TopicInfo>;
   TopicPage: Same<Wire<typeof Topics.TopicPage>, Api.TopicPage>;
   TopicsQuery: Same<Wire<typeof Topics.TopicsQuery>, NonNullable<Parameters<Api.Queue['topics']>[0]>>;

@@ -1,13 +1,20 @@
 /** The settings of a topic, compared with the defaults. */
 import { useState } from 'preact/hooks';
 import type { TopicInfo } from '../../api/queue.ts';
-import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
+import {
+  DEFAULT_SETTINGS,
+  describeSetting,
+  SETTING_NAMES,
+  type SettingName,
+  TOPIC_SETTINGS,
+  type TopicSettings,
+} from '../../core/settings.ts';
 import { type CallError, call, path, refresh } from '../api.ts';
 import { brief, count, Problem, say, useMay } from '../parts.tsx';
 
-type Name = keyof typeof DEFAULT_SETTINGS;
-type Value = TopicSettings[Name];
-const NAMES = (Object.keys(DEFAULT_SETTINGS) as Name[]).filter((name) => name !== 'purgedAt' && name !== 'paused');
+type Value = TopicSettings[SettingName];
+/** The page has a button for `paused`. */
+const NAMES = SETTING_NAMES.filter((name) => name !== 'paused');
 
 /** The same word as on the command line. */
 const INHERIT = 'default';
@@ -24,12 +31,13 @@ export function Settings(props: {
   const { topic, topics, settings, sources = {} } = props;
   const [error, setError] = useState<CallError | null>(null);
   const mayChange = useMay('admin');
-  const isChanged = (name: Name): boolean => JSON.stringify(settings[name]) !== JSON.stringify(DEFAULT_SETTINGS[name]);
+  const isChanged = (name: SettingName): boolean =>
+    JSON.stringify(settings[name]) !== JSON.stringify(DEFAULT_SETTINGS[name]);
   const changed = NAMES.filter(isChanged);
 
   const save = async (form: HTMLFormElement): Promise<void> => {
     try {
-      const texts = [...new FormData(form)] as [Name, string][];
+      const texts = [...new FormData(form)] as [SettingName, string][];
       const edited = texts.filter(([name, text]) => text !== asText(settings[name]));
       if (edited.length === 0) return;
       const names = edited.map(([name]) => name).join(', ');
@@ -67,7 +75,11 @@ export function Settings(props: {
         }}
       >
         {NAMES.map((name) => (
-          <label key={name} class={isChanged(name) ? 'changed' : undefined}>
+          <label
+            key={name}
+            title={describeSetting(TOPIC_SETTINGS[name])}
+            class={isChanged(name) ? 'changed' : undefined}
+          >
             {name}
             <input
               // If the value has changed elsewhere, the field shows the new one.
@@ -107,9 +119,10 @@ function parsed(text: string): unknown {
   }
 }
 
-function readable(name: Name, value: Value): string {
+function readable(name: SettingName, value: Value): string {
   if (value === null) return 'none';
-  if (name === 'blockedUntil') return new Date(value as number).toLocaleString();
-  if (typeof value === 'number') return name.endsWith('Ms') ? brief(value) : count(value);
+  const { type } = TOPIC_SETTINGS[name];
+  if (type === 'time') return new Date(value as number).toLocaleString();
+  if (typeof value === 'number') return type === 'duration' ? brief(value) : count(value);
   return JSON.stringify(value);
 }

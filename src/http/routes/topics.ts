@@ -1,8 +1,8 @@
 import { Ref } from '../../api/schemas/schema.ts';
 import { NoQuery } from '../../api/schemas/service.ts';
+import { SettingsBody } from '../../api/schemas/topic-settings.ts';
 import {
   PurgeQuery,
-  SettingsBody,
   Topic,
   TopicAnswer,
   TopicPage,
