@@ -27,7 +27,7 @@ import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { checkTopics, isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
-import type { PrefixRow, Table } from '../storage/tables.ts';
+import type { PrefixRow } from '../storage/tables.ts';
 import { apiKeys } from './commands/api-keys.ts';
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
@@ -36,7 +36,7 @@ import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { finishPurge, forgetBelow, purge } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule.ts';
-import { armSchedules, deleteSchedule, fire, schedule, schedules, setSchedule } from './commands/schedules.ts';
+import { armSchedules, deleteSchedule, schedule, schedules, setSchedule } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
@@ -48,17 +48,13 @@ import { busiest, cursors, topic, topics } from './queries/topic-info.ts';
 import { why } from './queries/why.ts';
 import { endLeases, endLeasesOfKeys, workers } from './queries/workers.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
-import { BackgroundJob } from './services/background-job.ts';
-import { delayedDue, tasksDue, trimDue, waitingDue } from './services/due.ts';
+import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
+import { createServices, type Services } from './services/services.ts';
 import { readLarge } from './state/large-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 
 /** Topics of a prefix that are purged at the same time. */
 const PURGES = 100;
-/** A change of a prefix's settings on one server reaches the others after so long. */
-const PREFIXES_MS = 2_000;
-/** A store in a file gives back free space so often. */
-const RECLAIM_MS = 60_000;
 
 export class EngineQueue implements Queue {
   readonly keys: Keyring;
@@ -68,29 +64,15 @@ export class EngineQueue implements Queue {
   readonly #signals: EventWaits;
   readonly #log: QueueLogger;
   readonly #startedAt: number;
-  readonly #jobs;
+  readonly #services: Services;
   #running = 0;
   #idle = (): void => {};
-  #cancelReclaim = (): void => {};
-  #cancelRead = (): void => {};
   #stopped: Promise<void> | null = null;
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
     this.#log = log;
     this.#signals = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
-    /** @param table decides the shard of a key. Null: each server does the job */
-    const job = (name: string, table: Table | null, step: (engine: Engine, key: string) => Promise<unknown>) =>
-      new BackgroundJob(name, (key) => this.#background(table, key, step), env, warn);
-    this.#jobs = {
-      tasks: job('end leases and retry tasks', 'topic', tasksDue),
-      delayed: job('move delayed tasks that are due', 'topic', delayedDue),
-      waiting: job('expire tasks', 'topic', waitingDue),
-      trims: job('delete settled tasks', 'topic', trimDue),
-      purges: job('finish a purge', 'topic', finishPurge),
-      schedules: job('fire a schedule', 'schedule', (engine, name) => fire(engine, name, log)),
-      prefixes: job('read the settings of prefixes', null, () => this.#readPrefixes()),
-    };
     this.#engine = new Engine(store, env, {
       settled: (uid) => this.#signals.happened(uid),
       // A message id may be confidential, so the log names the task by its place.
@@ -106,12 +88,13 @@ export class EngineQueue implements Queue {
           this.#signals.happened(`drained/${folder.key.prefix}`);
         }
       },
-      tasksDue: this.#jobs.tasks.add,
-      delayedDue: this.#jobs.delayed.add,
-      waitingDue: this.#jobs.waiting.add,
-      trimsDue: this.#jobs.trims.add,
-      schedulesDue: this.#jobs.schedules.add,
+      tasksDue: (topics) => this.#services.leaseReaper.add(topics),
+      delayedDue: (topics) => this.#services.delayedPromoter.add(topics),
+      waitingDue: (topics) => this.#services.taskExpirer.add(topics),
+      trimsDue: (topics) => this.#services.logTrimmer.add(topics),
+      schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
+    this.#services = createServices({ engine: this.#engine, log, warn, run: (step) => this.#run(step) });
     this.#startedAt = env.now();
     this.keyStore = apiKeys(this.#engine);
     this.keys = new Keyring(this.keyStore, env);
@@ -120,10 +103,10 @@ export class EngineQueue implements Queue {
   /** Starts the queue on a store, which it closes when it stops. */
   static async start(store: Store, env: EngineOptions, log: QueueLogger): Promise<EngineQueue> {
     const queue = new EngineQueue(store, env, log);
-    await queue.#readPrefixes();
+    await refreshPrefixes(queue.#engine);
     const all = Array.from({ length: store.shards }, (_, shard) => shard);
     await queue.enter(all.filter((shard) => store.owns?.(shard) ?? true));
-    queue.#reclaimLater();
+    for (const service of Object.values(queue.#services)) service?.start();
     return queue;
   }
 
@@ -136,7 +119,7 @@ export class EngineQueue implements Queue {
         const names = [...new Set(page.map(({ topic }) => topic))];
         await this.#engine.loadAll(names.filter((name) => !state.topics.has(name)));
         // A call may have loaded a topic before its page, without finishing its purge.
-        this.#jobs.purges.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
+        this.#services.purgeFinisher.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
       }
       if (store.owns?.(shard) ?? true) this.#engine.loadedShards.add(shard);
     }
@@ -149,19 +132,8 @@ export class EngineQueue implements Queue {
   }
 
   /** Applies new settings of a prefix. */
-  async learn(row: PrefixRow): Promise<void> {
-    const { state, topicScan: survey } = this.#engine;
-    if (!state.prefixes.isNews(row)) return;
-    state.prefixes.configure(row.prefix, row);
-    await survey.offer(row.prefix);
-  }
-
-  /** Each server reads what was set for prefixes. If others can change it, it does so again and again. */
-  async #readPrefixes(): Promise<void> {
-    const { store, env } = this.#engine;
-    for await (const page of pagesOf(store, 'prefix')) for (const row of page) await this.learn(row);
-    if (store.shards === 1 || this.#stopped !== null) return;
-    this.#cancelRead = env.timer(PREFIXES_MS, () => this.#jobs.prefixes.add(['*']));
+  learn(row: PrefixRow): Promise<void> {
+    return applyPrefix(this.#engine, row);
   }
 
   /**
@@ -247,7 +219,7 @@ export class EngineQueue implements Queue {
     const purgeTopic = async (name: string, forget: boolean): Promise<void> => {
       await purge(engine, name, forget);
       // From here on it counts, also if the store fails before all tasks are cancelled.
-      await finishPurge(engine, name).catch(() => this.#jobs.purges.add([name]));
+      await finishPurge(engine, name).catch(() => this.#services.purgeFinisher.add([name]));
     };
     return this.#run(async () => {
       if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
@@ -358,9 +330,7 @@ export class EngineQueue implements Queue {
   async #stop(): Promise<void> {
     await Promise.resolve();
     this.#signals.stop();
-    this.#cancelReclaim();
-    this.#cancelRead();
-    for (const job of Object.values(this.#jobs)) job.stop();
+    for (const service of Object.values(this.#services)) service?.stop();
     this.#engine.stop();
     if (this.#running > 0) await new Promise<void>((resolve) => (this.#idle = resolve));
     await this.#engine.store.close();
@@ -383,24 +353,6 @@ export class EngineQueue implements Queue {
       this.#running--;
       if (this.#running === 0) this.#idle();
     }
-  }
-
-  #reclaimLater(): void {
-    const { store, env } = this.#engine;
-    if (store.file === null || this.#stopped !== null) return;
-    this.#cancelReclaim = env.timer(RECLAIM_MS, () => {
-      const reclaimed = store.file!.reclaim().catch((error: unknown) => {
-        if (this.#stopped === null)
-          this.#log.warn({ err: error }, 'failed to free the space of deleted tasks; will retry');
-      });
-      void reclaimed.then(() => this.#reclaimLater());
-    });
-  }
-
-  /** Runs one step of a background job. If the key has another holder by now, that server does the work. */
-  async #background(table: Table | null, key: string, step: (engine: Engine, key: string) => Promise<unknown>) {
-    if (table !== null && !this.#engine.owns(table, { topic: key })) return false;
-    return this.#run(() => step(this.#engine, key));
   }
 }
 

@@ -1,11 +1,17 @@
 import { expect, test, vi } from 'vitest';
-import { BackgroundJob, type JobStep } from '../../src/engine/services/background-job.ts';
+import { BackgroundJob, type Job } from '../../src/engine/services/background-job.ts';
+import { PeriodicJob } from '../../src/engine/services/periodic-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { Server } from './support/server.ts';
 
-function jobOf(step: JobStep) {
+function jobOf(step: Job['step']) {
   const [server, warn] = [new Server(), vi.fn()];
-  const job = new BackgroundJob('sweep', step, { ...server.clock.environment, soon: queueMicrotask }, warn);
+  const job = new BackgroundJob(
+    { action: 'sweep', concurrency: 200, step },
+    { ...server.clock.environment, soon: queueMicrotask },
+    warn,
+  );
+  job.start();
   return { server, warn, job };
 }
 
@@ -45,4 +51,20 @@ test('a key that fails is logged, and retried with back-off', async () => {
   await server.pass(60_000);
   expect(times).toEqual([0, 500, 1_500, 3_500, 7_500, 11_500, 15_500]);
   expect(warn).toHaveBeenCalledWith(expect.objectContaining({ key: 'a' }), 'failed to sweep; will retry');
+});
+
+test('a periodic job goes on after a failure, lets a step choose its pause, and ends at stop', async () => {
+  const [server, warn, times] = [new Server(), vi.fn(), [] as number[]];
+  const step = async () => {
+    const runs = times.push(server.clock.environment.monotonic());
+    if (runs === 1) throw new Error('the disk is full');
+    return runs === 2 ? 10 : null;
+  };
+  const job = new PeriodicJob({ action: 'sweep', pauseMs: 1_000, step }, server.clock.environment, warn);
+  job.start();
+  await server.pass(3_500);
+  job.stop();
+  await server.pass(5_000);
+  expect(times).toEqual([1_000, 2_000, 2_010, 3_010]);
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.anything(), 'failed to sweep; will retry');
 });

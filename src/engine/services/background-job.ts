@@ -1,57 +1,67 @@
 /**
- * A background job is work that no call waits for, such as ending leases. It runs once for each key that is added: a topic,
- * or a schedule.
+ * A background job is a service that runs once for each key that is added. A key is the name of a topic or a schedule.
  *
- * Any number of keys can be due at the same moment. So a job runs a bounded number of them at a time, and starts no more
- * while the event loop is overdue (Q10). A key never runs twice at the same time. A key that fails is logged, and retried
+ * Any number of keys can be due at the same moment. So a job runs a bounded number of them at a time, and yields to the
+ * event loop between them (Q10). A key never runs twice at the same time. The job logs a key that fails, and retries it
  * with exponential back-off until it succeeds.
  */
-
 import type { Environment } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
+import type { Service } from './service.ts';
 
-/** Keys of one job that run at the same time. A failed key keeps its slot during the back-off, which bounds the retries. */
-const CONCURRENCY = 200;
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
-/** The value of `random` that gives the whole delay. */
+/** With this random value, `backoffMs` returns the full delay. */
 const NO_JITTER = 1;
 
 export interface JobEnvironment extends Pick<Environment, 'timer' | 'yieldToEventLoop'> {
-  /** Calls back when the event loop has turned. */
+  /** Calls back in the next iteration of the event loop. */
   soon(call: () => void): void;
 }
 
-/** Does the work for one key, or one step of it. @returns true if the key needs another step */
-export type JobStep = (key: string) => Promise<unknown>;
+export interface Job {
+  /** Completes the log line «failed to …; will retry». */
+  readonly action: string;
+  /** The budget: how many keys run at the same time. A failed key keeps its slot during its back-off. */
+  readonly concurrency: number;
+  /** Does the work for one key, or one step of it. @returns true if the key needs another step */
+  step(key: string): Promise<unknown>;
+}
 
-export class BackgroundJob {
-  readonly #name: string;
-  readonly #step: JobStep;
+export class BackgroundJob implements Service {
+  readonly #job: Job;
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
   readonly #waiting = new Set<string>();
-  /** One iterator for all time: V8 finds the first entry of a Set by stepping over all deleted ones. */
+  /** The job keeps one iterator, because a new one would step over all deleted entries of the Set. */
   readonly #line = this.#waiting.values();
-  /** The value is true if the key was added again while it ran. */
+  /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
   /** Each function cancels the timer of a back-off. */
   readonly #timers = new Set<() => void>();
   #isScheduled = false;
-  #isStopped = false;
+  #state: 'new' | 'started' | 'stopped' = 'new';
 
-  /** @param name completes the log line «failed to …; will retry» */
-  constructor(name: string, step: JobStep, env: JobEnvironment, warn: QueueLogger['warn']) {
-    this.#name = name;
-    this.#step = step;
+  constructor(job: Job, env: JobEnvironment, warn: QueueLogger['warn']) {
+    this.#job = job;
     this.#env = env;
     this.#warn = warn;
   }
 
+  start(): void {
+    this.#state = 'started';
+    this.#schedule();
+  }
+
+  /** Whether a key is queued, running, or in its back-off. */
+  has(key: string): boolean {
+    return this.#waiting.has(key) || this.#running.has(key);
+  }
+
   readonly add = (keys: readonly string[]): void => {
-    if (this.#isStopped) return;
+    if (this.#state === 'stopped') return;
     for (const key of keys) {
       if (this.#running.has(key)) this.#running.set(key, true);
       else this.#waiting.add(key);
@@ -59,15 +69,15 @@ export class BackgroundJob {
     this.#schedule();
   };
 
-  /** Starts no more steps. Running steps go on. */
   stop(): void {
-    this.#isStopped = true;
+    this.#state = 'stopped';
     this.#waiting.clear();
     for (const cancel of this.#timers) cancel();
   }
 
   #schedule(): void {
-    if (this.#isScheduled || this.#waiting.size === 0 || this.#running.size >= CONCURRENCY) return;
+    if (this.#state !== 'started') return;
+    if (this.#isScheduled || this.#waiting.size === 0 || this.#running.size >= this.#job.concurrency) return;
     this.#isScheduled = true;
     this.#env.soon(() => {
       this.#isScheduled = false;
@@ -78,13 +88,13 @@ export class BackgroundJob {
 
   /** Starts at least one key, so that a busy server still makes progress. */
   #startSome(): void {
-    // The first call of a turn starts its clock.
+    // The first call in an iteration of the event loop starts the time slice.
     void this.#env.yieldToEventLoop?.();
-    while (this.#waiting.size > 0 && this.#running.size < CONCURRENCY) {
+    while (this.#waiting.size > 0 && this.#running.size < this.#job.concurrency) {
       const key = this.#line.next().value!;
       this.#waiting.delete(key);
       this.#running.set(key, false);
-      this.#step(key).then(
+      this.#job.step(key).then(
         (isMore) => {
           this.#failures.delete(key);
           this.#end(key, isMore === true);
@@ -102,8 +112,8 @@ export class BackgroundJob {
   }
 
   #backOff(key: string, error: unknown): void {
-    if (this.#isStopped) return;
-    this.#warn({ err: error, key }, `failed to ${this.#name}; will retry`);
+    if (this.#state === 'stopped') return;
+    this.#warn({ err: error, key }, `failed to ${this.#job.action}; will retry`);
     const failures = (this.#failures.get(key) ?? 0) + 1;
     this.#failures.set(key, failures);
     const cancel = this.#env.timer(backoffMs(failures, BACKOFF, NO_JITTER), () => {

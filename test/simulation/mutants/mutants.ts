@@ -36,7 +36,6 @@ const WAITERS = 'src/engine/scheduling/lease-waiters.ts';
 const QUEUE = 'src/engine/queue.ts';
 const LEASE = 'src/engine/commands/lease.ts';
 const SETTLE = 'src/engine/commands/settle.ts';
-const DUE = 'src/engine/services/due.ts';
 const JOURNAL = 'src/storage/sqlite/journal.ts';
 const ENQUEUE = 'src/engine/commands/enqueue.ts';
 const SCHEDULES = 'src/engine/commands/schedules.ts';
@@ -144,7 +143,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'trimmed-topic-stays',
     'a topic whose last tasks were deleted stays in memory',
-    DUE,
+    'src/engine/services/log-trimmer.ts',
     'state.updateTopicSize(topic);',
     '',
   ),
@@ -295,7 +294,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'delayed-too-early',
     'a delayed task is handed out before its time',
-    DUE,
+    'src/engine/services/delayed-promoter.ts',
     'const due = left.filter(({ dueAt }) => dueAt <= now);',
     'const due = left.filter(({ dueAt }) => dueAt <= now + 300);',
   ),
@@ -324,7 +323,7 @@ export const MUTANTS: readonly Mutant[] = [
     'purge-given-up',
     'a purge during which the store fails is never finished',
     QUEUE,
-    'catch(() => this.#jobs.purges.add([name]));',
+    'catch(() => this.#services.purgeFinisher.add([name]));',
     'catch(() => {});',
     { test: 'test/engine/faults.test.ts' },
   ),
@@ -457,7 +456,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'reported-lease-runs-out',
     'a lease runs out while its large result is being written',
-    DUE,
+    'src/engine/services/lease-reaper.ts',
     "if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);",
     '',
     { test: 'test/engine/large.test.ts' },

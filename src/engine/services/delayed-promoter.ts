@@ -1,0 +1,56 @@
+/** The delayed promoter moves delayed tasks into the logs of their topic when they are due. A topic's timer starts it. */
+import { delayedPage } from '../../storage/store.ts';
+import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
+import { forAll } from '../state/state.ts';
+import { end, move, STEP, tierIn } from '../state/transitions.ts';
+
+/**
+ * Moves one page of a topic's delayed tasks into its logs, the earliest first.
+ * @returns whether more tasks are due
+ */
+export async function promoteDelayed(engine: Engine, topic: string): Promise<boolean> {
+  const { runs } = engine.scheduler;
+  if (!engine.state.topics.has(topic)) return false;
+  const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
+  runs.set(topic, run);
+  let next = null;
+  try {
+    next = await promotePage(engine, topic, run);
+  } finally {
+    run.cursor = next;
+    if (next === null) runs.delete(topic);
+  }
+  return next !== null;
+}
+
+/** @returns the key at which the next page begins. Null: no more tasks are due */
+async function promotePage(engine: Engine, topic: string, run: DelayedRun): Promise<KeyOf<'delayed'> | null> {
+  const { state, store, env, scheduler } = engine;
+  const { cursor } = run;
+  engine.flush();
+  // No task is due before `wakeAt`. The cursor skips more deleted rows, but it is valid only if no new task lies before it.
+  const first = { topic, dueAt: state.topics.get(topic)?.find(DELAYED_TIER)?.wakeAt ?? 0, uid: '' };
+  const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
+  run.nextAt = Number.POSITIVE_INFINITY;
+  const page = await delayedPage(store, from, STEP);
+  return engine.step(() => {
+    const log = state.topic(topic).log(DELAYED_TIER);
+    const now = env.now();
+    const left = state.all('delayed', page.rows);
+    const due = left.filter(({ dueAt }) => dueAt <= now);
+    forAll(due, (row) => {
+      if (row.era < state.topic(topic).era) end(state, row, 'cancelled', { reason: 'purged' }, now);
+      else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
+    });
+    const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
+    const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt);
+    const wakeAt = next === Number.POSITIVE_INFINITY ? null : next;
+    if (wakeAt !== log.wakeAt) state.touch(log);
+    log.wakeAt = wakeAt;
+    if (next <= now) return unread ?? { topic, dueAt: next, uid: '' };
+    scheduler.timers.delayed.set(topic, nextTick(next));
+    return null;
+  });
+}

@@ -1,0 +1,58 @@
+/**
+ * The lease reaper handles open tasks whose deadline has passed. It returns a task to its topic when the lease runs out, makes
+ * a retry ready when its back-off is over, and ends a task that has expired. A topic's timer starts it.
+ */
+import { DEAD_TIER } from '../../core/bounds.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import { lapse } from '../commands/settle.ts';
+import type { Engine } from '../engine.ts';
+import { dueTime } from '../scheduling/scheduler.ts';
+import { byOrder } from '../state/ordered-topics.ts';
+import { changed, forAll } from '../state/state.ts';
+import type { Log } from '../state/topic.ts';
+import { end, expire, STEP } from '../state/transitions.ts';
+
+/** A lease is checked again after this delay while the store writes the large result of its settlement. */
+const REPORTED_MS = 500;
+
+/** Handles the overdue open tasks of a topic, in the order of their ids. An ordered topic depends on that order. */
+export async function reapLeases(engine: Engine, name: string): Promise<void> {
+  const { state, env, scheduler } = engine;
+  const topic = state.topics.get(name);
+  if (topic === undefined) return;
+  const now = env.now();
+  for (const log of topic.logs.toSorted(byOrder)) {
+    const ids = log.open?.due(now) ?? [];
+    for (let from = 0; from < ids.length; from += STEP) {
+      await engine.step(() => {
+        if (state.topics.get(name) !== topic) return;
+        const open = ids.slice(from, from + STEP).filter((id) => log.open?.has(id));
+        forAll(open, (id) => {
+          const row = state.get('task', { topic: name, tier: log.tier, id });
+          if (row !== null) handleDeadline(engine, log, row, env.now());
+        });
+      });
+    }
+  }
+  if (state.topics.get(name) === topic) scheduler.setTimers(topic);
+}
+
+/** Applies the deadline of a task if it has passed. Otherwise records the deadline for the next run. */
+export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: number): void {
+  const { state, env } = engine;
+  let at = dueTime(row);
+  if (at === null) return;
+  if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
+  if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);
+  if (at > now) {
+    log.open?.set(row.id, at);
+    return;
+  }
+  const topic = state.topic(row.topic);
+  if (row.status === 'leased') {
+    topic.countSettlement(env);
+    lapse(engine, topic, row, now);
+  } else if (row.tier === DEAD_TIER) end(state, row, 'expired', { reason: 'dead letter retention over' }, now);
+  else if (row.expiresAt !== null && row.expiresAt <= now) expire(state, row, now);
+  else state.put('task', row, changed<TaskRow>(row, { dueAt: null, changedAt: now }));
+}

@@ -1,0 +1,17 @@
+/** The log trimmer deletes settled tasks when their retention is over. `scheduling/retention.ts` decides which. */
+import type { Engine } from '../engine.ts';
+
+/** Deletes at most `Store.trimRows` rows of each log of a topic. If more are due, the topic's timer fires again. */
+export async function trimLogs(engine: Engine, name: string): Promise<void> {
+  const { state, env, scheduler } = engine;
+  await engine.step(() => {
+    const topic = state.topics.get(name);
+    if (topic === undefined) return;
+    for (const log of topic.logs) {
+      if (scheduler.retention.isDue(log, env.now())) state.touch(log);
+      engine.trim(scheduler.retention.take(log, env.now()));
+    }
+    scheduler.retention.arm(topic);
+    state.updateTopicSize(topic);
+  });
+}

@@ -1,0 +1,18 @@
+/**
+ * The prefix refresher keeps a server's copy of the prefix settings current. The owner of shard 0 changes these settings and
+ * tells its peers. A peer that misses the message finds the change here.
+ */
+import { pagesOf } from '../../storage/store.ts';
+import type { PrefixRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+
+export async function refreshPrefixes(engine: Engine): Promise<void> {
+  for await (const page of pagesOf(engine.store, 'prefix')) for (const row of page) await applyPrefix(engine, row);
+}
+
+/** Applies the settings of a prefix to its resident topics, unless this server has the same or newer settings. */
+export async function applyPrefix({ state, topicScan }: Engine, row: PrefixRow): Promise<void> {
+  if (!state.prefixes.isNews(row)) return;
+  state.prefixes.configure(row.prefix, row);
+  await topicScan.offer(row.prefix);
+}

@@ -1,0 +1,50 @@
+/** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
+import type { QueueLogger } from '../../api/logger.ts';
+import { finishPurge } from '../commands/purge.ts';
+import { fire } from '../commands/schedules.ts';
+import type { Engine } from '../engine.ts';
+import { BackgroundJob } from './background-job.ts';
+import { promoteDelayed } from './delayed-promoter.ts';
+import { reapLeases } from './lease-reaper.ts';
+import { trimLogs } from './log-trimmer.ts';
+import { PeriodicJob } from './periodic-job.ts';
+import { refreshPrefixes } from './prefix-refresher.ts';
+import { expireTasks } from './task-expirer.ts';
+
+export interface ServiceContext {
+  readonly engine: Engine;
+  readonly log: QueueLogger;
+  /** Like `log.warn`, but throttled. */
+  readonly warn: QueueLogger['warn'];
+  /** Runs a step as a call of the queue. A queue that stops waits for it before it closes the store. */
+  run<T>(step: () => Promise<T>): Promise<T>;
+}
+
+export type Services = ReturnType<typeof createServices>;
+
+export function createServices({ engine, log, warn, run }: ServiceContext) {
+  const { env, store } = engine;
+  /** A job skips keys whose shard has moved. The new owner does their work. */
+  const jobFor =
+    (table: 'topic' | 'schedule') =>
+    (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {
+      const stepIfOwned = async (key: string) => engine.owns(table, { topic: key }) && run(() => step(engine, key));
+      return new BackgroundJob({ action, concurrency, step: stepIfOwned }, env, warn);
+    };
+  const [perTopic, perSchedule] = [jobFor('topic'), jobFor('schedule')];
+  const every = (pauseMs: number, action: string, step: () => Promise<unknown>) =>
+    new PeriodicJob({ action, pauseMs, step }, env, warn);
+  const { file } = store;
+  return {
+    leaseReaper: perTopic('end leases and retry tasks', 200, reapLeases),
+    delayedPromoter: perTopic('move delayed tasks that are due', 200, promoteDelayed),
+    taskExpirer: perTopic('expire tasks', 200, expireTasks),
+    logTrimmer: perTopic('delete settled tasks', 200, trimLogs),
+    purgeFinisher: perTopic('finish a purge', 200, finishPurge),
+    scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
+    prefixRefresher:
+      store.shards > 1 ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine))) : null,
+    // Closing the store ends `reclaim`, so the queue does not wait for it.
+    spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
+  };
+}
