@@ -36,7 +36,7 @@ import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { finishPurge, forgetBelow, purge } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule.ts';
-import { armSchedules, deleteSchedule, schedule, schedules, setSchedule } from './commands/schedules.ts';
+import { deleteSchedule, schedule, schedules, setSchedule, setScheduleTimers } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
@@ -123,7 +123,7 @@ export class EngineQueue implements Queue {
       }
       if (store.owns?.(shard) ?? true) this.#engine.loadedShards.add(shard);
     }
-    if (shards.includes(0)) await armSchedules(this.#engine);
+    if (shards.includes(0)) await setScheduleTimers(this.#engine);
   }
 
   /** The settings of a prefix. Only the holder of shard 0 can answer. */

@@ -1,4 +1,4 @@
-/** The API keys of a store, as the keyring reads and changes them. All of them lie in shard 0. */
+/** Reads and changes the API keys of a store for the keyring. All keys are in shard 0. */
 
 import type { KeyStore, KeysChange, StoredKeys } from '../../api/keys.ts';
 import type { KeyRow } from '../../core/api-key.ts';
@@ -6,10 +6,10 @@ import { pagesOf, type Store } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { forCallers } from '../errors.ts';
 
-/** The row that counts the changes of all keys. */
+/** The key of the row whose version rises with each change of any API key. */
 export const KEYS_VERSION = { id: '' };
 
-const toldToCallers = <T>(call: () => Promise<T>): Promise<T> =>
+const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(forCallers(error)));
 
 export async function keysIn(store: Store): Promise<readonly KeyRow[]> {
@@ -24,14 +24,14 @@ export function apiKeys(engine: Engine): KeyStore {
   const { state, store } = engine;
   const readVersion = () => engine.execute(() => state.get('apiKey', KEYS_VERSION)?.version ?? 0);
   return {
-    readKeysVersion: () => toldToCallers(readVersion),
+    readKeysVersion: () => withApiErrors(readVersion),
     readKeys: () =>
-      toldToCallers(async (): Promise<StoredKeys> => {
+      withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
         return { version, keys: await keysIn(store) };
       }),
     changeKeys: ({ expect, put, drop }: KeysChange) =>
-      toldToCallers(() =>
+      withApiErrors(() =>
         engine.execute(() => {
           const count = state.get('apiKey', KEYS_VERSION);
           if ((count?.version ?? 0) !== expect) return false;

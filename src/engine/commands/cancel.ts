@@ -1,4 +1,4 @@
-/** Ends a task from outside. A worker that has it loses its lease. */
+/** Cancels a task. If a worker has the task, the worker loses its lease. */
 
 import type { TaskInfo } from '../../api/queue.ts';
 import { checkReason } from '../../api/validate.ts';

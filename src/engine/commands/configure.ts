@@ -22,7 +22,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     });
   }
   await engine.execute(() => {
-    // A pause may use the reserve, because an operator needs it most when memory is short.
+    // A pause may use the memory reserve, because an operator needs it most when memory is short.
     if (state.get('prefix', { prefix: name }) === null && (patch?.paused !== true || engine.memory.isFull))
       engine.memory.checkRoom('the settings of more prefixes');
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
@@ -32,10 +32,10 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   return prefix(engine, name);
 }
 
-/** @param all the settings that are in force */
+/** Applies a patch to the own settings of a topic or prefix. @param all the effective settings, inherited ones included */
 function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
   const { paused, ...next } = { ...own, ...checkSettings(all, patch) };
-  // A topic is paused while it is itself, or a prefix of it: none can say that it is not.
+  // `paused: false` is never stored, so a topic cannot override the pause of its prefix.
   return paused ? { ...next, paused } : next;
 }
 

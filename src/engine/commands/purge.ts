@@ -1,12 +1,12 @@
 /**
- * Cancels all tasks that wait in a topic, or in all topics below a prefix.
+ * A purge cancels all waiting tasks of a topic, or of all topics below a prefix.
  *
- * Each task remembers the era of its topic, which is the number of purges so far. The first commit of a purge raises the era.
- * From then on, workers get no task of an earlier era. The tasks themselves are cancelled in steps, so that other calls get
- * their turn. If the server dies meanwhile, the next one goes on when it loads the topic.
+ * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit of a
+ * purge raises the era. From then on, workers get no task of an earlier era. `finishPurge` then cancels those tasks in
+ * steps. If the server dies meanwhile, the next owner finishes the purge.
  *
- * A purge can also forget message ids. Each id remembers a generation of the topic. To raise the generation frees all ids at
- * once, however many there are.
+ * A purge can also free message ids. Each id stores the generation of its topic, so raising the generation frees all ids
+ * with one write.
  */
 import { type DelayedPage, delayedPage } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
@@ -19,8 +19,8 @@ import { end, STEP, stepsOf } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
 
 /**
- * Puts the purge of a topic in force. `finishPurge` has to follow.
- * @param forget its message ids as well
+ * Raises the era of a topic. The caller must call `finishPurge` afterwards.
+ * @param forget whether to free the message ids too
  * @throws QueueError `topic-not-found`
  */
 export async function purge(engine: Engine, name: string, forget: boolean): Promise<void> {
@@ -32,7 +32,7 @@ export async function purge(engine: Engine, name: string, forget: boolean): Prom
   });
 }
 
-/** Forgets the message ids of all topics below a prefix. */
+/** Frees the message ids of all topics below a prefix. */
 export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
   engine.execute(() =>
     changePrefix(engine.state, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }),

@@ -1,4 +1,4 @@
-/** Puts dead letters back into their topic, in steps, so that leases go on in between. */
+/** A redrive moves dead letters back into their topic. It works in steps, so that other calls go on in between. */
 
 import type { RedriveRequest, RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
@@ -14,7 +14,7 @@ import { changed, forAll, type State } from '../state/state.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { find, isByUid, isForgotten, move, pointersOf, STEP, stateOf, stepsOf, tierIn } from '../state/transitions.ts';
 
-const REDRIVE_MOST = 1_000_000;
+const MAX_REDRIVEN = 1_000_000;
 
 type Refusal = RedriveResult['refused'][number];
 type Letter = AnyTask | Refusal;
@@ -27,9 +27,9 @@ interface Tally {
 
 export async function redrive(engine: Engine, name: string, request: RedriveRequest): Promise<RedriveResult> {
   const { ids, reason } = request;
-  const isBelow = isPrefix(checkTopics(name));
-  if (isBelow && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
-  const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_MOST) ?? REDRIVE_MOST;
+  const isOfPrefix = isPrefix(checkTopics(name));
+  if (isOfPrefix && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
+  const limit = optionalInteger(request.limit, '/limit', 1, MAX_REDRIVEN) ?? MAX_REDRIVEN;
   const tally: Tally = { redriven: 0, refused: [] };
   if (ids !== undefined) {
     checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');
@@ -39,13 +39,13 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
     return tally;
   }
   const { state, env } = engine;
-  const isAsked = (task: TaskRow): boolean =>
+  const matches = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
     !isForgotten(task, env.now()) &&
     (reason === undefined || reasonKind(task.reason) === reason);
-  for (const topic of isBelow ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
+  for (const topic of isOfPrefix ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
-      await step(engine, tally, limit, () => state.all('task', places).filter(isAsked));
+      await step(engine, tally, limit, () => state.all('task', places).filter(matches));
       if (tally.redriven === limit) return tally;
     }
   }
@@ -53,8 +53,8 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
 }
 
 /**
- * Redrives some letters in one decision. Refused letters do not count for the limit, or they would hide those behind them.
- * @param letters finds each dead letter, or says why there is none
+ * Redrives some dead letters in one decision. Refusals do not count towards the limit, or they would hide later letters.
+ * @param letters returns each dead letter, or the refusal for its id
  */
 async function step(engine: Engine, tally: Tally, limit: number, letters: () => readonly Letter[]): Promise<void> {
   const { state, env } = engine;
@@ -67,7 +67,7 @@ async function step(engine: Engine, tally: Tally, limit: number, letters: () => 
       if ('code' in one) refused.push(one);
       else tasks.set(one.uid, one);
     }
-    forAll([...tasks.values()], (task) => bringBack(state, task, now));
+    forAll([...tasks.values()], (task) => requeue(state, task, now));
     return { redriven: tasks.size, refused };
   });
   tally.redriven += redriven;
@@ -86,7 +86,7 @@ function letterOf({ state, env }: Engine, name: string, id: string): Letter {
   }
 }
 
-/** Why a dead letter cannot go back to work. Null: it can. */
+/** Why a dead letter cannot be redriven. Null: it can. */
 export function refusalToRedrive(state: State, task: AnyTask, now: number): Refusal | null {
   const id = taskIdOf(task);
   if (task.messageId !== null && pointersOf(state, task).every(isByUid))
@@ -96,7 +96,7 @@ export function refusalToRedrive(state: State, task: AnyTask, now: number): Refu
   return null;
 }
 
-function bringBack(state: State, task: AnyTask, now: number): void {
+function requeue(state: State, task: AnyTask, now: number): void {
   const topic = state.topic(task.topic);
   for (const pointer of pointersOf(state, task))
     state.put('message', pointer, changed(pointer, { settledAt: null, keepUntil: null }));

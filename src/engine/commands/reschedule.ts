@@ -1,4 +1,4 @@
-/** Gives a task that waits another priority, or another time. */
+/** Changes the priority or the due time of a waiting task. */
 
 import type { Queue, TaskInfo } from '../../api/queue.ts';
 import { checkDue } from '../../api/validate.ts';
@@ -22,7 +22,7 @@ export function reschedule(
     throw invalid('', change, 'a change: priority, delayMs or runAt', '{"priority": 9}');
   }
   const { state, env } = engine;
-  // The due time is part of the task's key. It stays the same if large content has to be written first.
+  // The due time is part of a delayed task's key. So it must not change when the decision runs again.
   const askedAt = env.now();
   return engine.execute(() => {
     const topic = state.topic(checkTopic(name));

@@ -1,8 +1,8 @@
 /**
- * Schedules: each puts a task into a topic at the times of its pattern, exactly once.
+ * A schedule enqueues a task at each time of its cron pattern, exactly once. Each such event is a firing.
  *
- * A firing is enqueued first, under a message id made of the schedule's name, its incarnation and the firing's time. Then
- * the schedule's row moves on. If the server dies in between, the firing is enqueued once more, and finds its id taken.
+ * The server first enqueues the task, with a message id made of the schedule's name, its incarnation and the time. Then it
+ * advances the schedule's row. If the server dies in between, the next owner enqueues the task again, as a duplicate.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
@@ -29,7 +29,7 @@ import { decode, metadataOf } from '../state/large-content.ts';
 import { changed } from '../state/state.ts';
 import { enqueue } from './enqueue.ts';
 
-/** Firings that are told of in advance. */
+/** The description of a schedule lists this many future firings. */
 const NEXT = 3;
 /** A list reads this many schedules in one step. Each row has a payload. */
 const ROWS_PER_READ = 50;
@@ -51,15 +51,15 @@ export async function setSchedule(
     const before = state.get('schedule', { name });
     if (before === null) engine.memory.checkRoom('new schedules');
     if (before !== null && isSame(before, definition)) return before;
-    const after = { name, ...definition, ...stateUnder(engine, definition, before) };
+    const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
     return after;
   });
-  arm(engine, row);
+  setTimer(engine, row);
   return infoOf(engine, row);
 }
 
-/** Of a topic that another server may hold. */
+/** The settings of a topic, which another server may own. */
 async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings> {
   const { env, state } = engine;
   if (env.everywhere === undefined) return engine.execute(() => state.topic(topic).settings);
@@ -93,7 +93,7 @@ export async function schedules(
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
   await engine.execute(() => engine.state.put('schedule', known(engine, name), null));
-  // Calls go on in the order of their decisions, so a later schedule of this name sets its alarm after this.
+  // Calls resume in the order of their decisions. So this cannot clear the timer of a later schedule with the same name.
   engine.schedules.clear(name);
 }
 
@@ -103,7 +103,7 @@ function known({ state }: Engine, name: string): ScheduleRow {
   return row;
 }
 
-/** Enqueues all that is due of a schedule. */
+/** Enqueues all due firings of a schedule, and sets the timer for the next firing. */
 export async function fire(engine: Engine, name: string, log: QueueLogger): Promise<void> {
   const { state, env, counters } = engine;
   for (;;) {
@@ -120,7 +120,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     }
     const due = dueFirings(row, timetable, now);
     if (due.times.length === 0) {
-      arm(engine, { ...row, nextAt: due.nextAt });
+      setTimer(engine, { ...row, nextAt: due.nextAt });
       return;
     }
     const tasks = due.times.map((at) => taskOf(row, at));
@@ -130,7 +130,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     await engine.execute(() => {
-      // The schedule has changed meanwhile: it is looked at again, and the firings find their ids taken.
+      // If the schedule has changed meanwhile, the loop runs again. Its repeated firings are duplicates then.
       if (state.get('schedule', { name }) !== row) return;
       const enqueued = results.flatMap(({ id }, index) => (id === null ? [] : [{ at: due.times[index]!, id }]));
       state.put('schedule', row, {
@@ -150,20 +150,20 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
   }
 }
 
-/** Sets an alarm for the next firing of each schedule. */
-export async function armSchedules(engine: Engine): Promise<void> {
+/** Sets a timer for the next firing of each schedule. */
+export async function setScheduleTimers(engine: Engine): Promise<void> {
   for await (const page of pagesOf(engine.store, 'schedule')) {
     const now = engine.env.now();
-    for (const row of page) arm(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);
+    for (const row of page) setTimer(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);
   }
 }
 
-const arm = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'name' | 'nextAt'>): void => {
+const setTimer = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'name' | 'nextAt'>): void => {
   if (nextAt !== null) schedules.set(name, nextAt);
 };
 
-/** A new pattern counts from now on. It adds no firings in the past. */
-function stateUnder(
+/** The state of a schedule after a change of its definition. A new pattern adds no firings in the past. */
+function stateAfterChange(
   { env }: Engine,
   { pattern, timeZone, paused }: ScheduleDefinition,
   row: ScheduleRow | null,
@@ -185,7 +185,7 @@ function stateUnder(
   return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, refusal: null };
 }
 
-/** A firing as it is enqueued. Its metadata tell the worker for when it is. */
+/** The task of a firing. Its metadata has the name of the schedule and the time of the firing. */
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = { [SCHEDULE_METADATA.name]: row.name, [SCHEDULE_METADATA.firedFor]: new Date(at).toISOString() };
   return {

@@ -9,7 +9,7 @@ import type { Topic } from '../state/topic.ts';
 import { STEP } from '../state/transitions.ts';
 import { rankingBelow } from './rankings.ts';
 
-/** Letters that one look reads: of all topics, and of one. */
+/** A summary reads at most this many dead letters in all, and `READ_OF_TOPIC` of one topic. */
 const READ = 5_000;
 const READ_OF_TOPIC = 1_000;
 const GROUPS = 100;
@@ -21,23 +21,23 @@ export async function deadLetterSummary(
   only: readonly string[] | null,
 ): Promise<DeadLetterSummary> {
   const { counts, first } = await rankingBelow(engine, prefix, only);
-  const look = async (): Promise<DeadLetterSummary> => {
-    const surveys: DeadLetterSummary[] = [];
+  const scan = async (): Promise<DeadLetterSummary> => {
+    const summaries: DeadLetterSummary[] = [];
     for (const topic of first.dead) {
-      if (surveys.reduce((sum, { read }) => sum + read, 0) < READ) surveys.push(await lettersOf(engine, topic));
+      if (summaries.reduce((sum, { read }) => sum + read, 0) < READ) summaries.push(await lettersOf(engine, topic));
     }
-    return { ...joinLetters(surveys), dead: counts.dead };
+    return { ...joinLetters(summaries), dead: counts.dead };
   };
-  return engine.scanCache.share(`letters of ${prefix}`, look, only);
+  return engine.scanCache.share(`letters of ${prefix}`, scan, only);
 }
 
-/** Groups the newest dead letters of a topic that has some. */
-async function lettersOf({ store, topicScan: survey }: Engine, topic: Topic): Promise<DeadLetterSummary> {
+/** Groups the newest dead letters of a topic by their reason. */
+async function lettersOf({ store, topicScan }: Engine, topic: Topic): Promise<DeadLetterSummary> {
   const { completionCursor, nextId, ready } = topic.log(DEAD_TIER);
   const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
   for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
-    await survey.pause();
+    await topicScan.pause();
     const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, Math.min(STEP, nextId - id));
     for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era && row.id < id + STEP)) {
       const reason = reasonKind(row.reason);
@@ -50,16 +50,16 @@ async function lettersOf({ store, topicScan: survey }: Engine, topic: Topic): Pr
   return { dead: ready, read, groups: [...groups.values()] };
 }
 
-/** Joins the surveys of different topics. */
-export function joinLetters(surveys: readonly DeadLetterSummary[]): DeadLetterSummary {
+/** Merges summaries that cover different topics. */
+export function joinLetters(summaries: readonly DeadLetterSummary[]): DeadLetterSummary {
   const groups = new Map<string, DeadLetterGroup>();
-  for (const group of surveys.flatMap((survey) => survey.groups)) {
+  for (const group of summaries.flatMap((summary) => summary.groups)) {
     const known = groups.get(group.reason);
     groups.set(group.reason, known === undefined ? group : joinGroups(known, group));
   }
   return {
-    dead: surveys.reduce((sum, { dead }) => sum + dead, 0),
-    read: surveys.reduce((sum, { read }) => sum + read, 0),
+    dead: summaries.reduce((sum, { dead }) => sum + dead, 0),
+    read: summaries.reduce((sum, { read }) => sum + read, 0),
     groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
   };
 }

@@ -1,4 +1,4 @@
-/** Shows a task by its id. */
+/** Finds a task by its id or message id, and describes it for the caller. */
 
 import type { AttemptInfo, TaskInfo, TaskState } from '../../api/queue.ts';
 import { checkMessageId } from '../../api/validate.ts';
@@ -33,7 +33,7 @@ export function taskByMessageId(engine: Engine, name: string, messageId: string)
   });
 }
 
-/** The task with its large values. @throws CacheMiss */
+/** Returns the task with its large payload and result in place of their references. @throws CacheMiss */
 export const withContent = (state: State, task: AnyTask): AnyTask => ({
   ...task,
   payload: valueIn(state, task, 'payload')!,
@@ -48,7 +48,7 @@ export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
 export const outlineOf = (topic: Topic, task: AnyTask, now: number): TaskInfo =>
   infoOf(topic, { ...task, payload: 'null', progress: null, result: null }, now);
 
-/** @param task has its values itself, also large ones */
+/** @param task must hold its large values, not references to them (see `withContent`) */
 export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   const state = stateOf(topic, task, now);
   const isSettled = state !== 'ready' && state !== 'delayed' && state !== 'leased';
@@ -74,7 +74,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   };
 }
 
-/** A task that has ended without anybody having looked at it since has no reason of its own. */
+/** A purged or expired task has no stored reason until a service updates its row. */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
   task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? 'ttlMs is over' : 'purged';
 

@@ -1,8 +1,8 @@
 /**
- * Lists the tasks of a topic page by page. A page does a bounded amount of work, in steps, whatever it finds. So it can be
- * short or empty, and still have a next one.
+ * Lists the tasks of a topic page by page. Each page does a bounded amount of work. So a page can be short or empty and
+ * still have a successor.
  *
- * Each task is shown as it was at one moment. The list as a whole is no snapshot: tasks can move between two steps.
+ * The list is not a snapshot: a task can move between two reads.
  */
 
 import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPage } from '../../api/queue.ts';
@@ -27,7 +27,7 @@ const BYTES_PER_PAGE = 4 * ANSWER_BYTES;
 /** The length of a payload in a preview. */
 const PREVIEW_CHARACTERS = 200;
 
-/** Highest tier first, then the dead letters, then the delayed tasks. */
+/** The order of the list: the highest tier first, then the dead letters, then the delayed tasks. */
 const rankOf = (tier: number): number => (tier < TIERS ? TIERS - 1 - tier : tier);
 
 interface Page extends Pick<ListRequest, 'state'> {
@@ -36,7 +36,7 @@ interface Page extends Pick<ListRequest, 'state'> {
   readonly text: string;
   readonly preview: boolean;
   readonly limit: number;
-  /** By uid, because a task that moves can be read twice. */
+  /** The tasks of the page by uid. A task that moves can be read twice. */
   readonly found: Map<string, TaskInfo>;
   foundBytes: number;
   readRows: number;
@@ -52,7 +52,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const start = readCursor(request.after);
-  // This waits for earlier commits, so the list is not older than any earlier answer.
+  // `execute` waits for earlier commits, so the list is as new as any earlier answer.
   const topic = await engine.execute(() => known(engine, name));
   const page: Page = {
     ...{ topic, ...(state === undefined ? {} : { state }), text: String(contains).toLowerCase(), preview, limit },
@@ -81,33 +81,33 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   const isFiltered = page.state !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= ROWS_PER_PAGE || page.readBytes >= BYTES_PER_PAGE) return at;
-    // An unfiltered list usually needs no more rows than its limit. It takes larger steps if many were not shown.
+    // An unfiltered list usually needs only `limit` rows. The step grows when the page has skipped many rows.
     const count = isFiltered ? STEP : Math.min(STEP, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);
     for (const [index, task] of current.entries()) {
-      if (task !== null && add(page, task, engine.env.now())) return reader.behind(rows[index]!);
+      if (task !== null && add(page, task, engine.env.now())) return reader.after(rows[index]!);
     }
-    at = rows.length < read.rows.length ? reader.behind(rows.at(-1)!) : read.next;
-    // Ids without a row count too, or a long range of deleted tasks would keep the loop going.
+    at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
+    // Deleted ids count as read. Otherwise a long range of deleted tasks would keep the loop going.
     page.readRows += at === null ? rows.length : count;
     if (at !== null) await engine.topicScan.pause();
   }
   return null;
 }
 
-const isAsked = ({ topic, state }: Page, task: AnyTask, now: number): boolean =>
+const matchesState = ({ topic, state }: Page, task: AnyTask, now: number): boolean =>
   task.status !== 'moved' && !isForgotten(task, now) && (state === undefined || stateOf(topic, task, now) === state);
 
-/** Whether the page needs a value of the task that is stored apart. */
+/** Whether the page needs a large value that is stored outside of the task's row. */
 const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
   ((isApart(task.payload) && (!page.preview || page.text !== '')) || (isApart(task.result) && !page.preview)) &&
-  isAsked(page, task, now);
+  matchesState(page, task, now);
 
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
-/** The first rows, up to the one that takes their large values beyond the size of an answer. */
+/** Cuts the rows off where their large values reach the size of an answer. */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;
   for (const [index, row] of rows.entries()) {
@@ -120,8 +120,9 @@ function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly
 }
 
 /**
- * The rows with the large values that the page needs. A value may have been replaced since its row was read, so one decision
- * gets both anew. Null: the task has gone from its place.
+ * Loads the large values that the page needs. A value may have changed since its row was read, so one decision reads
+ * both again.
+ * @returns the rows in their order, with null for a task that has moved or was deleted
  */
 async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTask[]) {
   const { state, env } = engine;
@@ -145,7 +146,7 @@ async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTas
 /** @returns whether the page is full */
 function add(page: Page, task: AnyTask, now: number): boolean {
   const { topic, text, preview, found } = page;
-  if (!isAsked(page, task, now) || found.has(task.uid) || !hasText(task, text)) return false;
+  if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, text)) return false;
   found.set(
     task.uid,
     preview ? { ...outlineOf(topic, task, now), payload: beginningOf(task) } : infoOf(topic, task, now),
@@ -154,7 +155,7 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
-/** Whether a task has this text, which is in lower case, in what people see of it. */
+/** Whether a visible field of the task contains the text. @param text in lower case */
 const hasText = ({ payload, metadata, messageId, reason, history }: AnyTask, text: string): boolean =>
   text === '' ||
   [payload, metadata, messageId, reason, history].some(
@@ -166,21 +167,21 @@ function beginningOf({ payload }: AnyTask): string {
   return `${contentBytes(payload)} bytes`;
 }
 
-/** Reads the tasks of a log in some order, from one place to the next. A place is an id, or a due time and a uid. */
+/** Reads the tasks of a log in one direction. A position is an id, or for delayed tasks a due time and a uid. */
 interface Reader {
   readonly first: string;
-  /** @returns the tasks from a place on, and the place where the next ones are; null: there are none */
+  /** @returns the tasks from a position on, and the position of the next read. It is null at the end */
   read(at: string, count: number): Promise<{ readonly rows: readonly AnyTask[]; readonly next: string | null }>;
-  /** The place right behind a task. */
-  behind(row: AnyTask): string;
+  /** The position right after a task. */
+  after(row: AnyTask): string;
 }
 
-/** A reader never leaves the range in which the log has rows, whatever place a caller names. */
+/** A reader stays within the ids that the log has, even if the caller sends a cursor outside of them. */
 function readerOf(store: Store, log: Log, order: ListRequest['order'], state: ListRequest['state']): Reader {
   const { tier, nextId } = log;
   const topic = log.topic.name;
   if (tier === DELAYED_TIER) {
-    const behind: Reader['behind'] = (row) => `${row.dueAt}.${row.uid}0`;
+    const after: Reader['after'] = (row) => `${row.dueAt}.${row.uid}0`;
     const read: Reader['read'] = async (at, count) => {
       const [dueAt, uid = ''] = at.split('.');
       const first = log.wakeAt ?? 0;
@@ -188,7 +189,7 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
       const { rows, next } = await delayedPage(store, from, count);
       return { rows, next: next && `${next.dueAt}.${next.uid}` };
     };
-    return { first: '0', read, behind };
+    return { first: '0', read, after };
   }
   const isUnsettled = state === 'ready' || state === 'delayed' || state === 'leased' || state === 'dead';
   const [low, high] = [isUnsettled ? log.completionCursor : log.trimmed, state === 'leased' ? log.scanCursor : nextId];
@@ -203,7 +204,7 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
       const to = Math.min(high, from + count);
       return { rows: await between(from, to), next: to < high ? String(to) : null };
     };
-    return { first: '0', read, behind: (row) => String((row as TaskRow).id + 1) };
+    return { first: '0', read, after: (row) => String((row as TaskRow).id + 1) };
   }
   const read: Reader['read'] = async (at, count) => {
     let to = Math.min(high, Number(at));
@@ -211,7 +212,7 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
     const from = Math.max(low, to - count);
     return { rows: (await between(from, to)).toReversed(), next: from > low ? String(from) : null };
   };
-  return { first: String(nextId), read, behind: (row) => String((row as TaskRow).id) };
+  return { first: String(nextId), read, after: (row) => String((row as TaskRow).id) };
 }
 
 function readCursor(text: string | undefined): { readonly rank: number; readonly at: string } | null {

@@ -1,4 +1,4 @@
-/** Finds the topics with the most tasks, the longest waits or the most failures, among all or below a prefix. */
+/** A ranking lists the top-k topics below a prefix in each order: most tasks, longest wait, and so on. One scan fills all orders. */
 
 import { TOPIC_SORTS, type TopicCounts, type TopicPrefix, type TopicSort } from '../../api/queue.ts';
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
@@ -7,119 +7,127 @@ import type { Engine } from '../engine.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
-/** Topics of one order. */
+/** A ranking keeps this many topics for each order. */
 export const RANKED = 100;
-const FOLDERS = 100;
+const CHILD_PREFIXES = 100;
 
 export interface Ranking {
-  /** How many topics there are. */
+  /** The number of active topics below the prefix. */
   readonly count: number;
   readonly counts: TopicCounts;
   readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
-  /** Those with most topics. */
+  /** The child prefixes with the most topics. */
   readonly prefixes: readonly TopicPrefix[];
 }
 
-/** @param only the topics that the caller may see begin with one of these; null: all */
+/** @param only the prefixes of the caller's API key. Null: the caller sees all topics */
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
   engine.scanCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
 async function rankAll(
-  { topicScan: survey, env, scheduler }: Engine,
+  { topicScan, env, scheduler }: Engine,
   prefix: string,
   only: readonly string[] | null,
 ): Promise<Ranking> {
-  // Short looks would otherwise follow each other without a turn of the event loop.
-  await survey.pause();
+  // Without this pause, a series of short scans would block the event loop.
+  await topicScan.pause();
   const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
-  const prefixes = new TopK<TopicPrefix>(FOLDERS);
-  const sum = emptyFolder('');
-  // Topics of one folder come one after the other.
-  let folder = emptyFolder('');
+  const prefixes = new TopK<TopicPrefix>(CHILD_PREFIXES);
+  const sum = emptyPrefix('');
+  // The scan goes by name, so the topics of one child prefix are adjacent.
+  let child = emptyPrefix('');
   let since = Number.POSITIVE_INFINITY;
-  const seen = glance();
+  const stats = emptyStats();
   const areWorkersThere = scheduler.workers.inOrder(env.now());
-  /** Other topics only wait for their turn. */
+  /** A topic is stuck if a limit holds it back or no worker asks for it. A mere backlog does not count. */
   const isStuck = (topic: Topic): boolean => topic.allowance(env).allowed === 0 || !areWorkersThere(topic.name);
   const visit = (topic: Topic): void => {
     const { name } = topic;
-    look(topic, seen);
-    if (seen.readySince < since) since = seen.readySince;
-    addTo(sum, seen);
+    readStats(topic, stats);
+    if (stats.readySince < since) since = stats.readySince;
+    addTo(sum, stats);
     for (const { order, rankOf, best } of first) {
-      const rank = rankOf(seen, topic);
+      const rank = rankOf(stats, topic);
       if (rank > 0 && best.accepts(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
     }
-    if (folder.prefix === '' || !name.startsWith(folder.prefix)) {
-      if (folder.topics > 0) prefixes.add(folder, folder.topics);
-      folder = emptyFolder(name.slice(0, name.indexOf('/', prefix.length) + 1));
+    if (child.prefix === '' || !name.startsWith(child.prefix)) {
+      if (child.topics > 0) prefixes.add(child, child.topics);
+      child = emptyPrefix(name.slice(0, name.indexOf('/', prefix.length) + 1));
     }
-    if (folder.prefix !== '') addTo(folder, seen);
+    if (child.prefix !== '') addTo(child, stats);
   };
-  // A tenant's look does not pass the topics of other tenants.
+  // The scan for an API key visits only that key's prefixes.
   for (const begin of only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix)))
-    await survey.each(visit, begin);
-  if (folder.topics > 0) prefixes.add(folder, folder.topics);
-  if (prefix === '' && only === null) survey.noteReadySince(since);
+    await topicScan.each(visit, begin);
+  if (child.topics > 0) prefixes.add(child, child.topics);
+  if (prefix === '' && only === null) topicScan.noteReadySince(since);
   const { topics: count, counts } = sum;
   const ranked = first.map(({ order, best }) => [order, best.take()]);
   return { count, counts, prefixes: prefixes.take(), first: Object.fromEntries(ranked) as Ranking['first'] };
 }
 
-/** The numbers that topics are ranked by. One object serves for all topics, since there may be a million of them. */
-interface Glance {
+/** The numbers that rank a topic. A scan reuses one object, because there may be a million topics. */
+interface TopicStats {
   ready: number;
   delayed: number;
   leased: number;
   dead: number;
   bytes: number;
-  /** Since when it has a ready task; Infinity: it has none. */
+  /** When the oldest ready task became ready. Infinity: no task is ready. */
   readySince: number;
-  /** When a task was handed out last; 0: never. */
+  /** The time of the last lease. 0: there was none. */
   leasedAt: number;
 }
 
-const glance = (): Glance => ({ ready: 0, delayed: 0, leased: 0, dead: 0, bytes: 0, readySince: 0, leasedAt: 0 });
+const emptyStats = (): TopicStats => ({
+  ready: 0,
+  delayed: 0,
+  leased: 0,
+  dead: 0,
+  bytes: 0,
+  readySince: 0,
+  leasedAt: 0,
+});
 
-function look({ logs }: Topic, seen: Glance): void {
-  seen.ready = seen.delayed = seen.leased = seen.dead = seen.bytes = seen.leasedAt = 0;
-  seen.readySince = Number.POSITIVE_INFINITY;
+function readStats({ logs }: Topic, stats: TopicStats): void {
+  stats.ready = stats.delayed = stats.leased = stats.dead = stats.bytes = stats.leasedAt = 0;
+  stats.readySince = Number.POSITIVE_INFINITY;
   for (const log of logs) {
     if (log.tier === DEAD_TIER) {
-      seen.dead += log.ready;
+      stats.dead += log.ready;
       continue;
     }
-    seen.ready += log.ready;
-    seen.delayed += log.delayed;
-    seen.leased += log.leased;
-    seen.bytes += log.bytes;
-    if (log.readySince !== null && log.readySince < seen.readySince) seen.readySince = log.readySince;
-    if (log.leasedAt !== null && log.leasedAt > seen.leasedAt) seen.leasedAt = log.leasedAt;
+    stats.ready += log.ready;
+    stats.delayed += log.delayed;
+    stats.leased += log.leased;
+    stats.bytes += log.bytes;
+    if (log.readySince !== null && log.readySince < stats.readySince) stats.readySince = log.readySince;
+    if (log.leasedAt !== null && log.leasedAt > stats.leasedAt) stats.leasedAt = log.leasedAt;
   }
 }
 
-const emptyFolder = (prefix: string) => ({ prefix, topics: 0, counts: { ready: 0, delayed: 0, leased: 0, dead: 0 } });
+const emptyPrefix = (prefix: string) => ({ prefix, topics: 0, counts: { ready: 0, delayed: 0, leased: 0, dead: 0 } });
 
-function addTo(folder: ReturnType<typeof emptyFolder>, { ready, delayed, leased, dead }: Glance): void {
-  folder.topics++;
-  folder.counts.ready += ready;
-  folder.counts.delayed += delayed;
-  folder.counts.leased += leased;
-  folder.counts.dead += dead;
+function addTo(child: ReturnType<typeof emptyPrefix>, { ready, delayed, leased, dead }: TopicStats): void {
+  child.topics++;
+  child.counts.ready += ready;
+  child.counts.delayed += delayed;
+  child.counts.leased += leased;
+  child.counts.dead += dead;
 }
 
-/** Since when tasks are ready, and none is handed out. */
+/** The time since which the topic has had ready tasks and no new lease. */
 export function stuckSince(topic: Topic): number {
-  const seen = glance();
-  look(topic, seen);
-  return Math.max(seen.readySince, seen.leasedAt);
+  const stats = emptyStats();
+  readStats(topic, stats);
+  return Math.max(stats.readySince, stats.leasedAt);
 }
 
 /** A longer wait ranks higher. */
 const byAge = (since: number): number => Number.MAX_SAFE_INTEGER - since;
 
-/** Higher comes first. 0: the topic is not in this order. */
-const RANKS: Readonly<Record<TopicSort, (seen: Glance, topic: Topic) => number>> = {
+/** The rank of a topic in each order. A higher rank comes first, and 0 leaves the topic out. */
+const RANKS: Readonly<Record<TopicSort, (stats: TopicStats, topic: Topic) => number>> = {
   stuck: ({ ready, readySince, leasedAt }, { settings }) =>
     ready === 0 || settings.paused ? 0 : byAge(Math.max(readySince, leasedAt)),
   oldest: ({ ready, readySince }) => (ready === 0 ? 0 : byAge(readySince)),

@@ -1,4 +1,4 @@
-/** Finds the topics that hold most, or have waited longest. */
+/** Lists the topics with the most tasks or the longest wait, and says what blocks each. */
 
 import { type RankedTopic, TOPIC_SORTS, type TopTopics, type TopTopicsRequest } from '../../api/queue.ts';
 import { invalid } from '../../core/errors.ts';
@@ -8,7 +8,7 @@ import type { Topic } from '../state/topic.ts';
 import { RANKED, rankingBelow, stuckSince } from './rankings.ts';
 import { areWorkersThere, summaryOf } from './topic-info.ts';
 import { readySince } from './topic-scan.ts';
-import { gateOf } from './why.ts';
+import { blockersOf } from './why.ts';
 
 export async function topTopics(
   engine: Engine,
@@ -29,7 +29,7 @@ export async function topTopics(
 function describe(engine: Engine, topic: Topic): RankedTopic {
   const { env } = engine;
   const isReady = topic.hasReady(null);
-  const [first] = isReady ? gateOf(engine, topic) : [];
+  const [first] = isReady ? blockersOf(engine, topic) : [];
   return {
     ...summaryOf(topic),
     waitingBytes: topic.waitingBytes,

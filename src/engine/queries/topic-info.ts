@@ -1,4 +1,4 @@
-/** Shows topics: their counts, their cursors, and which are busy. */
+/** Describes topics and prefixes: their counts, settings and cursors. */
 
 import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, TopicSummary } from '../../api/queue.ts';
 import { DEAD_TIER, PAGE_TASKS } from '../../core/bounds.ts';
@@ -12,14 +12,14 @@ import { prefixesOf } from '../state/prefixes.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
 
-/** Topics of which the busiest are known. */
+/** `busiest` returns this many topics. */
 const BUSIEST = 20;
-/** Open tasks of a priority that are named. */
+/** `cursors` lists this many open ids for each priority. */
 const OPEN_SHOWN = 100;
-/** Tasks become open in the order of their ids, unless a change was rolled back. So the lowest ids are among these. */
+/** `cursors` sorts only this many open ids. Tasks open in the order of their ids, so the lowest ids are among them. */
 const OPEN_SORTED = 10_000;
 
-/** @throws QueueError `topic-not-found` where nothing was ever put or set */
+/** @throws QueueError `topic-not-found` if the topic never had a task or a setting */
 export const topic = async (engine: Engine, name: string): Promise<TopicInfo> =>
   isPrefix(checkTopics(name)) ? prefix(engine, name) : engine.execute(() => infoOf(engine, known(engine, name)));
 
@@ -30,25 +30,25 @@ export function infoOf({ state }: Engine, topic: Topic): TopicInfo {
   return { topic: name, counts: topic.counts(), settings, sources };
 }
 
-/** All topics below a prefix. There need not be any. */
+/** Sums up the topics below a prefix. A prefix without topics has counts of zero. */
 export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
   const { state, store } = engine;
   const { prefixes } = state;
   const keys = prefixes.in(name).filter((key) => engine.owns('prefixCount', key));
-  // Of a folder that is not in memory, all tasks are settled.
+  // A prefix that is not resident has only settled tasks. The store has their count.
   const resident = keys.map((key) => prefixes.find(key));
-  const away = keys.filter((_, index) => resident[index] === undefined);
-  const rows = await store.read('prefixCount', away);
+  const absent = keys.filter((_, index) => resident[index] === undefined);
+  const rows = await store.read('prefixCount', absent);
   return engine.execute(() => {
     const sum = { ready: 0, delayed: 0, leased: 0, dead: 0 };
     const generation = prefixesOf(name).reduce((sum, one) => sum + prefixes.generationOf(one), 0);
     let done = 0;
     for (const [index, key] of keys.entries()) {
-      // A folder that was evicted during the read still has its last counts.
-      const folder = prefixes.find(key) ?? resident[index];
-      const row = rows[away.indexOf(key)];
-      done += folder?.done ?? (row?.generation === generation ? row.done : 0);
-      for (const where of COUNTS) sum[where] += folder?.[where] ?? 0;
+      // A prefix that was evicted during the read still holds its last counts.
+      const node = prefixes.find(key) ?? resident[index];
+      const row = rows[absent.indexOf(key)];
+      done += node?.done ?? (row?.generation === generation ? row.done : 0);
+      for (const where of COUNTS) sum[where] += node?.[where] ?? 0;
     }
     const sources = prefixes.sourcesOf(name.slice(0, -1));
     return { topic: name, counts: sum, done, settings: prefixes.settingsOf(name), sources };
@@ -113,8 +113,8 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
   const { nextId, scanCursor, completionCursor, trimmed, ready, leased } = log;
   const oldest = taskAt(engine, log, log.scanCursor);
   const now = engine.env.now();
-  const isHeld = completionCursor < scanCursor && log.open !== null;
-  const holder = isHeld ? taskAt(engine, log, completionCursor) : null;
+  const hasOpen = completionCursor < scanCursor && log.open !== null;
+  const oldestOpen = hasOpen ? taskAt(engine, log, completionCursor) : null;
   return {
     priority: log.tier === DEAD_TIER ? 'dead' : log.tier,
     nextId,
@@ -128,7 +128,9 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
       ready === 0 || log.tier === DEAD_TIER || oldest === null ? null : Math.max(0, now - oldest.changedAt),
     segments: engine.scheduler.retention.segmentsOf(log),
     oldestUnsettled:
-      holder === null ? null : { entry: completionCursor, task: taskIdOf(holder), leaseUntil: holder.leaseUntil },
+      oldestOpen === null
+        ? null
+        : { entry: completionCursor, task: taskIdOf(oldestOpen), leaseUntil: oldestOpen.leaseUntil },
     open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
   };
 }

@@ -1,4 +1,4 @@
-/** Looks at all active topics, slice by slice, so that other calls get their turn in between. */
+/** A topic scan visits all active topics in memory. It works in slices, and yields to other calls in between (Q10). */
 
 import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -7,33 +7,33 @@ import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
-/** The topics of one slice: from 0.02 to 2 ms of work. A call may have to wait for a few slices. */
+/** The number of topics in one slice. That is 0.02 to 2 ms of work. */
 const SLICE = { min: 50, max: 5_000 };
-/** A busy server has long turns. So each slice takes about a tenth of the time that other work took before it. */
+/** A slice grows with the time that other work took before it. So a scan gets about a tenth of a busy server. */
 const TOPICS_PER_BUSY_MS = 250;
-/** Up to this many topics, each call of `readySince` looks at all. */
+/** Up to this many active topics, `readySince` computes an exact value at each call. */
 const FEW_TOPICS = 1_000;
 
-interface Turns extends Pick<Environment, 'monotonic'> {
+interface EventLoop extends Pick<Environment, 'monotonic'> {
   soon(call: () => void): void;
 }
 
 export class TopicScan {
   readonly #state: State;
-  readonly #following: Scheduler;
-  readonly #env: Turns;
-  /** Since when the ready task has waited that waits longest, as of the last look; null: none is ready. */
+  readonly #scheduler: Scheduler;
+  readonly #env: EventLoop;
+  /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
-  /** The pause that ends last. */
+  /** The last pause in the queue of pauses. */
   #lastPause: Promise<unknown> = Promise.resolve();
 
-  constructor(state: State, scheduler: Scheduler, env: Turns) {
+  constructor(state: State, scheduler: Scheduler, env: EventLoop) {
     this.#state = state;
-    this.#following = scheduler;
+    this.#scheduler = scheduler;
     this.#env = env;
   }
 
-  /** The topics that rank highest. */
+  /** The `limit` topics with the highest rank. */
   async first(limit: number, rankOf: (topic: Topic) => number): Promise<readonly Topic[]> {
     const best = new TopK<Topic>(limit);
     let since = Number.POSITIVE_INFINITY;
@@ -45,13 +45,13 @@ export class TopicScan {
     return best.take();
   }
 
-  /** The settings of a prefix have changed: its topics may have tasks to give now, or none any more. */
+  /** Schedules the topics below a prefix again, after the settings of the prefix have changed. */
   offer(prefix: string): Promise<void> {
-    const look = (topic: Topic): void => {
-      this.#following.retention.arm(topic);
-      this.#following.offer(topic);
+    const visit = (topic: Topic): void => {
+      this.#scheduler.retention.arm(topic);
+      this.#scheduler.offer(topic);
     };
-    return this.each(look, prefix.slice(0, -1));
+    return this.each(visit, prefix.slice(0, -1));
   }
 
   /** @returns the names of the topics below a prefix such as `crawl/*` */
@@ -61,40 +61,40 @@ export class TopicScan {
     return names;
   }
 
-  /** Looks at the topics whose names begin with a text, in the order of their names. */
-  async each(look: (topic: Topic) => void, begin = ''): Promise<void> {
+  /** Visits the active topics whose names start with `begin`, in the order of their names. */
+  async each(visit: (topic: Topic) => void, begin = ''): Promise<void> {
     for (let [from, slice] = [begin, SLICE.min]; ; ) {
-      let looked = 0;
+      let visited = 0;
       for (const topic of this.#state.topics.from(from)) {
         if (!topic.name.startsWith(begin)) return;
-        if (looked++ === slice) {
+        if (visited++ === slice) {
           from = topic.name;
           break;
         }
-        if (this.#state.isActive(topic)) look(topic);
+        if (this.#state.isActive(topic)) visit(topic);
       }
-      if (looked <= slice) return;
+      if (visited <= slice) return;
       slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause()) * TOPICS_PER_BUSY_MS)));
     }
   }
 
   /**
-   * Waits between two steps of a long read. Each turn of the event loop ends one pause, so many long reads together delay
-   * other calls no more than one does.
-   * @returns how long the last turn took, in milliseconds
+   * Yields between two steps of a long read. Each iteration of the event loop ends only one pause. So many long reads
+   * together delay other calls no more than one does.
+   * @returns how long the last iteration took, in milliseconds
    */
   pause(): Promise<number> {
     const { soon, monotonic } = this.#env;
     const pause = this.#lastPause.then(async () => {
       const pausedAt = monotonic();
-      await new Promise<void>((goOn) => soon(goOn));
+      await new Promise<void>((resolve) => soon(resolve));
       return monotonic() - pausedAt;
     });
     this.#lastPause = pause;
     return pause;
   }
 
-  /** The first topics behind a name that begin with a text. */
+  /** The first `limit` active topics whose names start with `begin` and sort after `after`. */
   named(begin: string, after: string, limit: number): readonly Topic[] {
     const found: Topic[] = [];
     for (const topic of this.#state.topics.from(after > begin ? after : begin)) {
@@ -104,19 +104,19 @@ export class TopicScan {
     return found;
   }
 
-  /** Another look at all topics has found since when a task has waited, at the most. */
+  /** Records the result of a full scan for `readySince`. */
   noteReadySince(since: number): void {
     this.#readySince = finite(since);
   }
 
-  /** Since when a task has waited, at the most; null: none is ready. Of many topics, as they were at the last look. */
+  /** When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan. */
   readySince(): number | null {
     if (this.#state.activeCount > FEW_TOPICS) return this.#readySince;
     return finite(Math.min(...this.named('', '', FEW_TOPICS).map(readySince)));
   }
 }
 
-/** Since when the topic has a ready task; Infinity: it has none. */
+/** When the oldest ready task of the topic became ready. Infinity: no task is ready. */
 export function readySince({ logs }: Topic): number {
   let first = Number.POSITIVE_INFINITY;
   for (const { tier, readySince } of logs) {

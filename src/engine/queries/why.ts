@@ -1,4 +1,4 @@
-/** Explains why workers get no tasks of a topic, or not a certain task, and what would change that. */
+/** Explains why workers cannot lease a topic or a task, and how an operator can change that. */
 
 import type { Blocker, Explanation, TaskInfo } from '../../api/queue.ts';
 import { TIERS } from '../../core/bounds.ts';
@@ -22,10 +22,10 @@ const LEASES_SHOWN = 10;
 export const why = (engine: Engine, name: string, id: string | undefined): Promise<Explanation> =>
   engine.execute(() => {
     const topic = known(engine, name);
-    const gate = gateOf(engine, topic, true);
+    const ofTopic = blockersOf(engine, topic, true);
     const hasWorkers = areWorkersThere(engine, topic);
     if (id === undefined) {
-      const blockers = [...gate, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
+      const blockers = [...ofTopic, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
       return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers };
     }
     const now = engine.env.now();
@@ -33,25 +33,28 @@ export const why = (engine: Engine, name: string, id: string | undefined): Promi
     const info = outlineOf(topic, task, now);
     const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
     const blockers =
-      info.state === 'ready' ? [...gate, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
+      info.state === 'ready' ? [...ofTopic, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
     const servable = blockers.length === 0;
     return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
   });
 
-/** @param namesTasks whether the blockers name the tasks that are in the way. Only a decision can load these */
-export function gateOf(engine: Engine, topic: Topic, namesTasks = false): readonly Blocker[] {
+/**
+ * The limits and the order that hold a topic back.
+ * @param namesTasks whether to name the blocking tasks. This needs their rows, so it works only inside a decision
+ */
+export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): readonly Blocker[] {
   const { env } = engine;
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
     ...ofLimit(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
-    // A conversion between the clocks can be wrong by a millisecond.
+    // `blockedUntil` is shown as it was set. A conversion between the clocks can be off by a millisecond.
     until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
     leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
   }));
   return [...limits, ...inOrder(engine, topic, namesTasks)];
 }
 
-/** What an ordered topic waits for before it gives its next task. */
+/** The task that an ordered topic waits for, as a blocker. */
 function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Blocker[] {
   const name = shellWord(topic.name);
   const what = waitsFor(topic);
@@ -75,7 +78,7 @@ function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Bl
 const runNow = (topic: string, id: string): string =>
   `Wait until then, or: ebbmark reschedule ${shellWord(topic)} ${shellWord(id)} --delay 0s`;
 
-/** A task that waits for its next attempt. In an ordered topic, it is among the first open tasks. */
+/** The first task that waits for its next attempt. In an ordered topic, it is among the first open tasks. */
 function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefined {
   const { tier, open } = logs.find((log) => log.tier < TIERS && log.delayed > 0)!;
   const places = [...first(open ?? [], STEP)].map((id) => ({ topic: name, tier, id }));
@@ -101,7 +104,7 @@ function nothingReady(topic: Topic): Blocker {
   };
 }
 
-/** Tasks that are handed out before this one: those of higher tiers, and those before it. */
+/** Counts the tasks that workers get before this task: all of higher tiers, and earlier ones of its own tier. */
 function behind(topic: Topic, task: AnyTask): readonly Blocker[] {
   if (isDelayed(task)) return [];
   let count = 0;
@@ -124,7 +127,7 @@ function ofLimit(
   limit: Limit,
 ): Pick<Blocker, 'code' | 'detail' | 'remedy'> {
   const { settings, own } = topic;
-  // Where the limit was set.
+  // The topic or prefix that sets the limit.
   const name = limit in own ? topic.name : prefixes[limit]!;
   const set = (value: string): string => `or: ebbmark set ${shellWord(name)} ${limit}=${value}`;
   const wait = `Wait until then, ${set('null')}`;
@@ -165,7 +168,7 @@ function ofLimit(
   }
 }
 
-/** Why a task that is not ready is not handed out. @param refusal why a redrive would refuse it */
+/** The blocker of a task that is not ready. @param refusal why a redrive would refuse the task */
 function ofState({ name }: Topic, task: TaskInfo, refusal: string | null): Blocker {
   const { id, state, attempt, maxAttempts, dueAt, leaseUntil } = task;
   const reason = task.reason === null ? '' : ` (${task.reason})`;

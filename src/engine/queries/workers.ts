@@ -1,4 +1,4 @@
-/** Lists workers, and the leases that they have held for longest. Ends the leases of a worker that is dead. */
+/** Lists workers and their oldest leases. Also ends the leases of a dead worker or a revoked API key. */
 
 import type { LeaseInfo, WorkerInfo, WorkerList } from '../../api/queue.ts';
 import { mayUse } from '../../core/api-key.ts';
@@ -21,16 +21,16 @@ interface Counted {
   readonly topics: Set<string>;
 }
 
-/** Visits all leases, and lets other calls have their turn in between. */
-async function eachLease({ scheduler, topicScan: survey }: Engine, visit: (lease: Lease) => void): Promise<void> {
+/** Visits all leases, and yields to other calls in between. */
+async function eachLease({ scheduler, topicScan }: Engine, visit: (lease: Lease) => void): Promise<void> {
   let count = 0;
   for (const lease of scheduler.leases.all()) {
     visit(lease);
-    if (++count % LEASES_PER_STEP === 0) await survey.pause();
+    if (++count % LEASES_PER_STEP === 0) await topicScan.pause();
   }
 }
 
-/** The rows of leases, unless another server holds their topics by now. @throws CacheMiss */
+/** The task rows of leases. It skips topics whose shard has moved. @throws CacheMiss */
 const rowsOf = ({ state }: Engine, leases: readonly Lease[]): readonly TaskRow[] =>
   state
     .all(
@@ -90,7 +90,7 @@ export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>):
   }
 }
 
-/** Ends leases in steps. Then the same happens as if it were their time. */
+/** Sets the end of leases to now, in steps. The lease reaper then returns their tasks. */
 async function runOut(engine: Engine, leased: readonly Lease[], isTheirs: (row: TaskRow) => boolean): Promise<void> {
   const { state, env } = engine;
   for (let from = 0; from < leased.length; from += STEP) {
