@@ -1,6 +1,6 @@
 import Database from 'better-sqlite3';
 import { monotonicFactory } from 'ulid';
-import { FORMAT, sqlName } from '../src/storage/sqlite/format.ts';
+import { createTables, sqlName } from '../src/storage/sqlite/format.ts';
 import type { TaskRow } from '../src/storage/tables.ts';
 import { PAYLOAD } from './payload.ts';
 
@@ -30,7 +30,7 @@ export function sqliteInsertFloor(path: string): Floor {
   ]) {
     db.pragma(pragma);
   }
-  FORMAT.upgrade(db, 0);
+  createTables(db);
   const text = JSON.stringify(PAYLOAD);
   const ulid = monotonicFactory();
   let next = 0;

@@ -1,7 +1,7 @@
 /**
  * Each folder imports only from those below it. See ARCHITECTURE.md.
  *
- *     http  audit  upgrade  testing
+ *     http  audit  testing
  *     open.ts
  *     cluster
  *     engine
@@ -87,7 +87,7 @@ module.exports = {
       severity: 'error',
       from: {
         path: '^(src|crawler-example|examples)/',
-        pathNot: ['^src/(storage|cluster|audit|upgrade|testing)/', OPEN],
+        pathNot: ['^src/(storage|cluster|audit|testing)/', OPEN],
       },
       to: { path: '^src/storage/', pathNot: [PORT, ADDRESS, TABLES] },
     },

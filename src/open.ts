@@ -19,7 +19,6 @@ import type { CassandraCredentials } from './storage/cassandra/address.ts';
 import type { ScannedStore } from './storage/scan.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
-import { FORMAT } from './storage/sqlite/format.ts';
 import { openFile } from './storage/sqlite/open.ts';
 import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.ts';
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
@@ -35,7 +34,7 @@ export interface OpenOptions {
   readonly store: string;
   /** Credentials for Cassandra. */
   readonly cassandra?: CassandraCredentials;
-  /** `false`: refuse a store that is missing or outdated. Default: create or upgrade it. */
+  /** `false`: refuse a store that is missing. Default: create it. */
   readonly migrate?: boolean;
   /**
    * How long to wait for a Cassandra cluster, in milliseconds. After that, the queue starts anyway, and is not ready
@@ -83,8 +82,8 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
  *
  * @throws QueueError `invalid-input`: the address is invalid
  * @throws StoreInUseError another process has the file open
- * @throws StoreDamagedError the file is damaged, is not an Ebbmark store, or was written by a newer version
- * @throws StoreOutdatedError the store is missing or outdated, and `migrate` is false
+ * @throws StoreDamagedError the file is damaged, is not an Ebbmark store, or has another format
+ * @throws StoreOutdatedError the store is missing, and `migrate` is false
  */
 export async function openQueue(options: OpenOptions): Promise<Queue> {
   const queue = await openLocalQueue(options);
@@ -160,13 +159,13 @@ export async function openKeys(options: OpenOptions): Promise<OpenKeys> {
 }
 
 /**
- * Upgrades a store to the schema of this version, or creates it. It is safe to repeat, even at the same time.
+ * Creates a store if it is missing. It is safe to repeat, even at the same time.
  * @throws the errors of `openQueue`; StoreUnavailableError if a cluster cannot be reached
  */
 export async function migrateStore(options: Pick<OpenOptions, 'store' | 'cassandra' | 'log'>): Promise<Migration> {
   const { migration, close } = isCassandra(options.store)
     ? await (await cassandraDriver()).openKeyspace(cassandraOptions(options))
-    : openFile(pathOf(options.store), FORMAT);
+    : openFile(pathOf(options.store));
   await close();
   return migration;
 }
@@ -184,15 +183,15 @@ export async function saveBackup(
   path: string,
   options: CopyOptions = {},
 ): Promise<SavedCopy> {
-  return saveSnapshot(await queue.backup(), path, FORMAT, options);
+  return saveSnapshot(await queue.backup(), path, options);
 }
 
 /**
- * Backs up a SQLite store that no queue has open. Older schemas are accepted too.
+ * Backs up a SQLite store that no queue has open.
  * @throws QueueError `unsupported` if the store is not a file; StoreInUseError; the errors of `saveBackup`
  */
 export async function backupStore(store: string, path: string, options: CopyOptions = {}): Promise<SavedCopy> {
-  return saveSnapshot(snapshotOfFile(filePathOf(store), FORMAT), path, FORMAT, options);
+  return saveSnapshot(snapshotOfFile(filePathOf(store)), path, options);
 }
 
 /**
@@ -200,13 +199,13 @@ export async function backupStore(store: string, path: string, options: CopyOpti
  * @throws the errors of `backupStore`; StoreUnavailableError if there is a store, and `overwrite` is off
  */
 export const stageRestore = async (backup: string, store: string, options: CopyOptions = {}): Promise<StagedStore> =>
-  stageSqliteStore(backup, filePathOf(store), FORMAT, options);
+  stageSqliteStore(backup, filePathOf(store), options);
 
 /**
  * Rewrites the file of a store without its free space. No queue may have it open.
  * @throws the errors of `backupStore`
  */
-export const compactStore = async (store: string): Promise<Compaction> => compactSqliteStore(filePathOf(store), FORMAT);
+export const compactStore = async (store: string): Promise<Compaction> => compactSqliteStore(filePathOf(store));
 
 /** Loaded only if needed, because the driver takes as long to load as everything else. */
 const cassandraDriver = () => import('./storage/cassandra/keyspace.ts');

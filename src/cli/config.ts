@@ -213,8 +213,7 @@ export const SETTINGS = {
     flag: 'migrate',
     placeholder: 'on|off',
     fallback: 'on',
-    about:
-      'Create or upgrade the store at the start. `off`: if that is needed, refuse to start until `ebbmark migrate` has done it.',
+    about: 'Create a missing store at the start. `off`: refuse to start until `ebbmark migrate` has created it.',
     rule: 'on or off',
     example: 'on',
     read: readSwitch,

@@ -81,14 +81,9 @@ function codeOf(error: unknown): string {
   return '';
 }
 
-/** A store does not exist yet, or is older than this version needs. */
+/** Tells the user how to create a missing store. */
 export const outdated = (message: string, store: string): CommandError =>
-  new CommandError(
-    // A store of the earlier format says so itself.
-    message.includes('ebbmark migrate')
-      ? message
-      : `${message}.\nCreate or upgrade it:  ebbmark migrate --store ${word(store)}`,
-  );
+  new CommandError(`${message}.\nCreate it:  ebbmark migrate --store ${word(store)}`);
 
 export const noStore = ({ path, text }: { readonly path: string; readonly text: string }): CommandError =>
   outdated(`There is no store at ${path}`, text);

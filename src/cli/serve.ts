@@ -99,12 +99,6 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     throw storeFailure(error, settings.store, 'serve');
   });
   if (newFile !== null) log.info({ path: newFile }, 'created a new store');
-  if (queue.status().space?.givesBack === false) {
-    log.info(
-      { store: options.store },
-      'an older version created this file, so it cannot shrink by itself; to shrink it, stop the server and run: ebbmark compact',
-    );
-  }
   const open: { stop(graceMs?: number): Promise<void> }[] = [queue];
   let server: HttpServer;
   let url: string;

@@ -16,7 +16,7 @@ const work = () => import('./store-work.ts');
 
 export function addStoreCommands(program: Command, { env }: CliContext): void {
   const migrate = withSettings(
-    program.command('migrate').description('Create a store, or upgrade it to this version.'),
+    program.command('migrate').description('Create a store, if it is missing.'),
     STORE_SETTINGS,
     STORE_HELP,
   ).action(async (flags: Flags) => {

@@ -155,13 +155,12 @@ export class FencedError extends Error {
   override readonly name = 'FencedError';
 }
 
-/** The changes that brought a store to the latest schema. */
+/** The result of `migrateStore`. */
 export interface Migration {
-  /** The schema version before. 0: the store was new. */
-  readonly from: number;
-  readonly to: number;
-  /** The changes, in order. */
-  readonly applied: readonly string[];
+  /** The schema version of the store. */
+  readonly schema: number;
+  /** Whether the call created the store. */
+  readonly created: boolean;
 }
 
 /** The disk space of a store, in bytes. */
@@ -174,8 +173,6 @@ export interface StoreSpace {
   readonly logBytes: number;
   /** New tasks are refused above this size. Null: no limit. */
   readonly limitBytes: number | null;
-  /** Whether free space is given back to the disk. Old files do this only after `ebbmark compact`. */
-  readonly givesBack: boolean;
 }
 
 /** The content of the store at one moment. Read it from the first byte to the last. */
@@ -217,7 +214,7 @@ export class StoreInUseError extends Error {
   override readonly name = 'StoreInUseError';
 }
 
-/** The store is missing or has an older schema, and this process may not change that. */
+/** The store does not exist, and this process may not create it. */
 export class StoreOutdatedError extends Error {
   override readonly name = 'StoreOutdatedError';
 }

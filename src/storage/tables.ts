@@ -1,378 +1,281 @@
 /**
- * The tables of a store: their rows, keys and column types. Drivers generate their SQL, CQL and records from this list, so a new
- * column needs one line here.
+ * The tables of a store, with a description of each table and column. The row types, the SQL and CQL of the drivers, and the
+ * files in `schema/` all follow from this list.
  *
- * Row objects never change. A change puts a new object in the place of the old one, so code may keep a row. Times are
- * milliseconds since 1970.
+ * Row objects are immutable: a change replaces the object. Times are milliseconds since 1970.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { shardOf } from '../core/message.ts';
 import type { ScheduleRow } from '../core/schedule.ts';
 
+const TOPIC = ['text', 'The name of the topic.'] as const;
+const TIER = ['integer', 'The priority level, 0 to 9. Tier 10 holds dead letters.'] as const;
+const VERSION = ['integer', '1 for a new row. Each change adds 1.'] as const;
+
+// Large values come last, so that a database can read the small ones without them.
+const TASK_COLUMNS = {
+  version: VERSION,
+  status: ['text', 'ready, leased, done, expired, cancelled, or moved to another row.'],
+  messageId: ['text?', "The producer's id for the task. See the table message."],
+  priority: ['integer', 'The priority that the producer gave.'],
+  attempt: ['integer', 'The number of attempts, including the current one.'],
+  maxAttempts: ['integer?', "Null: the topic's setting applies."],
+  era: ['integer', "The topic's era at the enqueue. A purge cancels tasks of earlier eras."],
+  enqueuedAt: ['integer', 'When the producer enqueued the task.'],
+  expiresAt: ['integer?', 'A waiting task expires at this time. Null: never.'],
+  leaseId: ['text?', 'The last lease. It stays, so a repeated settlement gets the same answer.'],
+  worker: ['text?', 'The worker of the last lease.'],
+  leasedAt: ['integer?', 'When the last lease began.'],
+  leaseUntil: ['integer?', 'When the last lease ends. A task that is still leased then has stalled.'],
+  changedAt: ['integer', 'When the status last changed.'],
+  keepUntil: ['integer?', 'The server may delete the ended task after this time.'],
+  reason: ['text?', 'Why the task ended or moved.'],
+  taskId: ['text?', 'The id that callers knew before the task moved.'],
+  metadata: ['text?', "The producer's metadata: a JSON object of strings."],
+  history: ['text?', 'Earlier attempts, as JSON.'],
+  progress: ['content?', 'The progress that a worker last saved.'],
+  result: ['content?', "The result from the worker's ack."],
+  payload: ['content', "The producer's data."],
+} as const;
+const UID = ['text', 'A ULID that identifies the task, also after a move.'] as const;
+
+const DEFINITIONS = {
+  task: {
+    about:
+      'The task table: tasks by topic, priority and auto-increment id. The tasks of one topic and tier form a log. ' +
+      'The server deletes ended tasks in ranges.',
+    key: ['topic', 'tier', 'id'],
+    within: 2,
+    columns: {
+      topic: TOPIC,
+      tier: TIER,
+      id: ['integer', 'The auto-increment id: 0, 1, 2, … in each log. See checkpoint.next_id.'],
+      uid: UID,
+      dueAt: ['integer?', 'A retry waits until this time. Null: no delay.'],
+      ...TASK_COLUMNS,
+    },
+  },
+  checkpoint: {
+    about:
+      'The checkpoint table: one row for each topic and priority, with the scan cursor and the completion cursor. ' +
+      'Both only grow, and trimmed ≤ completion_cursor ≤ scan_cursor ≤ next_id. ' +
+      'The completion scanner walks the tasks between the two cursors, and re-enqueues stalled ones.',
+    key: ['topic', 'tier'],
+    within: 1,
+    columns: {
+      topic: TOPIC,
+      tier: ['integer', "As in the table task. Tier 11 counts the topic's delayed tasks."],
+      scanCursor: ['integer', 'Each task below this id was leased or has ended.'],
+      completionCursor: ['integer', 'Each task below this id has ended.'],
+      nextId: ['integer', 'The id that the next task gets.'],
+      trimmed: ['integer', 'Each row below this id is deleted.'],
+      version: VERSION,
+      ready: ['integer', 'The number of ready tasks.'],
+      delayed: ['integer', 'The number of tasks that wait for their due time.'],
+      leased: ['integer', 'The number of leased tasks.'],
+      bytes: ['integer', 'The size of the ready and delayed tasks.'],
+      wakeAt: ['integer?', 'No waiting task falls due or expires before this time. Null: none will.'],
+      readySince: ['integer?', 'No ready task has waited since before this time. Null: none is ready.'],
+      leasedAt: ['integer?', "The time of the last lease, for the topic's limits."],
+      settledAt: ['integer?', "The time of the last settlement, for the topic's limits."],
+      openRanges: ['text?', 'Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.'],
+      trimMarks: ['text?', 'When the completion cursor passed which id, for retention: [time, id, …, time].'],
+    },
+  },
+  message: {
+    about:
+      'The full-message table: one row for each message id. The row prevents duplicates, and leads to the state of the task. ' +
+      'A task that has moved also has a row under its uid.',
+    key: ['topic', 'key'],
+    within: 1,
+    columns: {
+      topic: TOPIC,
+      key: ['text', '"m" and the message id, or "u" and the uid.'],
+      version: VERSION,
+      uid: UID,
+      place: ['text', 'Where the task is: "TIER.ID" in the table task, or "dDUE" in the table delayed.'],
+      settledAt: ['integer?', 'When the task ended. Null: it has not ended.'],
+      keepUntil: ['integer?', 'The end of the dedup window. Then the store may delete the row. Null: never.'],
+      generation: ['integer', "The topic's generation at the enqueue. Rows of earlier ones do not count."],
+    },
+  },
+  delayed: {
+    about: 'Delayed tasks, by topic and due time. A task moves to the table task when it falls due or ends.',
+    key: ['topic', 'dueAt', 'uid'],
+    within: 1,
+    columns: { topic: TOPIC, dueAt: ['integer', 'When the task becomes ready.'], uid: UID, ...TASK_COLUMNS },
+  },
+  content: {
+    about: 'Large payloads and results. The row of the task holds only "#" and the size, so its updates stay small.',
+    key: ['topic', 'uid', 'name'],
+    within: 2,
+    columns: {
+      topic: TOPIC,
+      uid: UID,
+      name: ['text', '"payload" or "result".'],
+      version: VERSION,
+      value: ['content', 'The payload or result.'],
+    },
+  },
+  topic: {
+    about: 'Topics that have settings of their own, or were purged. Other topics need no row.',
+    key: ['topic'],
+    within: 0,
+    columns: {
+      topic: TOPIC,
+      version: VERSION,
+      settings: ['text', "The topic's settings as JSON, without defaults."],
+      era: ['integer', 'The number of purges of the topic.'],
+      purging: ['integer', '1: the server has not yet cancelled all tasks of earlier eras.'],
+      generation: ['integer', "The number of purges that also freed the topic's message ids."],
+    },
+  },
+  prefix: {
+    about: 'Settings for all topics below a prefix. Each server reads all rows.',
+    key: ['prefix'],
+    within: 0,
+    columns: {
+      prefix: ['text', 'For example "crawl/*", or "*" for all topics.'],
+      version: VERSION,
+      settings: ['text', 'The settings, as JSON.'],
+      generation: ['integer', 'The number of purges that freed the message ids below the prefix.'],
+    },
+  },
+  prefixCount: {
+    about: 'Counts of completed tasks below a prefix.',
+    key: ['prefix', 'shard'],
+    within: 0,
+    columns: {
+      prefix: ['text', 'As in the table prefix.'],
+      shard: ['integer', 'Each shard counts its own topics.'],
+      version: VERSION,
+      done: ['integer', 'The number of completed tasks.'],
+      generation: ['integer', 'The generation of the prefix in which the count began.'],
+    },
+  },
+  schedule: {
+    about: 'Schedules. Each firing of a schedule enqueues one task.',
+    key: ['name'],
+    within: 0,
+    columns: {
+      name: ['text', 'The name of the schedule.'],
+      version: VERSION,
+      incarnation: ['text', 'A ULID that tells the schedule from a deleted one of the same name.'],
+      topic: ['text', 'The topic that gets the tasks.'],
+      pattern: ['text', 'The cron pattern.'],
+      timeZone: ['text', 'The time zone of the pattern.'],
+      priority: ['integer?', 'The priority of the tasks. Null: the default.'],
+      ttlMs: ['integer?', 'The time to live of the tasks. Null: the default.'],
+      maxAttempts: ['integer?', 'The attempts of each task. Null: the default.'],
+      catchUpMs: ['integer', 'The server skips firings that are overdue by more than this.'],
+      paused: ['integer', '1: the schedule does not fire.'],
+      createdAt: ['integer', 'When the schedule was created.'],
+      updatedAt: ['integer', 'When its definition last changed.'],
+      firedUpTo: ['integer', 'The server has enqueued or skipped all firings up to this time.'],
+      nextAt: ['integer?', 'The next firing. Null: there is none.'],
+      lastFiredFor: ['integer?', 'The time of the last firing that enqueued a task.'],
+      lastTask: ['text?', 'The id of that task.'],
+      fired: ['integer', 'The number of firings that enqueued a task.'],
+      missed: ['integer', 'The number of skipped firings.'],
+      refusal: ['text?', 'Why the topic refused the last firing. Null: it did not.'],
+      metadata: ['text?', 'The metadata of the tasks.'],
+      payload: ['content', 'The payload of the tasks.'],
+    },
+  },
+  apiKey: {
+    about: 'API keys. The table holds only hashes of their secrets.',
+    key: ['id'],
+    within: 0,
+    columns: {
+      id: ['text', 'The id of the key.'],
+      version: VERSION,
+      value: ['text', 'The name, hash, roles and prefixes of the key, as JSON.'],
+    },
+  },
+} as const;
+
 /** JSON text, or bytes. */
 export type Content = string | Uint8Array;
 
-interface Versioned {
-  /** 1 for a new row. Each change raises it. On SQLite, an update fails if the row has another version. */
-  readonly version: number;
+/** The value of each column type. A `?` marks a column that can be null. */
+interface Values {
+  integer: number;
+  'integer?': number | null;
+  text: string;
+  'text?': string | null;
+  content: Content;
+  'content?': Content | null;
 }
+export type Column = readonly [type: keyof Values, about: string];
+export type Table = keyof typeof DEFINITIONS;
 
-/**
- * - `ready`    the task waits, until `dueAt` if that is set
- * - `leased`   a worker has the task
- *  - `moved`    the task continues in another row. Its `message` row says where
- * - `done`, `expired`, `cancelled`  the task is settled
- */
+type FieldsOf<C extends Readonly<Record<string, Column>>> = { readonly [N in keyof C]: Values[C[N][0]] };
+type RowOf<T extends Table> = FieldsOf<(typeof DEFINITIONS)[T]['columns']>;
+
 export type TaskStatus = 'ready' | 'leased' | 'moved' | 'done' | 'expired' | 'cancelled';
 
-/** The columns of a task, in a log or among the delayed tasks. */
-export interface Task extends Versioned {
-  readonly topic: string;
-  /** A ULID that the task gets when it is enqueued. It stays the same when the task moves. */
-  readonly uid: string;
+/** The columns that the tables `task` and `delayed` share. */
+export interface Task extends Omit<RowOf<'delayed'>, 'dueAt'> {
   readonly status: TaskStatus;
-  readonly messageId: string | null;
-  readonly priority: number;
-  /** The number of attempts, including the current one. */
-  readonly attempt: number;
-  readonly maxAttempts: number | null;
-  /** How often the topic was purged before the task was enqueued. A later purge cancels the task. */
-  readonly era: number;
-  readonly enqueuedAt: number;
-  readonly expiresAt: number | null;
-  /** The last lease. It stays after the settlement. So if a worker repeats its report, it gets the same answer. */
-  readonly leaseId: string | null;
-  readonly worker: string | null;
-  readonly leasedAt: number | null;
-  readonly leaseUntil: number | null;
-  /** When the status last changed. */
-  readonly changedAt: number;
-  /** The row is not needed after this time. Cassandra deletes it then. Other stores delete it with its range. */
-  readonly keepUntil: number | null;
-  /** Why the task ended or moved. */
-  readonly reason: string | null;
-  /** The id that names an earlier place of the task, if callers or the server's log may know it. */
-  readonly taskId: string | null;
-  /** A JSON object of strings. */
-  readonly metadata: string | null;
-  /** Earlier attempts, as JSON. */
-  readonly history: string | null;
-  readonly progress: Content | null;
-  readonly result: Content | null;
-  readonly payload: Content;
+}
+export interface TaskRow extends Task, Pick<RowOf<'task'>, 'tier' | 'id' | 'dueAt'> {}
+export interface DelayedRow extends Task, Pick<RowOf<'delayed'>, 'dueAt'> {}
+export interface ContentRow extends RowOf<'content'> {
+  readonly name: 'payload' | 'result';
+}
+export type CheckpointRow = RowOf<'checkpoint'>;
+export type MessageRow = RowOf<'message'>;
+export type TopicRow = RowOf<'topic'>;
+export type PrefixRow = RowOf<'prefix'>;
+export type PrefixCountRow = RowOf<'prefixCount'>;
+export type ApiKeyRow = RowOf<'apiKey'>;
+
+/** Rows whose type is narrower than their columns. */
+interface NarrowRows {
+  readonly task: TaskRow;
+  readonly delayed: DelayedRow;
+  readonly content: ContentRow;
+  readonly schedule: ScheduleRow;
+}
+export type Rows = { readonly [T in Table]: T extends keyof NarrowRows ? NarrowRows[T] : RowOf<T> };
+
+/** The key of a row. A whole row also serves as its key. */
+export type KeyOf<T extends Table> = {
+  [K in Table]: Pick<Rows[K], (typeof DEFINITIONS)[K]['key'][number] & keyof Rows[K]>;
+}[T];
+
+interface TableShape<R> {
+  readonly about: string;
+  /** The key columns, in the order in which they sort the table. */
+  readonly key: readonly (keyof R & string)[];
+  /** All rows of one `readRange` agree in this many key columns. */
+  readonly within: number;
+  /** The key columns come first. */
+  readonly columns: { readonly [C in keyof R & string]: Column };
 }
 
-/** A task in a log. The ids in a log are 0, 1, 2, … without gaps. */
-export interface TaskRow extends Task {
-  readonly tier: number;
-  readonly id: number;
-  /** A retry is not leased before this time. Null: no delay. */
-  readonly dueAt: number | null;
-}
+export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = DEFINITIONS;
 
-/**
- * A delayed task. Rows are in the order of their due time, so the next ones come first. When a task is due, or ends
- * earlier, it moves to a log, and this row is deleted.
- */
-export interface DelayedRow extends Task {
-  readonly dueAt: number;
-}
+/** The name of a table or column in SQL and CQL: `messageId` becomes `message_id`. */
+export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 
-/**
- * Finds a task by its message id, or by its uid if it has moved. Because of this row, a message id has at most one
- * task.
- */
-export interface MessageRow extends Versioned {
-  readonly topic: string;
-  /** `m` and the message id, or `u` and the uid. */
-  readonly key: string;
-  readonly uid: string;
-  /** Where the task is now: `TIER.ID` in a log, or `dDUE` among the delayed tasks. */
-  readonly place: string;
-  /** When the task was settled. Null: it is not. */
-  readonly settledAt: number | null;
-  /** The end of the dedup window. After it, the store may delete the row. Null: the row stays. */
-  readonly keepUntil: number | null;
-  /** The generation of the topic's message ids. Ids of an earlier generation are forgotten. */
-  readonly generation: number;
-}
-
-/** The delayed tasks of a topic are counted under this tier. */
+/** The tier of the checkpoint that counts a topic's delayed tasks. */
 export const DELAYED_TIER = DEAD_TIER + 1;
 
-/**
- * The state of a log: its cursors and counts. When a server starts, it reads only the rows of active logs. The delayed
- * tasks of a topic also have such a row, with their own tier and without ids.
- */
-export interface CheckpointRow extends Versioned {
-  readonly topic: string;
-  readonly tier: number;
-  /** The id of the next task. */
-  readonly nextId: number;
-  /** The scan cursor: all tasks below it were handed out or have ended. */
-  readonly scanCursor: number;
-  /** The completion cursor: all tasks below it have ended. */
-  readonly completionCursor: number;
-  /** All rows below this id are deleted. */
-  readonly trimmed: number;
-  /** How many tasks are ready, delayed, and leased. */
-  readonly ready: number;
-  readonly delayed: number;
-  readonly leased: number;
-  /** The size of ready and delayed tasks, in bytes. */
-  readonly bytes: number;
-  /** No waiting task is due, or expires, before this time. Null: none will. */
-  readonly wakeAt: number | null;
-  /** No ready task has waited for longer than since this time. Null: no task is ready. */
-  readonly readySince: number | null;
-  /** The time of the last lease and of the last settlement. Topic limits need them. */
-  readonly leasedAt: number | null;
-  readonly settledAt: number | null;
-  /**
-   * Ranges of ids that cover all open tasks, as JSON: `[from, to, from, to, …, from]`. The last range has no end. A load
-   * skips the ids between them. Null: any id between the cursors may be open.
-   */
-  readonly openRanges: string | null;
-  /**
-   * When the tasks below the completion cursor were settled, as JSON: `[time, cursor, time, cursor, …, time]`. The last
-   * time belongs to the present cursor. So the retention goes on after a restart.
-   */
-  readonly trimMarks: string | null;
-}
-
-/** Whether a log has tasks, or rows that must still be deleted. */
+/** A log is active while it has tasks, or rows that await deletion. A starting server loads only active logs. */
 export const isActive = ({
   nextId,
   trimmed,
   delayed,
 }: Pick<CheckpointRow, 'nextId' | 'trimmed' | 'delayed'>): boolean => trimmed < nextId || delayed > 0;
 
-/**
- * A large payload or result. The row of its task only has a reference (`apart`), so a change of the task does not write
- * the large value again. It is deleted with its task.
- */
-export interface ContentRow extends Versioned {
-  readonly topic: string;
-  /** The uid of the task. */
-  readonly uid: string;
-  readonly name: 'payload' | 'result';
-  readonly value: Content;
-}
-
-/** The reference to a large value: `#` and its size in bytes. JSON text never begins with `#`. */
+/** The reference to a value in the table `content`: `#` and its size in bytes. JSON text never begins with `#`. */
 export const apart = (value: Content): string => `#${contentBytes(value)}`;
 export const isApart = (content: Content | null): boolean => typeof content === 'string' && content.startsWith('#');
 
-/** The size of a value in bytes, also if there is only a reference to it. Text counts as UTF-8. */
+/** The size in bytes of a value, or of the value behind a reference. Text counts as UTF-8. */
 export const contentBytes = (content: Content | null): number =>
   content === null ? 0 : isApart(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);
-
-/** A topic that has its own settings, or was purged. */
-export interface TopicRow extends Versioned {
-  readonly topic: string;
-  /** The settings of the topic, as JSON. Defaults are left out. */
-  readonly settings: string;
-  /** How often the topic was purged. */
-  readonly era: number;
-  /** 1: tasks of an earlier era must still be cancelled. */
-  readonly purging: number;
-  /** How often the message ids of the topic were forgotten, directly or through a prefix. */
-  readonly generation: number;
-}
-
-/** The settings of all topics below a prefix. All of these rows are in shard 0, and each server reads them. */
-export interface PrefixRow extends Versioned {
-  /** `crawl/*`, or `*` for all topics. */
-  readonly prefix: string;
-  /** The settings, as JSON. */
-  readonly settings: string;
-  /** How often the message ids of all its topics were forgotten. */
-  readonly generation: number;
-}
-
-/** How many tasks were completed below a prefix. Each shard has its own count. */
-export interface PrefixCountRow extends Versioned {
-  readonly prefix: string;
-  readonly shard: number;
-  readonly done: number;
-  /** The generation of the prefix that the count belongs to. */
-  readonly generation: number;
-}
-
-/** An API key. All of them are in shard 0. */
-export interface ApiKeyRow extends Versioned {
-  readonly id: string;
-  /** The `KeyRow` of core, as JSON. */
-  readonly value: string;
-}
-
-export interface Rows {
-  readonly task: TaskRow;
-  readonly delayed: DelayedRow;
-  readonly message: MessageRow;
-  readonly content: ContentRow;
-  readonly checkpoint: CheckpointRow;
-  readonly topic: TopicRow;
-  readonly prefix: PrefixRow;
-  readonly prefixCount: PrefixCountRow;
-  readonly schedule: ScheduleRow;
-  readonly apiKey: ApiKeyRow;
-}
-export type Table = keyof Rows;
-
-/**
- * The type of a column. `content` is JSON text or bytes, and the driver remembers which. A `?` marks columns that can
- * be null.
- */
-type ColumnOf<V> = [V] extends [number]
-  ? 'integer'
-  : [V] extends [number | null]
-    ? 'integer?'
-    : [V] extends [string]
-      ? 'text'
-      : [V] extends [string | null]
-        ? 'text?'
-        : [V] extends [Content]
-          ? 'content'
-          : 'content?';
-
-interface TableShape<R> {
-  /** The key columns. They also give the order of the table. */
-  readonly key: readonly (keyof R & string)[];
-  /** `readRange` reads rows that agree in this many parts of the key. */
-  readonly within: number;
-  readonly columns: { readonly [C in keyof R & string]: ColumnOf<R[C]> };
-}
-
-// Large values come last, so a database can read the small ones without them.
-const TASK = {
-  topic: 'text',
-  uid: 'text',
-  version: 'integer',
-  status: 'text',
-  messageId: 'text?',
-  priority: 'integer',
-  attempt: 'integer',
-  maxAttempts: 'integer?',
-  era: 'integer',
-  enqueuedAt: 'integer',
-  expiresAt: 'integer?',
-  leaseId: 'text?',
-  worker: 'text?',
-  leasedAt: 'integer?',
-  leaseUntil: 'integer?',
-  changedAt: 'integer',
-  keepUntil: 'integer?',
-  reason: 'text?',
-  taskId: 'text?',
-  metadata: 'text?',
-  history: 'text?',
-  progress: 'content?',
-  result: 'content?',
-  payload: 'content',
-} as const;
-
-export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = {
-  task: {
-    key: ['topic', 'tier', 'id'],
-    within: 2,
-    columns: { tier: 'integer', id: 'integer', dueAt: 'integer?', ...TASK },
-  },
-  delayed: { key: ['topic', 'dueAt', 'uid'], within: 1, columns: { dueAt: 'integer', ...TASK } },
-  message: {
-    key: ['topic', 'key'],
-    within: 1,
-    columns: {
-      topic: 'text',
-      key: 'text',
-      version: 'integer',
-      uid: 'text',
-      place: 'text',
-      settledAt: 'integer?',
-      keepUntil: 'integer?',
-      generation: 'integer',
-    },
-  },
-  content: {
-    key: ['topic', 'uid', 'name'],
-    within: 2,
-    columns: { topic: 'text', uid: 'text', name: 'text', version: 'integer', value: 'content' },
-  },
-  checkpoint: {
-    key: ['topic', 'tier'],
-    within: 1,
-    columns: {
-      topic: 'text',
-      tier: 'integer',
-      version: 'integer',
-      nextId: 'integer',
-      scanCursor: 'integer',
-      completionCursor: 'integer',
-      trimmed: 'integer',
-      ready: 'integer',
-      delayed: 'integer',
-      leased: 'integer',
-      bytes: 'integer',
-      wakeAt: 'integer?',
-      readySince: 'integer?',
-      leasedAt: 'integer?',
-      settledAt: 'integer?',
-      openRanges: 'text?',
-      trimMarks: 'text?',
-    },
-  },
-  topic: {
-    key: ['topic'],
-    within: 0,
-    columns: {
-      topic: 'text',
-      version: 'integer',
-      settings: 'text',
-      era: 'integer',
-      purging: 'integer',
-      generation: 'integer',
-    },
-  },
-  prefix: {
-    key: ['prefix'],
-    within: 0,
-    columns: { prefix: 'text', version: 'integer', settings: 'text', generation: 'integer' },
-  },
-  prefixCount: {
-    key: ['prefix', 'shard'],
-    within: 0,
-    columns: { prefix: 'text', shard: 'integer', version: 'integer', done: 'integer', generation: 'integer' },
-  },
-  schedule: {
-    key: ['name'],
-    within: 0,
-    columns: {
-      name: 'text',
-      version: 'integer',
-      incarnation: 'text',
-      topic: 'text',
-      pattern: 'text',
-      timeZone: 'text',
-      priority: 'integer?',
-      ttlMs: 'integer?',
-      maxAttempts: 'integer?',
-      catchUpMs: 'integer',
-      paused: 'integer',
-      createdAt: 'integer',
-      updatedAt: 'integer',
-      firedUpTo: 'integer',
-      nextAt: 'integer?',
-      lastFiredFor: 'integer?',
-      lastTask: 'text?',
-      fired: 'integer',
-      missed: 'integer',
-      refusal: 'text?',
-      metadata: 'text?',
-      payload: 'content',
-    },
-  },
-  apiKey: { key: ['id'], within: 0, columns: { id: 'text', version: 'integer', value: 'text' } },
-};
 
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
@@ -380,17 +283,3 @@ export function shardOfRow(table: Table, key: object, shards: number): number {
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey';
   return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }
-
-/** The key of a row. A whole row is also accepted. */
-export type KeyOf<T extends Table> = {
-  task: Pick<TaskRow, 'topic' | 'tier' | 'id'>;
-  delayed: Pick<DelayedRow, 'topic' | 'dueAt' | 'uid'>;
-  message: Pick<MessageRow, 'topic' | 'key'>;
-  content: Pick<ContentRow, 'topic' | 'uid' | 'name'>;
-  checkpoint: Pick<CheckpointRow, 'topic' | 'tier'>;
-  topic: Pick<TopicRow, 'topic'>;
-  prefix: Pick<PrefixRow, 'prefix'>;
-  prefixCount: Pick<PrefixCountRow, 'prefix' | 'shard'>;
-  schedule: Pick<ScheduleRow, 'name'>;
-  apiKey: Pick<ApiKeyRow, 'id'>;
-}[T];

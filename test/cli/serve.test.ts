@@ -256,7 +256,7 @@ describe('ebbmark serve', () => {
     await serve(['--store', store, '--migrate', 'off']);
   });
 
-  it('upgrades no store where it may not, and takes none of a newer version', async () => {
+  it('refuses a store with another schema version', async () => {
     const store = newStore();
     await run(['migrate', '--store', store]);
     const setVersion = (version: number): number => {
@@ -268,9 +268,9 @@ describe('ebbmark serve', () => {
     };
     const args = ['serve', '--listen', '127.0.0.1:0', '--store', store];
     const current = setVersion(0);
-    const older = await run([...args, '--migrate', 'off']);
+    const older = await run(args);
     expect(older).toMatchObject({ code: 1, out: '' });
-    expect(older.err).toMatch(/migrations are off\.\n.*ebbmark migrate --store/);
+    expect(older.err).toMatch(/has a format that this version cannot read/);
     setVersion(999);
     expect(await run(args)).toMatchObject({ code: 1, err: expect.stringContaining('was written by a newer Ebbmark') });
     setVersion(current);

@@ -234,7 +234,8 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
 
 /** The same with null wherever that may be, and another name. */
 function withoutOptional(table: Table, row: object): object {
-  const isOptional = (column: string) => (TABLES[table].columns as Record<string, string>)[column]!.endsWith('?');
+  const isOptional = (column: string) =>
+    (TABLES[table].columns as Record<string, readonly [string, string]>)[column]![0].endsWith('?');
   const other = Object.entries(row).map(([column, value]) => [column, isOptional(column) ? null : value]);
   const first = TABLES[table].key[0]!;
   return { ...Object.fromEntries(other), [first]: `other ${randomUUID()}` };

@@ -50,7 +50,6 @@ export const QueueStatus = Strict({
       limitBytes: Nullable(
         Count({ description: 'The store refuses new tasks when it uses this much. Null: no limit.' }),
       ),
-      givesBack: Type.Boolean({ description: 'Whether the store returns free space to the disk.' }),
     }),
   ),
   activeTopics: Count({ description: 'Topics with tasks, among those that this server holds.' }),

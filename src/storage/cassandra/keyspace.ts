@@ -1,14 +1,15 @@
 /** Opens a keyspace: connects, creates missing tables, and starts the clock. All stores in a keyspace share these. */
 
+import { createTable } from '../definition.ts';
 import { type Migration, StoreDamagedError, StoreOutdatedError } from '../store.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from './address.ts';
 import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from './checks.ts';
 import { Cluster } from './client.ts';
 import type { DatabaseClock } from './clock.ts';
 import { createKeyspace } from './create.ts';
-import { LAYOUT } from './layout.ts';
 import { initialise, readShardCount, SCHEMA } from './meta.ts';
-import { additions, definitions, STORED, Tables } from './tables.ts';
+import { CQL_TABLES } from './schema.ts';
+import { Tables } from './tables.ts';
 
 /**
  * Enough to spread topics evenly over a dozen servers. Few enough that index rows of one shard are often written
@@ -48,16 +49,17 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
   const cluster = await Cluster.connect(address, readAccess(options), log);
   try {
     await checkVersions(cluster);
-    const { from, missing } = await missingIn(cluster);
-    if (missing.length > 0) {
+    const isMissing = !(await isComplete(cluster));
+    if (isMissing) {
       if (options.migrate === false) {
-        throw new StoreOutdatedError(`${cluster.name} lacks tables or columns, and migrations are off`);
+        throw new StoreOutdatedError(`${cluster.name} has no tables yet, and migrations are off`);
       }
       await createKeyspace(cluster, address, log);
-      for (const statement of missing.slice(0, -1)) await cluster.define(statement);
-      await initialise(cluster, address, SHARDS);
-      // With its last table, the keyspace looks complete to other servers.
-      await cluster.define(missing.at(-1)!);
+      for (const table of CQL_TABLES) {
+        // Other servers use the keyspace as soon as its last table exists.
+        if (table === CQL_TABLES.at(-1)) await initialise(cluster, address, SHARDS);
+        await cluster.define(createTable(`IF NOT EXISTS ${cluster.keyspace}.${table.name}`, table));
+      }
     }
     await cluster.learnReplicas();
     const shards = await readShardCount(cluster, address);
@@ -68,8 +70,7 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
       clock.stop();
       return cluster.close();
     };
-    const applied = missing.map((statement) => /^.*?\.(\w+(?: ADD.*)?)/.exec(statement)![1]!);
-    const migration = { from, to: SCHEMA, applied };
+    const migration = { schema: SCHEMA, created: isMissing };
     const tables = new Tables(cluster, shards, () => clock.now());
     return { cluster, clock, tables, log, shards, migration, close };
   } catch (error) {
@@ -78,20 +79,25 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
   }
 }
 
-/** Statements that create the missing tables and columns. @throws StoreDamagedError */
-async function missingIn(cluster: Cluster): Promise<{ readonly from: number; readonly missing: readonly string[] }> {
-  const query = 'SELECT table_name, column_name FROM system_schema.columns WHERE keyspace_name = ?';
-  const found = new Map<string, Set<string>>();
-  for (const { table_name, column_name } of await cluster.rows(query, [cluster.keyspace])) {
-    const columns = found.get(table_name as string) ?? new Set();
-    found.set(table_name as string, columns.add(column_name as string));
+/**
+ * Whether the keyspace has all tables. Further tables and columns do no harm: a later version may have added them.
+ * @throws StoreDamagedError if the keyspace has another format
+ */
+async function isComplete(cluster: Cluster): Promise<boolean> {
+  const query = 'SELECT table_name, column_name, type FROM system_schema.columns WHERE keyspace_name = ?';
+  const rows = await cluster.rows(query, [cluster.keyspace]);
+  const tables = new Set(rows.map((row) => row.table_name));
+  const found = new Set(rows.map((row) => `${row.table_name}.${row.column_name} ${row.type}`));
+  const hasLastTable = tables.has(CQL_TABLES.at(-1)!.name);
+  for (const { name, columns } of CQL_TABLES) {
+    // Another server may be creating the tables, or may have died while it did.
+    if (!tables.has(name) && !hasLastTable) continue;
+    const missing = columns.find(([column, type]) => !found.has(`${name}.${column} ${type}`));
+    if (missing === undefined) continue;
+    throw new StoreDamagedError(
+      `${cluster.name} has a format that this version cannot read: it lacks ${name}.${missing[0]} of type ${missing[1]}. ` +
+        'The keyspace was not changed. Choose another keyspace',
+    );
   }
-  if (found.has('log') || found.get('journal')?.has('number') === false) {
-    throw new StoreDamagedError(`${cluster.name} has a format that this version cannot read. Choose another keyspace`);
-  }
-  if (!found.has('journal')) return { from: 0, missing: definitions(cluster.keyspace) };
-  const missing = STORED.flatMap((table) =>
-    additions(cluster.keyspace, table, found.get(LAYOUT[table].name) ?? new Set()),
-  );
-  return { from: SCHEMA, missing };
+  return hasLastTable;
 }

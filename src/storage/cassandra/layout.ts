@@ -17,7 +17,7 @@
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { bucketOf, keyIn } from '../../core/message.ts';
-import { type Content, type Rows, TABLES, type Table } from '../tables.ts';
+import { type Column, type Content, type Rows, snakeCase, TABLES, type Table } from '../tables.ts';
 import { bigint, numberOrNull } from './values.ts';
 
 export type Value = string | number | null;
@@ -40,19 +40,22 @@ interface Layout {
 
 const OF_TOPIC = ['topic', 'segment'];
 
-export const LAYOUT: { readonly [T in Table]: Layout } = {
+/** The table `content` is absent: this driver keeps large content beside its task. */
+const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   task: { name: 'task', partition: OF_TOPIC, within: ['tier'], order: ['id'] },
-  delayed: { name: 'delayed', partition: OF_TOPIC, within: [], order: ['dueAt', 'uid'] },
-  message: { name: 'message', partition: ['topic', 'bucket'], within: [], order: ['key'] },
   checkpoint: { name: 'checkpoint', partition: OF_TOPIC, within: [], order: ['tier'] },
+  message: { name: 'message', partition: ['topic', 'bucket'], within: [], order: ['key'] },
+  delayed: { name: 'delayed', partition: OF_TOPIC, within: [], order: ['dueAt', 'uid'] },
   topic: { name: 'checkpoint', partition: OF_TOPIC, within: ['tier'], order: [] },
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
   apiKey: { name: 'api_key', partition: ['shard'], within: [], order: ['id'] },
-  // Not used, because `largeBytes` is infinite.
-  content: { name: 'content', partition: ['topic', 'uid'], within: [], order: ['name'] },
 };
+
+export const STORED = Object.keys(LAYOUT) as readonly Table[];
+
+export const layoutOf = (table: Table): Layout => LAYOUT[table as keyof typeof LAYOUT];
 
 /** Key columns that the port does not have. They follow from the others. */
 const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
@@ -65,7 +68,7 @@ const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
 
 /** The computed columns in the key of a table. */
 export const computedOf = (table: Table): readonly string[] =>
-  [...LAYOUT[table].partition, ...LAYOUT[table].within].filter((column) => !(column in columnsOf(table)));
+  [...layoutOf(table).partition, ...layoutOf(table).within].filter((column) => !(column in columnsOf(table)));
 
 export const valueIn = (table: Table, key: object, column: string): Value =>
   column in columnsOf(table) ? (key as Cells)[column]! : COMPUTED[column]!(key as Cells);
@@ -75,11 +78,11 @@ export const hasParts = (table: Table): boolean => table === 'task' || table ===
 
 /** The key values that all rows of a range share. */
 export const placeOf = (table: Table, key: object): readonly Value[] =>
-  [...LAYOUT[table].partition, ...LAYOUT[table].within].map((column) => valueIn(table, key, column));
+  [...layoutOf(table).partition, ...layoutOf(table).within].map((column) => valueIn(table, key, column));
 
 /** A name for the partition of a row, the same in all tables. The number comes first, so names are unique. */
 export const partitionName = (table: Table, key: object): string => {
-  const { partition } = LAYOUT[table];
+  const { partition } = layoutOf(table);
   const [first, second] = partition as [string, string?];
   const name = valueIn(table, key, first);
   return second === undefined ? `${name}` : `${valueIn(table, key, second)}/${name}`;
@@ -88,14 +91,14 @@ export const partitionName = (table: Table, key: object): string => {
 /** A name for a row. It is unique in its partition. */
 export function rowName(table: Table, key: object): string {
   let name: string = table;
-  for (const column of LAYOUT[table].within) name += `/${valueIn(table, key, column)}`;
-  for (const column of LAYOUT[table].order) name += `/${(key as Cells)[column]}`;
+  for (const column of layoutOf(table).within) name += `/${valueIn(table, key, column)}`;
+  for (const column of layoutOf(table).order) name += `/${(key as Cells)[column]}`;
   return name;
 }
 
 /** Compares two rows of one range by their order. */
 export function compareRows(table: Table, a: object, b: object): number {
-  for (const column of LAYOUT[table].order) {
+  for (const column of layoutOf(table).order) {
     const [one, other] = [(a as Cells)[column]!, (b as Cells)[column]!];
     if (one === other) continue;
     return typeof one === 'string' ? compareText(one, other as string) : (one as number) - (other as number);
@@ -106,12 +109,9 @@ export function compareRows(table: Table, a: object, b: object): number {
 /** Cassandra orders text by its bytes in UTF-8. */
 export const compareText = (a: string, b: string): number => Buffer.compare(Buffer.from(a), Buffer.from(b));
 
-/** `messageId` is `message_id` in CQL. */
-export const cqlName = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+export const columnsOf = (table: Table): Readonly<Record<string, Column>> => TABLES[table].columns;
 
-export const columnsOf = (table: Table): Readonly<Record<string, string>> => TABLES[table].columns;
-
-export const isContent = (table: Table, column: string): boolean => columnsOf(table)[column]!.startsWith('content');
+export const isContent = (table: Table, column: string): boolean => columnsOf(table)[column]![0].startsWith('content');
 
 export function contentText(content: Content): string {
   if (typeof content === 'string') return content;
@@ -131,8 +131,8 @@ export const parameter = (value: Value | undefined): unknown => (typeof value ==
 /** Converts a CQL row to a row of the port. */
 export function rowOf(table: Table, found: Readonly<Record<string, unknown>>): Row {
   const row: Record<string, unknown> = {};
-  for (const [column, type] of Object.entries(columnsOf(table))) {
-    const value = found[cqlName(column)] ?? null;
+  for (const [column, [type]] of Object.entries(columnsOf(table))) {
+    const value = found[snakeCase(column)] ?? null;
     row[column] = type.startsWith('integer')
       ? numberOrNull(value)
       : type.startsWith('content') && value !== null
@@ -141,6 +141,3 @@ export function rowOf(table: Table, found: Readonly<Record<string, unknown>>): R
   }
   return row as unknown as Row;
 }
-
-const TYPES: Readonly<Record<string, string>> = { text: 'text', integer: 'bigint', content: 'text' };
-export const cqlType = (type: string): string => TYPES[type.replace('?', '')]!;

@@ -1,6 +1,6 @@
 /** Reads a range of one partition page by page, and combines the pages with the changes that the tables lack. */
 import type { Table } from '../tables.ts';
-import { compareRows, LAYOUT, type Row, rowName, valueIn } from './layout.ts';
+import { compareRows, layoutOf, type Row, rowName, valueIn } from './layout.ts';
 import { checkContent, type Tables } from './tables.ts';
 import { isWithin, type WriteBehind } from './write-behind.ts';
 
@@ -60,7 +60,7 @@ export class RangeRead {
     const [table, from] = [this.#table, this.#from];
     if (this.last !== null && compareRows(table, key, this.last) > 0) return false;
     if (from === null) return true;
-    if (LAYOUT[table].within.some((column) => valueIn(table, key, column) !== valueIn(table, from, column)))
+    if (layoutOf(table).within.some((column) => valueIn(table, key, column) !== valueIn(table, from, column)))
       return false;
     const distance = compareRows(table, key, from);
     return distance > 0 || (distance === 0 && this.#than === '>=');

@@ -63,6 +63,6 @@ const OPTIONS: Readonly<Record<string, Options>> = {
 export function optionsOf(table: string): string {
   const [compaction, graceS, reason] = OPTIONS[table]!;
   // Most lookups of a message id find nothing. With leveled compaction, the default is 0.1.
-  const filter = table === 'message' ? ' AND bloom_filter_fp_chance = 0.01' : '';
-  return `WITH comment = '${reason}' AND compaction = ${compaction} AND gc_grace_seconds = ${graceS}${filter}`;
+  const filter = table === 'message' ? '\n  AND bloom_filter_fp_chance = 0.01' : '';
+  return `WITH comment = '${reason}'\n  AND compaction = ${compaction}\n  AND gc_grace_seconds = ${graceS}${filter}`;
 }

@@ -8,7 +8,7 @@
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
-import { type CheckpointRow, DELAYED_TIER, type KeyOf, TABLES, type Table } from '../tables.ts';
+import { type CheckpointRow, DELAYED_TIER, type KeyOf, snakeCase, type Table } from '../tables.ts';
 import { ActiveLogs } from './active-logs.ts';
 import type { Cluster, Statement } from './client.ts';
 import { atMost } from './concurrency-limit.ts';
@@ -17,21 +17,20 @@ import {
   columnsOf,
   compareRows,
   computedOf,
-  cqlName,
-  cqlType,
   hasParts,
   isContent,
-  LAYOUT,
+  layoutOf,
   parameter,
   partitionName,
   placeOf,
   type Row,
   rowOf,
+  STORED,
   type Value,
   valueIn,
 } from './layout.ts';
 import { batched } from './request-batcher.ts';
-import { GRACE_S, optionsOf } from './table-options.ts';
+import { GRACE_S } from './table-options.ts';
 import { bigint, numberOf, numberOrNull } from './values.ts';
 import type { Write } from './writes.ts';
 
@@ -92,17 +91,17 @@ export class Tables {
     this.#now = now;
     this.active = new ActiveLogs(cluster, shards);
     this.#writeShared = batched(SHARED.bytes, (some) => this.#writeBatch(some.flat()));
-    const tables = Object.keys(TABLES).map((table) => [table, statementsOf(keyspace, table as Table)]);
+    const tables = STORED.map((table) => [table, statementsOf(keyspace, table)]);
     this.#statements = Object.fromEntries(tables);
     this.#trim = `DELETE FROM ${keyspace}.task USING TIMESTAMP ? WHERE topic = ? AND segment = ? AND tier = ? AND id >= ? AND id < ?`;
-    const both = new Set([...Object.keys(columnsOf('checkpoint')), ...Object.keys(columnsOf('topic'))].map(cqlName));
+    const both = new Set([...Object.keys(columnsOf('checkpoint')), ...Object.keys(columnsOf('topic'))].map(snakeCase));
     const select = `SELECT ${[...both]} FROM ${keyspace}.checkpoint WHERE topic IN ? AND segment = 0`;
     this.#readTopics = batched(READ_TOPICS, (topics) => cluster.rows(select, [[...new Set(topics)]]));
   }
 
   /** Finds rows by their keys. Missing rows are left out. Pass the rows through `checkContent`. */
   async find(table: Table, keys: readonly object[]): Promise<readonly Row[]> {
-    const { order, within } = LAYOUT[table];
+    const { order, within } = layoutOf(table);
     const valuesOf = (key: object) => order.map((column) => parameter((key as Cells)[column]!));
     if (isOfTopic(table)) {
       const found = await Promise.all(keys.map((key) => this.#ofTopic(placeOf(table, key))));
@@ -145,13 +144,13 @@ export class Tables {
     key: object | null,
     limit: number,
   ): Promise<{ readonly rows: readonly Row[]; readonly last: Row | null }> {
-    const { order } = LAYOUT[table];
+    const { order } = layoutOf(table);
     if (isOfTopic(table)) {
       const from = (key as KeyOf<'checkpoint'>).tier;
       const rows = (await this.#ofTopic(placeOf(table, place))).map((row) => rowOf(table, row) as CheckpointRow);
       return { rows: rows.filter(({ tier }) => tier > from || (tier === from && than === '>=')), last: null };
     }
-    const names = order.map(cqlName);
+    const names = order.map(snakeCase);
     const start = key === null ? '' : ` AND (${names}) ${than} (${names.map(() => '?')})`;
     const query = `${this.#statements[table].select}${start} LIMIT ?`;
     const values = key === null ? [] : order.map((column) => parameter((key as Cells)[column]!));
@@ -179,19 +178,19 @@ export class Tables {
   }
 
   async #scanPage(table: Table, after: object | null): Promise<readonly CqlRow[]> {
-    const { partition, order } = LAYOUT[table];
+    const { partition, order } = layoutOf(table);
     const { all } = this.#statements[table];
     const found: CqlRow[] = [];
     if (after !== null && table !== 'topic') {
       const [columns, start] = table === 'checkpoint' ? [partition, ['tier']] : [partition, order];
-      const names = start.map(cqlName);
-      const same = columns.map((column) => `${cqlName(column)} = ?`).join(' AND ');
+      const names = start.map(snakeCase);
+      const same = columns.map((column) => `${snakeCase(column)} = ?`).join(' AND ');
       const values = [...columns, ...start].map((column) => parameter(valueIn(table, after, column)));
       const query = `${all} WHERE ${same} AND (${names}) > (${names.map(() => '?')}) LIMIT ?`;
       found.push(...(await this.#cluster.rows(query, [...values, SCAN_ROWS])));
     }
     if (found.length < SCAN_ROWS) {
-      const columns = partition.map(cqlName);
+      const columns = partition.map(snakeCase);
       const conditions = after === null ? [] : [`token(${columns}) > token(${columns.map(() => '?')})`];
       // The rows of topics are in the same table as those of logs.
       if (isOfTopic(table)) conditions.push(table === 'topic' ? 'tier = -1' : 'tier >= 0');
@@ -255,7 +254,7 @@ export class Tables {
    * @param key the key of the task
    */
   async writePart(table: Table, key: Cells, name: string, content: string, time: number): Promise<void> {
-    const { order } = LAYOUT[table];
+    const { order } = layoutOf(table);
     const place = [...placeOf(table, key), ...order.map((column) => key[column]!)].map(parameter);
     const query = this.#partStatement(table);
     const pieces = [...piecesOf(content, PIECE_CHARACTERS)].map((piece, index): Statement => {
@@ -265,8 +264,8 @@ export class Tables {
   }
 
   #partStatement(table: Table): string {
-    const { name, partition, within, order } = LAYOUT[table];
-    const columns = [...partition, ...within, ...order].map(cqlName);
+    const { name, partition, within, order } = layoutOf(table);
+    const columns = [...partition, ...within, ...order].map(snakeCase);
     const values = columns.map(() => '?');
     return `INSERT INTO ${this.#cluster.keyspace}.${name} (${columns}, part, payload) VALUES (${values}, ?, ?) USING TIMESTAMP ?`;
   }
@@ -302,7 +301,7 @@ export class Tables {
       const params = Object.keys(columnsOf(table)).map((column) => parameter(cells[column]));
       return [{ query: statements.insert, params: [...computed, ...params, time] }];
     }
-    const key = [...placeOf(table, cells), ...LAYOUT[table].order.map((column) => cells[column]!)].map(parameter);
+    const key = [...placeOf(table, cells), ...layoutOf(table).order.map((column) => cells[column]!)].map(parameter);
     if (write.kind === 'gone') {
       return [
         { query: statements.delete, params: [time, ...key] },
@@ -378,16 +377,16 @@ export function checkContent(table: Table, row: Row): Row {
 }
 
 function statementsOf(keyspace: string, table: Table): Statements {
-  const { partition, within, order } = LAYOUT[table];
-  const name = `${keyspace}.${LAYOUT[table].name}`;
-  const columns = Object.keys(columnsOf(table)).map(cqlName);
+  const { partition, within, order } = layoutOf(table);
+  const name = `${keyspace}.${layoutOf(table).name}`;
+  const columns = Object.keys(columnsOf(table)).map(snakeCase);
   const written = [...computedOf(table), ...columns];
-  const place = [...partition, ...within].map((column) => `${cqlName(column)} = ?`).join(' AND ');
-  const key = order.map((column) => ` AND ${cqlName(column)} = ?`).join('');
+  const place = [...partition, ...within].map((column) => `${snakeCase(column)} = ?`).join(' AND ');
+  const key = order.map((column) => ` AND ${snakeCase(column)} = ?`).join('');
   const [part, noPart] = hasParts(table) ? [', part', ", ''"] : ['', ''];
   // Rows that expire are written with UPDATE. After an INSERT, the key would be a tombstone for a grace period after its expiry.
   const update = `UPDATE ${name} USING TIMESTAMP ? AND TTL`;
-  const message = `${update} ? SET ${MESSAGE_VALUES.map((column) => `${cqlName(column)} = ?`)} WHERE ${place}${key}`;
+  const message = `${update} ? SET ${MESSAGE_VALUES.map((column) => `${snakeCase(column)} = ?`)} WHERE ${place}${key}`;
   const select = `SELECT ${columns}${part} FROM ${name} WHERE ${place}`;
   return {
     insert:
@@ -398,50 +397,6 @@ function statementsOf(keyspace: string, table: Table): Statements {
     delete: `DELETE FROM ${name} USING TIMESTAMP ? WHERE ${place}${key}`,
     select,
     all: `SELECT ${columns}${part} FROM ${name}`,
-    find: order.length === 1 ? `${select} AND ${cqlName(order[0]!)} IN ?` : `${select}${key}`,
+    find: order.length === 1 ? `${select} AND ${snakeCase(order[0]!)} IN ?` : `${select}${key}`,
   };
-}
-
-/** The tables that Cassandra needs. Large content has no table of its own here (see `layout.ts`). */
-export const STORED = (Object.keys(TABLES) as Table[]).filter((table) => table !== 'content');
-
-/** Statements that create the tables. They are safe to repeat. The journal comes last: if it exists, all others do. */
-export function definitions(keyspace: string): readonly string[] {
-  const make = (definition: string): string => creation(keyspace, definition);
-  const tables = STORED.filter((table) => table !== 'topic');
-  return [
-    ...tables.map((table) => make(definitionOf(table))),
-    ...additions(keyspace, 'topic', new Set(['topic', 'version'])),
-    make('shard (part text, shard int, owner text, since bigint, PRIMARY KEY (part, shard))'),
-    make('server (part text, server text, address text, secret text, PRIMARY KEY (part, server))'),
-    make('meta (name text PRIMARY KEY, value text)'),
-    make('active (shard int, topic text, tier bigint, PRIMARY KEY (shard, topic, tier))'),
-    make(
-      'journal (server text, slot int, revision bigint, open boolean, id text, number bigint, record text, PRIMARY KEY (server, slot))',
-    ),
-  ];
-}
-
-/** Statements that create a table, or add its missing columns. */
-export function additions(keyspace: string, table: Table, found: ReadonlySet<string>): readonly string[] {
-  if (found.size === 0) return [creation(keyspace, definitionOf(table))];
-  return Object.entries(columnsOf(table))
-    .filter(([column]) => !found.has(cqlName(column)))
-    .map(([column, type]) => {
-      const added = `${cqlName(column)} ${cqlType(type)}`;
-      return `ALTER TABLE ${keyspace}.${LAYOUT[table].name} ADD IF NOT EXISTS ${added}`;
-    });
-}
-
-/** @param definition the name of the table, then its columns */
-const creation = (keyspace: string, definition: string): string =>
-  `CREATE TABLE IF NOT EXISTS ${keyspace}.${definition} ${optionsOf(definition.split(' ')[0]!)}`;
-
-function definitionOf(table: Table): string {
-  const { name, partition, within, order } = LAYOUT[table];
-  const computed = computedOf(table).map((column) => `${column} bigint`);
-  const columns = Object.entries(columnsOf(table)).map(([column, type]) => `${cqlName(column)} ${cqlType(type)}`);
-  const parts = hasParts(table) ? ['part'] : [];
-  const key = [`(${partition})`, ...[...within, ...order].map(cqlName), ...parts].join(', ');
-  return `${name} (${[...computed, ...columns, ...parts.map((part) => `${part} text`)].join(', ')}, PRIMARY KEY (${key}))`;
 }

@@ -11,7 +11,6 @@ import type { Snapshot } from '../store.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { CopyOptions, SavedCopy } from './backup-types.ts';
 import { storeError } from './errors.ts';
-import type { FileFormat } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
 import { checkDirectory } from './open.ts';
 
@@ -24,18 +23,13 @@ export const partialOf = (path: string): string =>
  * @throws StoreUnavailableError if the file exists or cannot be written, or the snapshot ended early
  * @throws StoreDamagedError if the copy is damaged
  */
-export async function saveSnapshot(
-  snapshot: Snapshot,
-  target: string,
-  format: FileFormat,
-  options: CopyOptions = {},
-): Promise<SavedCopy> {
+export async function saveSnapshot(snapshot: Snapshot, target: string, options: CopyOptions = {}): Promise<SavedCopy> {
   const path = resolve(target);
   const partial = partialOf(path);
   try {
     mustBeFree(path, options.overwrite);
     const sha256 = await writePieces(snapshot, partial, options.progress);
-    checkCopy(partial, format, `what was copied for ${path}`);
+    checkCopy(partial, `what was copied for ${path}`);
     rename(partial, path, options.overwrite);
     return { path, bytes: snapshot.bytes, sha256 };
   } finally {
@@ -137,13 +131,13 @@ export function sync(path: string): void {
  * @param name the name of the file in errors
  * @throws StoreDamagedError
  */
-export function checkCopy(file: string, format: FileFormat, name: string): void {
-  if (checkHeader(file, format, name)) throw damaged(name, 'it is empty');
+export function checkCopy(file: string, name: string): void {
+  if (checkHeader(file, name)) throw damaged(name, 'it is empty');
   try {
     const db = new Database(file);
     try {
       db.pragma('locking_mode = EXCLUSIVE');
-      checkContents(db, format, name);
+      checkContents(db, name);
       const faults = db.pragma('integrity_check(3)') as { readonly integrity_check: string }[];
       const said = faults.map((fault) => fault.integrity_check).join('; ');
       if (said !== 'ok') throw damaged(name, said);

@@ -5,7 +5,7 @@
 import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
 import type { Database } from 'better-sqlite3';
 import { StoreDamagedError, StoreUnavailableError } from '../store.ts';
-import type { FileFormat } from './format.ts';
+import { APPLICATION_ID, SCHEMA, SQL_TABLES } from './format.ts';
 
 const HEADER_BYTES = 100;
 const MAGIC = 'SQLite format 3\0';
@@ -19,14 +19,18 @@ const FULL_CHECK_BYTES = 256 * 1024 * 1024;
 export const damaged = (file: string, what: string): StoreDamagedError =>
   new StoreDamagedError(`${file} is damaged: ${what}. The file was not changed. Restore a backup.`);
 
+const otherFormat = (file: string, why: string): StoreDamagedError =>
+  new StoreDamagedError(
+    `${file} has a format that this version cannot read: ${why}. The file was not changed. Choose another file.`,
+  );
+
 /**
  * Checks the header of a file, without opening it as a database.
  * @param name the name of the file in errors
  * @returns whether the file is empty, and so will become a new store
- * @throws StoreDamagedError if the file is not an Ebbmark store, or is cut off
- * @throws the error of `format.refuse` for a store of another format
+ * @throws StoreDamagedError if the file is not an Ebbmark store, has another format, or is cut off
  */
-export function checkHeader(file: string, format: FileFormat, name = file): boolean {
+export function checkHeader(file: string, name = file): boolean {
   const { header, size } = readHeader(file);
   if (size === 0) return true;
   if (header.toString('latin1', 0, MAGIC.length) !== MAGIC) {
@@ -34,25 +38,24 @@ export function checkHeader(file: string, format: FileFormat, name = file): bool
   }
   if (size < HEADER_BYTES) throw damaged(name, `it is cut off after ${size} bytes`);
   const application = header.readUInt32BE(68);
-  if (application !== format.applicationId) {
-    throw (
-      format.refuse(application, name) ??
-      new StoreDamagedError(
-        `${name} is a SQLite file of another application (application_id ${application}), not an Ebbmark store. ` +
-          'The file was not changed.',
-      )
+  if (application !== APPLICATION_ID) {
+    if (header.toString('latin1', 68, 71) === 'Ebb') throw otherFormat(name, 'a development version wrote it');
+    throw new StoreDamagedError(
+      `${name} is a SQLite file of another application (application_id ${application}), not an Ebbmark store. ` +
+        'The file was not changed.',
     );
   }
-  checkSchemaNumber(header.readUInt32BE(60), format, name);
+  checkSchemaNumber(header.readUInt32BE(60), name);
   checkSize(file, name, header, size);
   return false;
 }
 
-/** @throws StoreDamagedError if a newer version has written the file */
-function checkSchemaNumber(number: number, { schema }: FileFormat, path: string): void {
-  if (number <= schema) return;
+/** @throws StoreDamagedError if the file has another schema version */
+function checkSchemaNumber(number: number, path: string): void {
+  if (number === SCHEMA) return;
+  if (number < SCHEMA) throw otherFormat(path, `it has schema ${number}`);
   throw new StoreDamagedError(
-    `${path} was written by a newer Ebbmark (schema ${number}; this version knows up to ${schema}). ` +
+    `${path} was written by a newer Ebbmark (schema ${number}; this version knows up to ${SCHEMA}). ` +
       'Use that version or a newer one, or restore the backup from before the upgrade. The file was not changed.',
   );
 }
@@ -83,17 +86,16 @@ function readHeader(file: string): { readonly header: Buffer; readonly size: num
 }
 
 /** Checks the content of a file, without changing it. @throws StoreDamagedError */
-export function checkContents(db: Database, format: FileFormat, file: string): void {
-  const found = new Set(db.prepare<[], string>("SELECT name FROM sqlite_schema WHERE type = 'table'").pluck().all());
-  checkSchemaNumber(Number(db.pragma('user_version', { simple: true })), format, file);
-  const isOlder = Number(db.pragma('user_version', { simple: true })) < format.schema;
-  for (const table of format.tables) {
-    if (!found.has(table) && isOlder) continue;
-    if (!found.has(table)) throw damaged(file, `the table ${table} is missing`);
-    db.prepare(`SELECT * FROM "${table}" LIMIT 1`).get();
+export function checkContents(db: Database, file: string): void {
+  checkSchemaNumber(Number(db.pragma('user_version', { simple: true })), file);
+  const columnsOf = db.prepare<[string], string>('SELECT name FROM pragma_table_info(?)').pluck();
+  for (const { name, columns } of SQL_TABLES) {
+    const found = columnsOf.all(name);
+    if (found.length === 0) throw damaged(file, `the table ${name} is missing`);
+    const missing = columns.find(([column]) => !found.includes(column));
+    if (missing !== undefined) throw otherFormat(file, `it lacks ${name}.${missing[0]}`);
+    db.prepare(`SELECT * FROM ${name} LIMIT 1`).get();
   }
-  const fault = format.faultOf(db);
-  if (fault !== null) throw damaged(file, fault);
   const size = Number(db.pragma('page_count', { simple: true })) * Number(db.pragma('page_size', { simple: true }));
   if (size > FULL_CHECK_BYTES) return;
   const [first] = db.pragma('quick_check(1)') as { quick_check: string }[];

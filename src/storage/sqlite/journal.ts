@@ -72,9 +72,9 @@ export class Journal {
 
   constructor(db: Database, tableOf: (table: Table) => TableRows<Table>) {
     this.#tableOf = tableOf;
-    this.#append = db.prepare('INSERT INTO journal (nth, record) VALUES (?, ?)');
-    this.#deleteBefore = db.prepare('DELETE FROM journal WHERE nth < ?');
-    this.#records = db.prepare<[], string>('SELECT record FROM journal ORDER BY nth').pluck();
+    this.#append = db.prepare('INSERT INTO journal (number, record) VALUES (?, ?)');
+    this.#deleteBefore = db.prepare('DELETE FROM journal WHERE number < ?');
+    this.#records = db.prepare<[], string>('SELECT record FROM journal ORDER BY number').pluck();
   }
 
   /**

@@ -39,11 +39,11 @@ export class LargeContent {
 
   constructor(db: Database, writes: Writes) {
     this.#writes = writes;
-    this.#pieces = db.prepare<[string], Content>('SELECT value FROM piece WHERE name = ? ORDER BY nth').pluck();
+    this.#pieces = db.prepare<[string], Content>('SELECT value FROM piece WHERE name = ? ORDER BY number').pluck();
     this.#loose = db.prepare<[], string>('SELECT name FROM loose').pluck();
     this.#fasten = db.prepare('DELETE FROM loose WHERE name = ?');
     const loosen = db.prepare('INSERT OR IGNORE INTO loose (name) VALUES (?)');
-    const insert = db.prepare('INSERT INTO piece (name, nth, value) VALUES (?, ?, ?)');
+    const insert = db.prepare('INSERT INTO piece (name, number, value) VALUES (?, ?, ?)');
     const remove = db.prepare('DELETE FROM piece WHERE name = ?');
     this.#addPiece = db.transaction((name: string, index: number, piece: Content) => {
       loosen.run(name);

@@ -12,7 +12,7 @@ import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
 import { inUse, isBusy, sqliteCode, storeError } from './errors.ts';
-import type { FileFormat } from './format.ts';
+import { createTables, SCHEMA } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
 import { logFault } from './wal.ts';
 
@@ -22,19 +22,10 @@ export const BUSY_MS = 200;
 /** When the log (`-wal`) has this many pages, a commit copies them into the file. */
 export const CHECKPOINT_PAGES = 2_000;
 
-/** How a file may be changed when it is opened. */
-export interface Upgrade {
-  /** `false`: refuse a file that is missing or outdated. Default: create or upgrade it. */
-  readonly migrate?: boolean | undefined;
-  /** Accepts any known schema version, without an upgrade. A missing file is refused. */
-  readonly asIs?: boolean | undefined;
-}
-
 export interface OpenFile {
   readonly db: Database.Database;
   /** The path without symbolic links. Null: the store is in memory. */
   readonly path: string | null;
-  /** The changes that upgraded the file. */
   readonly migration: Migration;
   /** Whether the file is still at its path. It may have been deleted, moved or replaced. */
   isInPlace(): boolean;
@@ -55,17 +46,18 @@ const openHere = new Set<string>();
 /**
  * Opens or creates a store file.
  * @param path `:memory:`, or a path in an existing directory. A missing directory is probably a typing error, so it is not created
+ * @param mayCreate `false` refuses a missing or empty file
  * @throws StoreInUseError, StoreDamagedError, StoreUnavailableError
- * @throws StoreOutdatedError if the file needs a change that `upgrade` forbids
+ * @throws StoreOutdatedError if the file is missing, and `mayCreate` is false
  */
-export function openFile(path: string, format: FileFormat, upgrade: Upgrade = {}): OpenFile {
+export function openFile(path: string, mayCreate = true): OpenFile {
   if (path === ':memory:') {
     const db = new Database(path);
     configure(db);
     return {
       db,
       path: null,
-      migration: migrate(db, path, format, upgrade),
+      migration: createIfEmpty(db, path, mayCreate),
       isInPlace: () => true,
       isLogInPlace: () => true,
       renewLog: () => {},
@@ -73,9 +65,9 @@ export function openFile(path: string, format: FileFormat, upgrade: Upgrade = {}
     };
   }
   const file = locate(path);
-  if ((upgrade.migrate === false || upgrade.asIs) && identityOf(file) === null) throw outdated(file, 0, format);
-  const before = inspectFile(file, format);
-  const { db, migration } = openExclusively(file, before.contentsChecked, format, upgrade);
+  if (!mayCreate && identityOf(file) === null) throw noStore(file);
+  const before = inspectFile(file);
+  const { db, migration } = openExclusively(file, before.contentsChecked, mayCreate);
   // No other process uses this file now: it would hold a lock.
   if (before.leavesShm) rmSync(`${file}-shm`, { force: true });
   const identity = identityOf(file)!;
@@ -101,19 +93,16 @@ export function openFile(path: string, format: FileFormat, upgrade: Upgrade = {}
 }
 
 /** Checks the file without changing it. */
-function inspectFile(
-  file: string,
-  format: FileFormat,
-): { readonly contentsChecked: boolean; readonly leavesShm: boolean } {
+function inspectFile(file: string): { readonly contentsChecked: boolean; readonly leavesShm: boolean } {
   const identity = identityOf(file);
   if (identity === null) checkDirectory(dirname(file));
   else if (openHere.has(identity)) throw inUse(file, 'this process');
-  const isEmpty = identity === null || checkHeader(file, format);
+  const isEmpty = identity === null || checkHeader(file);
   if (!hasLog(file)) return { contentsChecked: false, leavesShm: false };
   if (isEmpty) throw damaged(file, 'the file is missing or empty, but its log (-wal) is not');
   const hadShm = existsSync(`${file}-shm`);
   try {
-    checkReadOnly(file, format);
+    checkReadOnly(file);
   } catch (error) {
     if (!hadShm) rmSync(`${file}-shm`, { force: true });
     // A full disk has no room for the index (-shm) of a read-only connection. The exclusive one keeps its index in memory.
@@ -125,7 +114,7 @@ function inspectFile(
   return { contentsChecked: true, leavesShm: !hadShm };
 }
 
-function checkReadOnly(file: string, format: FileFormat): void {
+function checkReadOnly(file: string): void {
   guarded(file, () => {
     const db = new Database(file, { readonly: true, timeout: BUSY_MS });
     try {
@@ -133,7 +122,7 @@ function checkReadOnly(file: string, format: FileFormat): void {
       db.prepare('SELECT count(*) FROM sqlite_schema').get();
       const fault = hasLog(file) ? logFault(`${file}-wal`) : null;
       if (fault !== null) throw damaged(file, fault);
-      checkContents(db, format, file);
+      checkContents(db, file);
     } finally {
       db.close();
     }
@@ -143,16 +132,15 @@ function checkReadOnly(file: string, format: FileFormat): void {
 function openExclusively(
   file: string,
   contentsChecked: boolean,
-  format: FileFormat,
-  upgrade: Upgrade,
+  mayCreate: boolean,
 ): Pick<OpenFile, 'db' | 'migration'> {
   return guarded(file, () => {
     const db = new Database(file, { timeout: BUSY_MS });
     try {
       db.pragma('locking_mode = EXCLUSIVE');
       // Without pages, the file is new, or its creation was interrupted and SQLite has undone it.
-      if (!contentsChecked && Number(db.pragma('page_count', { simple: true })) > 0) checkContents(db, format, file);
-      const migration = migrate(db, file, format, upgrade);
+      if (!contentsChecked && Number(db.pragma('page_count', { simple: true })) > 0) checkContents(db, file);
+      const migration = createIfEmpty(db, file, mayCreate);
       configure(db);
       return { db, migration };
     } catch (error) {
@@ -162,23 +150,16 @@ function openExclusively(
   });
 }
 
-/**
- * Upgrades the file to the latest schema. It is safe to interrupt.
- * @throws StoreOutdatedError if the file is missing or outdated, and `upgrade` forbids a change
- */
-function migrate(db: Database.Database, path: string, format: FileFormat, upgrade: Upgrade): Migration {
-  const from = Number(db.pragma('user_version', { simple: true }));
-  if (upgrade.asIs && from > 0) return { from, to: from, applied: [] };
-  if (from === format.schema) return { from, to: from, applied: [] };
-  if (upgrade.asIs || upgrade.migrate === false) throw outdated(path, from, format);
-  return { from, to: format.schema, applied: format.upgrade(db, from) };
+/** @throws StoreOutdatedError if the database is empty, and `mayCreate` is false */
+function createIfEmpty(db: Database.Database, path: string, mayCreate: boolean): Migration {
+  const isEmpty = Number(db.pragma('user_version', { simple: true })) === 0;
+  if (isEmpty && !mayCreate) throw noStore(path);
+  if (isEmpty) createTables(db);
+  return { schema: SCHEMA, created: isEmpty };
 }
 
-/** @param from the schema version of the file. 0: there is no file */
-const outdated = (path: string, from: number, { schema }: FileFormat): StoreOutdatedError =>
-  new StoreOutdatedError(
-    `${path} ${from === 0 ? 'does not exist or is empty' : `has schema ${from}, and this version needs ${schema}`}; and migrations are off`,
-  );
+const noStore = (path: string): StoreOutdatedError =>
+  new StoreOutdatedError(`${path} does not exist or is empty, and migrations are off`);
 
 function configure(db: Database.Database): void {
   db.pragma('journal_mode = WAL');

@@ -14,7 +14,6 @@ import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '..
 import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
 import { inUse, isBusy, storeError } from './errors.ts';
-import type { FileFormat } from './format.ts';
 import { BUSY_MS, hasLog, openFile } from './open.ts';
 
 /**
@@ -23,12 +22,7 @@ import { BUSY_MS, hasLog, openFile } from './open.ts';
  * @throws StoreInUseError if a server uses the store
  * @throws StoreUnavailableError if a store exists, and `overwrite` is off
  */
-export async function stageSqliteStore(
-  from: string,
-  to: string,
-  format: FileFormat,
-  options: CopyOptions = {},
-): Promise<StagedStore> {
+export async function stageSqliteStore(from: string, to: string, options: CopyOptions = {}): Promise<StagedStore> {
   const source = resolve(from);
   const target = existsSync(to) ? realpathSync(to) : resolve(to);
   if (!existsSync(source)) throw new StoreUnavailableError(`${source} does not exist`);
@@ -42,29 +36,28 @@ export async function stageSqliteStore(
   if (isThere && options.overwrite !== true)
     throw new StoreUnavailableError(`${target} already exists. --force moves it aside and restores`);
   // This comes before the copy, because a running server is the most likely problem.
-  if (existsSync(target)) lockOld(target, format).release();
+  if (existsSync(target)) lockOld(target).release();
   const path = partialOf(target);
   const discard = (): void => {
     for (const end of ['', '-wal', '-shm']) rmSync(`${path}${end}`, { force: true });
   };
   try {
     await copyFile(source, path, options.progress);
-    checkCopy(path, format, source);
+    checkCopy(path, source);
   } catch (error) {
     discard();
     throw error;
   }
-  return { path, install: () => installStore(path, target, format), discard };
+  return { path, install: () => installStore(path, target), discard };
 }
 
-/** @param format the format of the old store */
-export function installStore(path: string, target: string, format: FileFormat): string | null {
+function installStore(path: string, target: string): string | null {
   if (!existsSync(target)) {
     if (hasLog(target)) renameSync(`${target}-wal`, `${aside(target)}-wal`);
     rename(path, target);
     return null;
   }
-  const old = lockOld(target, format);
+  const old = lockOld(target);
   try {
     old.endLog();
     const kept = aside(target);
@@ -96,9 +89,9 @@ interface OldStore {
 }
 
 /** Locks the old store. A damaged store is left as it is. */
-function lockOld(target: string, format: FileFormat): OldStore {
+function lockOld(target: string): OldStore {
   try {
-    const { db, close } = openFile(target, format, { asIs: true });
+    const { db, close } = openFile(target, false);
     // In WAL mode, a connection that closes deletes the log at its path. By then that may be the log of the new store.
     return { endLog: () => db.pragma('journal_mode = DELETE'), release: close };
   } catch (error) {
@@ -124,21 +117,20 @@ function mustBeUnused(target: string): void {
 }
 
 /**
- * Writes a store into a new file, without its free space. From then on, free space is given back to the disk.
+ * Writes a store into a new file, without its free space.
  * @throws the errors of `openFile`; StoreUnavailableError if the disk has no space for a second file
  */
-export function compactSqliteStore(target: string, format: FileFormat): Compaction {
-  const { db, path, close } = openFile(target, format, { asIs: true });
+export function compactSqliteStore(target: string): Compaction {
+  const { db, path, close } = openFile(target, false);
   if (path === null) throw new StoreUnavailableError('a store in memory has no file');
   const partial = partialOf(path);
   try {
     const bytes = (of: Database.Database): number =>
       Number(of.pragma('page_count', { simple: true })) * Number(of.pragma('page_size', { simple: true }));
     const before = bytes(db);
-    db.pragma('auto_vacuum = INCREMENTAL');
     db.prepare('VACUUM INTO ?').run(partial);
     sync(partial);
-    checkCopy(partial, format, partial);
+    checkCopy(partial, partial);
     const made = new Database(partial, { readonly: true });
     const after = bytes(made);
     made.close();

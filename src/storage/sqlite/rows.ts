@@ -77,7 +77,7 @@ export class TableRows<T extends Table> {
     const isKey = this.#isKey();
     const parts = key.map(sqlName);
     const select = this.#select();
-    this.#delete = db.prepare(`DELETE FROM "${table}" WHERE ${isKey} AND version = ?`);
+    this.#delete = db.prepare(`DELETE FROM ${sqlName(table)} WHERE ${isKey} AND version = ?`);
     this.#find = db.prepare(`${select} ${isKey}`).raw();
     const same = parts.slice(0, within).map((part) => `${part} = ? AND`);
     const rest = parts.slice(within);
@@ -119,7 +119,7 @@ export class TableRows<T extends Table> {
   }
 
   #select(): string {
-    return `SELECT ${this.#columns.names.map(sqlName).join(', ')} FROM "${this.#table}" WHERE`;
+    return `SELECT ${this.#columns.names.map(sqlName).join(', ')} FROM ${sqlName(this.#table)} WHERE`;
   }
 
   /**
@@ -153,7 +153,7 @@ export class TableRows<T extends Table> {
 
   #prepareInsert(filled: number): Write {
     const names = this.#namesOf(filled);
-    const sql = `INSERT INTO "${this.#table}" (${names.map(sqlName)}) VALUES (${names.map(() => '?')})`;
+    const sql = `INSERT INTO ${sqlName(this.#table)} (${names.map(sqlName)}) VALUES (${names.map(() => '?')})`;
     const write = { statement: this.#db.prepare(sql), valuesOf: this.#columns.reader(names) };
     this.#inserts.set(filled, write);
     return write;
@@ -183,7 +183,7 @@ export class TableRows<T extends Table> {
     const [shared, own] = [this.#namesOf(sharedColumns), this.#namesOf(ownColumns)];
     const rows = new Array(ROWS_AT_ONCE).fill(`(${own.map(() => '?')})`);
     const select = `SELECT ${[...shared.map(() => '?'), '*']} FROM (VALUES ${rows})`;
-    const sql = `INSERT OR FAIL INTO "${this.#table}" (${[...shared, ...own].map(sqlName)}) ${select}`;
+    const sql = `INSERT OR FAIL INTO ${sqlName(this.#table)} (${[...shared, ...own].map(sqlName)}) ${select}`;
     const { reader } = this.#columns;
     const write = { statement: this.#db.prepare(sql), valuesOf: reader(own), sharedOf: reader(shared) };
     this.#severals.set(`${sharedColumns} ${ownColumns}`, write);
@@ -236,7 +236,9 @@ export class TableRows<T extends Table> {
     if (this.#table === 'task') set.push('spare = NULL');
     const isOne = this.#table === 'task' ? 'topic = ? AND tier = ? AND id >= ? AND id < ?' : this.#isKey();
     // Any error undoes the whole transaction. Without OR FAIL, SQLite copies each page, to undo this statement alone.
-    return this.#db.prepare(`UPDATE OR FAIL "${this.#table}" SET ${set.join(', ')} WHERE ${isOne} AND version = ?`);
+    return this.#db.prepare(
+      `UPDATE OR FAIL ${sqlName(this.#table)} SET ${set.join(', ')} WHERE ${isOne} AND version = ?`,
+    );
   }
 
   /** Whether `other` is the same change, for the task whose id is `distance` higher. */

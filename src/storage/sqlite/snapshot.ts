@@ -18,7 +18,6 @@ import type { Database } from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
 import { StoreUnavailableError } from '../store.ts';
 import { isOfDisk } from './errors.ts';
-import type { FileFormat } from './format.ts';
 import { CHECKPOINT_PAGES, logBytes, openFile } from './open.ts';
 import { readLog } from './wal.ts';
 
@@ -120,12 +119,12 @@ export class Snapshots {
 }
 
 /**
- * A snapshot of a store that no process has open. Any schema version is accepted. The file stays open until the
+ * A snapshot of a store that no process has open. The file stays open until the
  * snapshot is closed.
  * @throws the errors of `openFile`
  */
-export function snapshotOfFile(target: string, format: FileFormat): Snapshot {
-  const { db, path, close } = openFile(target, format, { asIs: true });
+export function snapshotOfFile(target: string): Snapshot {
+  const { db, path, close } = openFile(target, false);
   if (path === null) throw new StoreUnavailableError('a store in memory has no file');
   const snapshots = new Snapshots(db, path);
   const snapshot = snapshots.begin()!;

@@ -20,9 +20,6 @@ const KEPT_SHARE = 1 / 4;
 /** With fewer commits than this between two calls of `reclaim`, the store counts as quiet. */
 const QUIET_COMMITS = 100;
 
-/** The value of `PRAGMA auto_vacuum` in files that can give space back. */
-const INCREMENTAL = 2;
-
 /** The writes of a store. They go before those of `Space`. */
 export interface Writes {
   /** The number of committed transactions. */
@@ -37,9 +34,8 @@ export class Space {
   readonly #writes: Writes;
   readonly #snapshots: Snapshots;
   readonly #limitBytes: number | null;
-  readonly #givesBack: boolean;
   #commitsSeen = 0;
-  #last: StoreSpace = { bytes: 0, freeBytes: 0, logBytes: 0, limitBytes: null, givesBack: false };
+  #last: StoreSpace = { bytes: 0, freeBytes: 0, logBytes: 0, limitBytes: null };
 
   constructor(db: Database, path: string, writes: Writes, snapshots: Snapshots, limitBytes: number | null) {
     this.#limitBytes = limitBytes;
@@ -47,7 +43,6 @@ export class Space {
     this.#path = path;
     this.#writes = writes;
     this.#snapshots = snapshots;
-    this.#givesBack = this.#number('auto_vacuum') === INCREMENTAL;
   }
 
   now(): StoreSpace {
@@ -58,14 +53,13 @@ export class Space {
       freeBytes: this.#number('freelist_count') * pageSize,
       logBytes: logBytes(this.#path),
       limitBytes: this.#limitBytes,
-      givesBack: this.#givesBack,
     };
     return this.#last;
   }
 
   async reclaim(): Promise<void> {
     let cut = 0;
-    while (this.#db.open && this.#givesBack && !this.#snapshots.isOpen && this.#tooMany()) {
+    while (this.#db.open && !this.#snapshots.isOpen && this.#tooMany()) {
       await this.#writes.whenIdle(() => void this.#db.pragma(`incremental_vacuum(${STEP_PAGES})`));
       cut += STEP_PAGES;
       if (cut < CUT_PAGES) continue;

@@ -17,7 +17,7 @@ import {
 } from '../store.ts';
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { isDamage, isOfDisk, isUnconfirmed, storeError } from './errors.ts';
-import { FORMAT } from './format.ts';
+import { SCHEMA } from './format.ts';
 import { Journal } from './journal.ts';
 import { LargeContent } from './large.ts';
 import { type OpenFile, openFile } from './open.ts';
@@ -31,7 +31,7 @@ export interface SqliteOptions {
   /** The store is full when it uses this many bytes. Default: no limit. */
   readonly maxBytes?: number;
   readonly segmentSize?: number;
-  /** `false`: refuse a file that is missing or outdated. Default: create or upgrade it. */
+  /** `false`: refuse a file that is missing. Default: create it. */
   readonly migrate?: boolean;
   /** Logs when the file is missing, and when it is back. */
   readonly log?: Record<'info' | 'error', (fields: object, message: string) => void>;
@@ -92,7 +92,7 @@ export class SqliteStore implements ScannedStore, Writes {
   /** @throws StoreInUseError, StoreDamagedError, StoreOutdatedError, StoreUnavailableError */
   constructor(path: string, options: SqliteOptions = {}) {
     const { now = Date.now, maxBytes, segmentSize = SEGMENT_SIZE, log } = options;
-    const file = openFile(path, FORMAT, { migrate: options.migrate });
+    const file = openFile(path, options.migrate);
     const { db } = file;
     this.description = `sqlite:${path}`;
     this.segmentSize = segmentSize;
@@ -303,7 +303,7 @@ export class SqliteStore implements ScannedStore, Writes {
       // Although the disk reported an error, the commit may be in the log (-wal), and a restart would find it. So
       // another transaction overwrites it there.
       try {
-        this.#db.pragma(`user_version = ${FORMAT.schema}`);
+        this.#db.pragma(`user_version = ${SCHEMA}`);
       } catch {
         const cause = { cause: error };
         throw new OutcomeUnknownError(`${this.#path}: the disk failed; a restart tells what it has stored`, cause);

@@ -197,7 +197,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       const address = newAddress();
       const both = await Promise.all([run(['migrate', '--store', address]), run(['migrate', '--store', address])]);
       for (const one of both) expect(one.code, one.err).toBe(0);
-      expect(both.map(({ out }) => out).join()).toContain('was created: schema 0 → 1');
+      expect(both.map(({ out }) => out).join()).toContain('was created (schema 1)');
       expect((await run(['migrate', '--store', address])).out).toBe(`${address} is up to date (schema 1).\n`);
       await untilReady(await serve(address, { args: ['--migrate', 'off'] }));
     });

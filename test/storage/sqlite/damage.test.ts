@@ -2,9 +2,8 @@ import { copyFileSync, readFileSync, statSync, truncateSync, writeFileSync } fro
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it } from 'vitest';
-import { FORMAT, PAGE_BYTES } from '../../../src/storage/sqlite/format.ts';
+import { PAGE_BYTES, SCHEMA } from '../../../src/storage/sqlite/format.ts';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
-import { makeEarlierStore } from '../../upgrade/earlier.ts';
 import { fill, idsOf, range } from './fill.ts';
 import { contents, opened, scratch } from './support.ts';
 
@@ -94,15 +93,15 @@ describe('a file that is not a whole store is refused and left as it is', () => 
   it('a store of a newer version', async () => {
     const { directory, path } = await closedStore();
     const db = new Database(path);
-    db.pragma(`user_version = ${FORMAT.schema + 1}`);
+    db.pragma(`user_version = ${SCHEMA + 1}`);
     db.close();
-    expectRefused(directory, path, `schema ${FORMAT.schema + 1}; this version knows up to ${FORMAT.schema}`);
+    expectRefused(directory, path, `schema ${SCHEMA + 1}; this version knows up to ${SCHEMA}`);
   });
 
   it('a store of a newer version that was killed while it migrated', async () => {
     const { path: original } = await closedStore();
     const db = new Database(original);
-    db.pragma(`user_version = ${FORMAT.schema + 1}`);
+    db.pragma(`user_version = ${SCHEMA + 1}`);
     const directory = scratch();
     const path = join(directory, 'store.db');
     for (const end of ['', '-wal']) copyFileSync(`${original}${end}`, `${path}${end}`);
@@ -143,11 +142,19 @@ describe('a file that is not a whole store is refused and left as it is', () => 
     expectRefused(directory, path, 'the table message is missing');
   });
 
-  it('a store of the earlier format, with the command that brings it up to date', () => {
+  it.each([1, 7])('a store of a development version, with schema %i', (schema) => {
     const directory = scratch();
     const path = join(directory, 'store.db');
-    makeEarlierStore(path);
-    expectRefused(directory, path, `ebbmark migrate --store sqlite:${path}`, 'StoreOutdatedError');
+    sqliteFile(path, Buffer.from('Ebbn').readUInt32BE(), schema);
+    expectRefused(directory, path, 'has a format that this version cannot read');
+  });
+
+  it('a store with the same schema version, but other columns', async () => {
+    const { directory, path } = await closedStore();
+    const db = new Database(path);
+    db.exec('ALTER TABLE checkpoint RENAME COLUMN scan_cursor TO scan');
+    db.close();
+    expectRefused(directory, path, 'cannot read: it lacks checkpoint.scan_cursor');
   });
 });
 

@@ -133,22 +133,6 @@ test('the journal is bounded by its length, and a quiet store empties it', async
   expect(await contentOf(opened(afterCrash(path)))).toEqual(await contentOf(store));
 });
 
-const BACK_TO_5 = `
-  DROP TRIGGER content_deleted; DROP TRIGGER content_replaced; DROP TABLE piece; DROP TABLE loose; DROP TABLE journal;
-  ALTER TABLE task DROP COLUMN spare; PRAGMA user_version = 5`;
-
-test('a file from before the journal gets one, and keeps its tasks', async () => {
-  const path = join(scratch(), 'store.db');
-  const before = opened(path);
-  await before.commit(firstRows(), []);
-  await before.close();
-  new Database(path).exec(BACK_TO_5).close();
-  const store = opened(path);
-  await store.commit([...(await touchLogs(store)), next('task', task('t0', 0), { status: 'done' })], []);
-  const tasks = await tasksOf(opened(afterCrash(path)), 't0');
-  expect(tasks.slice(0, 2)).toEqual([task('t0', 0, { status: 'done', version: 2 }), task('t0', 1)]);
-});
-
 test('tasks of many topics that move together keep their large payloads when their old rows are trimmed', async () => {
   const { queue, env } = await testQueue();
   const payload = 'x'.repeat(5_000);

@@ -3,7 +3,6 @@ import { appendFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
-import { FORMAT } from '../../../src/storage/sqlite/format.ts';
 import { openFile } from '../../../src/storage/sqlite/open.ts';
 import { Snapshots } from '../../../src/storage/sqlite/snapshot.ts';
 import type { Snapshot } from '../../../src/storage/store.ts';
@@ -79,7 +78,7 @@ it('is given up where the log grows too long, and the store goes on', async () =
 
 it('goes back to copying the log by itself', () => {
   const path = join(scratch(), 'store.db');
-  const { db, close } = openFile(path, FORMAT);
+  const { db, close } = openFile(path);
   const snapshots = new Snapshots(db, path, 1);
   const before = db.pragma('wal_autocheckpoint', { simple: true });
   expect(before).toBeGreaterThan(0);

@@ -1,8 +1,6 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import Database from 'better-sqlite3';
 import { expect, it } from 'vitest';
-import { FORMAT } from '../../../src/storage/sqlite/format.ts';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { eventually } from '../../http/support/server.ts';
 import { ackAll, testQueue } from '../../support/queue.ts';
@@ -42,7 +40,7 @@ it('is given back after a drain, once the retention is over, and the log with it
   });
   const after = queue.status().space!;
   console.log(`bytes of the file: ${before.bytes} before, ${filled.bytes} filled, ${after.bytes} after`);
-  expect(after).toMatchObject({ bytes: size(), givesBack: true });
+  expect(after).toMatchObject({ bytes: size() });
   // A mebibyte stays for what comes next.
   expect(after.freeBytes).toBeLessThanOrEqual(MIB + 128 * 4096);
   await queue.enqueue('t', { payload: 1 });
@@ -89,32 +87,21 @@ it('goes on beside writes, and ends with the store', async () => {
   await Promise.all([other.close(), expect(cut).rejects.toMatchObject({ name: 'StoreUnavailableError' })]);
 });
 
-it('is given back by a file of an older version once it was compacted', async () => {
+it('is given back at once by a compaction', async () => {
   const directory = scratch();
   const path = join(directory, 'store.db');
-  const made = opened(path);
-  await made.close();
-  // As files were made before.
-  const older = new Database(path);
-  older.pragma('journal_mode = DELETE');
-  older.pragma('auto_vacuum = NONE');
-  older.exec('VACUUM');
-  older.close();
   const store = opened(path);
-  expect(store.file!.space().givesBack).toBe(false);
   for (let n = 0; n < 4_000; n += 200) await fill(store, n, 200, BYTES);
   await trim(store, 0, 3_900);
   const { bytes } = store.file!.space();
-  await store.file!.reclaim();
-  expect(store.file!.space().bytes).toBe(bytes);
-  expect(() => compactSqliteStore(path, FORMAT)).toThrow('already open in this process');
+  expect(() => compactSqliteStore(path)).toThrow('already open in this process');
   await store.close();
 
-  const { before, after } = compactSqliteStore(path, FORMAT);
+  const { before, after } = compactSqliteStore(path);
   expect(before).toBe(bytes);
   expect(after).toBeLessThan(MIB);
   expect(Object.keys(contents(directory))).toEqual(['store.db']);
   const compacted = opened(path);
-  expect(compacted.file!.space()).toMatchObject({ givesBack: true, freeBytes: 0 });
+  expect(compacted.file!.space()).toMatchObject({ freeBytes: 0 });
   expect(await idsOf(compacted)).toEqual(range(3_900, 4_000));
 });
