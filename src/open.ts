@@ -16,10 +16,10 @@ import { offlineEngine } from './engine/offline.ts';
 import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import type { CassandraCredentials } from './storage/cassandra/address.ts';
-import type { ScannedStore } from './storage/scan.ts';
+import type { ScannedStore } from './storage/scanned-store.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
-import { openFile } from './storage/sqlite/open.ts';
+import { openFile } from './storage/sqlite/open-file.ts';
 import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.ts';
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
@@ -135,7 +135,7 @@ const isCassandra = (address: string): boolean => address.startsWith('cassandra:
 /** Opens the tables of a store that no queue uses, for an audit. @throws StoreInUseError */
 export async function openTables(options: OpenOptions): Promise<ScannedStore> {
   if (isCassandra(options.store)) {
-    return (await import('./storage/cassandra/open.ts')).openIdleStore(cassandraOptions(options));
+    return (await import('./storage/cassandra/open-store.ts')).openIdleStore(cassandraOptions(options));
   }
   return new SqliteStore(pathOf(options.store), options.migrate === undefined ? {} : { migrate: options.migrate });
 }

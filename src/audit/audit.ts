@@ -14,7 +14,7 @@ import { dueTime, nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { isSettled, isUntouched, taskBytes } from '../engine/state/topic.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
-import type { Scanned, ScannedStore } from '../storage/scan.ts';
+import type { Scanned, ScannedStore } from '../storage/scanned-store.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
 import {
   type CheckpointRow,

@@ -1,4 +1,4 @@
-import { PeerUnreachableError } from '../cluster/peers.ts';
+import { PeerUnreachableError } from '../cluster/peer-client.ts';
 import { ERROR_CODES, QueueError } from '../core/errors.ts';
 import { StoreDamagedError, StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
 

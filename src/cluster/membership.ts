@@ -8,12 +8,12 @@ import type { TlsSource } from '../core/tls.ts';
 import { reasonOf } from '../engine/errors.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
-import { joinKeyspace } from '../storage/cassandra/open.ts';
+import { joinKeyspace } from '../storage/cassandra/open-store.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
-import { Ownership } from './ownership.ts';
-import { Peers } from './peers.ts';
+import { Peers } from './peer-client.ts';
 import { retryMs } from './retry.ts';
+import { Ownership } from './shard-manager.ts';
 
 const OPEN_AGAIN_MS = 1_000;
 /** A start waits this long until all topics have a owner. After that, calls wait for it. */

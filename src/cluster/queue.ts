@@ -38,11 +38,11 @@ import { Counters } from '../engine/counters.ts';
 import type { EngineOptions } from '../engine/engine.ts';
 import { joinLetters } from '../engine/queries/dead-letters.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
-import { sharedKeys } from './keys.ts';
-import { Leasing } from './lease.ts';
+import { Leasing } from './lease-fan-out.ts';
 import { Membership } from './membership.ts';
 import { joinRedrives, joinSurveys, joinWorkers, sumOf } from './merge-answers.ts';
 import { Router } from './router.ts';
+import { sharedKeys } from './shared-keys.ts';
 
 type PurgeOptions = NonNullable<Parameters<Queue['purge']>[1]>;
 type DrainedOptions = NonNullable<Parameters<Queue['drained']>[1]>;

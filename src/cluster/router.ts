@@ -12,11 +12,11 @@ import { shardOf } from '../core/message.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { EngineQueue } from '../engine/queue.ts';
 import { Handouts } from './handouts.ts';
-import type { Sources } from './lease.ts';
+import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
-import { PATIENCE_MS, type Peer, PeerUnreachableError } from './peers.ts';
+import { PATIENCE_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
+import { fromWire, toWire } from './peer-encoding.ts';
 import { retryMs } from './retry.ts';
-import { fromWire, toWire } from './wire.ts';
 
 /** A call waits this long until its topic has a owner that answers. */
 const OWNER_MS = 30_000;

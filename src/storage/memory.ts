@@ -1,6 +1,6 @@
 /** A store in memory, for tests, the simulator, and `ebbmark/testing`. Its content ends with the process. */
 import { SEGMENT_SIZE } from '../core/bounds.ts';
-import { logsInOrder, type ScannedStore } from './scan.ts';
+import { logsInOrder, type ScannedStore } from './scanned-store.ts';
 import {
   type Change,
   FencedError,

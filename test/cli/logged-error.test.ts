@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import cassandra from 'cassandra-driver';
 import { expect, it } from 'vitest';
 import { loggedError } from '../../src/cli/logged-error.ts';
-import { PeerUnreachableError } from '../../src/cluster/peers.ts';
+import { PeerUnreachableError } from '../../src/cluster/peer-client.ts';
 import { invalid, QueueError } from '../../src/core/errors.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 

@@ -8,9 +8,9 @@ import { shardOf } from '../../core/message.ts';
 import type { KeyOf } from '../tables.ts';
 import type { Cluster, Statement } from './client.ts';
 import { compareText } from './layout.ts';
-import { batched } from './request-batcher.ts';
+import type { Write } from './record.ts';
+import { batched } from './request-limits.ts';
 import { bigint, numberOf } from './values.ts';
-import type { Write } from './writes.ts';
 
 type Key = KeyOf<'checkpoint'>;
 

@@ -10,8 +10,8 @@ import { StoreUnavailableError } from '../store.ts';
 import type { Access, CassandraAddress } from './address.ts';
 import { describeAddress } from './address.ts';
 import { serializeRefreshes } from './control-connection.ts';
-import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './errors.ts';
-import { RingOrderPolicy } from './routing.ts';
+import { RingOrderPolicy } from './coordinator-policy.ts';
+import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
 
 /** Longer than Cassandra's own timeouts (2 s for writes, 5 s for reads). Its answer says more than a timeout here. */
 const REQUEST_MS = 6_000;

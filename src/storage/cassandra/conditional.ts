@@ -6,7 +6,7 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { backoffMs } from '../../core/backoff.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { Cluster, Row, Statement } from './client.ts';
-import { storeError, verdictOf } from './errors.ts';
+import { storeError, verdictOf } from './driver-errors.ts';
 
 type Answer =
   | { readonly kind: 'applied' }

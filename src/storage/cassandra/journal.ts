@@ -16,8 +16,8 @@ import { randomUUID } from 'node:crypto';
 import { FencedError } from '../store.ts';
 import type { Cluster, Row, Statement } from './client.ts';
 import { definite } from './conditional.ts';
+import { fromRecord, type Write } from './record.ts';
 import { bigint, numberOf, numberOrNull } from './values.ts';
-import { fromRecord, type Write } from './writes.ts';
 
 /** The number of records. It is small, so that another server can read them all quickly. */
 export const RECORDS = 64;

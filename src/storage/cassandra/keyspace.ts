@@ -3,13 +3,13 @@
 import { createTable } from '../definition.ts';
 import { type Migration, StoreDamagedError, StoreOutdatedError } from '../store.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from './address.ts';
-import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from './checks.ts';
 import { Cluster } from './client.ts';
-import type { DatabaseClock } from './clock.ts';
-import { createKeyspace } from './create.ts';
+import { createKeyspace } from './create-keyspace.ts';
+import type { DatabaseClock } from './database-clock.ts';
 import { initialise, readShardCount, SCHEMA } from './meta.ts';
+import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from './node-checks.ts';
 import { CQL_TABLES } from './schema.ts';
-import { Tables } from './tables.ts';
+import { Tables } from './table-reader.ts';
 
 /**
  * Enough to spread topics evenly over a dozen servers. Few enough that index rows of one shard are often written

@@ -1,8 +1,8 @@
 /** Reads a range of one partition page by page, and combines the pages with the changes that the tables lack. */
 import type { Table } from '../tables.ts';
 import { compareRows, layoutOf, type Row, rowName, valueIn } from './layout.ts';
-import { checkContent, type Tables } from './tables.ts';
-import { isWithin, type WriteBehind } from './write-behind.ts';
+import { isWithin, type WriteBehind } from './row-buffer.ts';
+import { checkContent, type Tables } from './table-reader.ts';
 
 /** Use it only inside `Unwritten.during`. Then memory has each row that changed since the first page. */
 export class RangeRead {

@@ -8,7 +8,7 @@
 import { setImmediate, setTimeout as wait } from 'node:timers/promises';
 import { backoffMs } from '../../core/backoff.ts';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
-import type { Scanned, ScannedStore } from '../scan.ts';
+import type { Scanned, ScannedStore } from '../scanned-store.ts';
 import {
   type Change,
   type DelayedPage,
@@ -23,13 +23,13 @@ import { type CheckpointRow, isActive, type KeyOf, type Rows, shardOfRow, type T
 import { compareLogs } from './active-logs.ts';
 import { type Journal, RECORDS } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { LargeContent } from './large.ts';
+import { LargeContent } from './large-content.ts';
 import { partitionName, type Row, rowName } from './layout.ts';
 import { RangeRead } from './range-read.ts';
-import { type Shard, Shards } from './shards.ts';
-import { checkContent } from './tables.ts';
-import { type Draft, type Sent, WriteBehind } from './write-behind.ts';
-import { toRecord, type Write } from './writes.ts';
+import { toRecord, type Write } from './record.ts';
+import { type Draft, type Sent, WriteBehind } from './row-buffer.ts';
+import { type Shard, Shards } from './shard-table.ts';
+import { checkContent } from './table-reader.ts';
 
 /** Commits share a record up to this size. A larger commit gets a record of its own. */
 const RECORD_BYTES = 1024 * 1024;

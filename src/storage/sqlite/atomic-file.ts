@@ -10,9 +10,9 @@ import Database from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { CopyOptions, SavedCopy } from './backup-types.ts';
-import { storeError } from './errors.ts';
+import { storeError } from './driver-errors.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
-import { checkDirectory } from './open.ts';
+import { checkDirectory } from './open-file.ts';
 
 /** A temporary name for a file that will become `path`. */
 export const partialOf = (path: string): string =>

@@ -16,7 +16,7 @@
 import type { Database, Statement } from 'better-sqlite3';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
 import { type CheckpointRow, isActive, isApart, type Table, type TaskRow } from '../tables.ts';
-import type { RowChange, TableRows, Update } from './rows.ts';
+import type { RowChange, TableRows, Update } from './table-rows.ts';
 
 /** A commit gets a record if it updates at least so many logs. For one log, a record saved nothing: 20 µs a task against 18. */
 const RECORD_LOGS = 8;

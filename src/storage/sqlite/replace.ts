@@ -13,8 +13,8 @@ import Database from 'better-sqlite3';
 import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
 import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
-import { inUse, isBusy, storeError } from './errors.ts';
-import { BUSY_MS, hasLog, openFile } from './open.ts';
+import { inUse, isBusy, storeError } from './driver-errors.ts';
+import { BUSY_MS, hasLog, openFile } from './open-file.ts';
 
 /**
  * Copies a backup next to the store that it will replace, and checks it.

@@ -17,8 +17,8 @@ import { promisify } from 'node:util';
 import type { Database } from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
 import { StoreUnavailableError } from '../store.ts';
-import { isOfDisk } from './errors.ts';
-import { CHECKPOINT_PAGES, logBytes, openFile } from './open.ts';
+import { isOfDisk } from './driver-errors.ts';
+import { CHECKPOINT_PAGES, logBytes, openFile } from './open-file.ts';
 import { readLog } from './wal.ts';
 
 const read = promisify(readCallback);

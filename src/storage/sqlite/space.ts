@@ -8,7 +8,7 @@
  */
 import type { Database } from 'better-sqlite3';
 import type { StoreSpace } from '../store.ts';
-import { logBytes } from './open.ts';
+import { logBytes } from './open-file.ts';
 import type { Snapshots } from './snapshot.ts';
 
 const STEP_PAGES = 64;

@@ -5,7 +5,7 @@
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
-import { logsInOrder, type ScannedStore } from '../scan.ts';
+import { logsInOrder, type ScannedStore } from '../scanned-store.ts';
 import type { StoreFile } from '../store.ts';
 import {
   type Change,
@@ -16,14 +16,14 @@ import {
   type TrimmedRange,
 } from '../store.ts';
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
-import { isDamage, isOfDisk, isUnconfirmed, storeError } from './errors.ts';
+import { isDamage, isOfDisk, isUnconfirmed, storeError } from './driver-errors.ts';
 import { SCHEMA } from './format.ts';
 import { Journal } from './journal.ts';
-import { LargeContent } from './large.ts';
-import { type OpenFile, openFile } from './open.ts';
-import { LIMIT, type RowChange, TableRows } from './rows.ts';
+import { LargeContent } from './large-content.ts';
+import { type OpenFile, openFile } from './open-file.ts';
 import { Snapshots } from './snapshot.ts';
 import { Space, type Writes } from './space.ts';
+import { LIMIT, type RowChange, TableRows } from './table-rows.ts';
 
 export interface SqliteOptions {
   /** The clock, in milliseconds since 1970. Default: the clock of this machine. */

@@ -424,7 +424,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'journal-not-read',
     'an audit or a new holder reads the tables without the rows of the journal',
-    'src/storage/cassandra/shards.ts',
+    'src/storage/cassandra/shard-table.ts',
     'await tables.writeAll(writes);',
     '',
     { test: 'test/slow/cassandra/storage.test.ts' },
@@ -432,10 +432,10 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'one-partition-stops-all',
     'a partition that cannot be written holds up the others',
-    'src/storage/cassandra/write-behind.ts',
+    'src/storage/cassandra/row-buffer.ts',
     'if (!this.#writing.has(partition)) yield',
     'if (this.#writing.size === 0) yield',
-    { test: 'test/storage/write-behind.test.ts' },
+    { test: 'test/cassandra/row-buffer.test.ts' },
   ),
   one(
     'woken-and-forgotten',
@@ -488,10 +488,10 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'written-row-forgotten',
     'memory forgets a written row that a running read may have missed',
-    'src/storage/cassandra/write-behind.ts',
+    'src/storage/cassandra/row-buffer.ts',
     ' || entry.missedBy >= oldest',
     '',
-    { test: 'test/storage/write-behind.test.ts' },
+    { test: 'test/cassandra/row-buffer.test.ts' },
   ),
   one(
     'undone-topic-forgotten',

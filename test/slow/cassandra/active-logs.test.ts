@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
 import { shardOf } from '../../../src/core/message.ts';
 import { openQueue } from '../../../src/index.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { log, put } from '../../storage/rows.ts';
 import { keyspaceOf, testDatabase } from '../../support/cassandra/database.ts';
 

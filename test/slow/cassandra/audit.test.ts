@@ -2,7 +2,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
 import { openQueue } from '../../../src/index.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 
 const database = await testDatabase();

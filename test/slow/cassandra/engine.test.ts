@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { afterEach, describe, expect, it, onTestFinished } from 'vitest';
 import { openQueue, type Queue } from '../../../src/index.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { kill, type ServerProcess, startServer, until, untilReady } from '../faults/support/servers.ts';

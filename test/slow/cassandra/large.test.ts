@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { openQueue } from '../../../src/index.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { delayed, put } from '../../storage/rows.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { storeConformance } from '../../storage/conformance.ts';
 import { keyspaceOf, testDatabase } from '../../support/cassandra/database.ts';
 

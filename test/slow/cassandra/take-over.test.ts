@@ -1,6 +1,6 @@
 /** Servers that take the shards of each other, two at a time, while the former owner writes at full speed. */
 import { afterAll, describe, expect, it } from 'vitest';
-import { openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { FencedError, type Store } from '../../../src/storage/store.ts';
 import type { TopicRow } from '../../../src/storage/tables.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';

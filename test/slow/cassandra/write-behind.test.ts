@@ -3,7 +3,7 @@ import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { openQueue } from '../../../src/index.ts';
 import { readJournal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
 import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
-import { joinKeyspace, openCassandraStore } from '../../../src/storage/cassandra/open.ts';
+import { joinKeyspace, openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import { delayed, message, put, task } from '../../storage/rows.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';

@@ -3,7 +3,7 @@ import { appendFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
-import { openFile } from '../../../src/storage/sqlite/open.ts';
+import { openFile } from '../../../src/storage/sqlite/open-file.ts';
 import { Snapshots } from '../../../src/storage/sqlite/snapshot.ts';
 import type { Snapshot } from '../../../src/storage/store.ts';
 import { fill, idsOf, range, trim } from './fill.ts';

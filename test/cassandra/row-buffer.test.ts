@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { WriteBehind } from '../../src/storage/cassandra/write-behind.ts';
-import type { Write } from '../../src/storage/cassandra/writes.ts';
+import type { Write } from '../../src/storage/cassandra/record.ts';
+import { WriteBehind } from '../../src/storage/cassandra/row-buffer.ts';
 import type { TopicRow } from '../../src/storage/tables.ts';
 
 const RECORDS = 4;

@@ -11,8 +11,8 @@ import { REMEMBERED } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
 import { type Cells, contentText, hasParts, partitionName, rowName } from './layout.ts';
-import type { Tables } from './tables.ts';
-import type { Entry, Sent } from './write-behind.ts';
+import type { Entry, Sent } from './row-buffer.ts';
+import type { Tables } from './table-reader.ts';
 
 const CONTENTS = ['payload', 'result', 'progress'] as const;
 /** Content of this size is written ahead of its decision. */

@@ -10,7 +10,7 @@ import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import type { CheckpointRow, Table } from '../tables.ts';
 import { type Cells, partitionName, type Row, rowName } from './layout.ts';
-import { difference, keyOf, pointerOf, type Write } from './writes.ts';
+import { difference, keyOf, pointerOf, type Write } from './record.ts';
 
 const ROW_BYTES = 300;
 const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];

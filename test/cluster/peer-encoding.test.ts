@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { fromWire, toWire } from '../../src/cluster/wire.ts';
+import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
 import { jsonText } from '../../src/core/json.ts';
 
 it('keeps what calls between servers carry', () => {

@@ -11,7 +11,7 @@ import { accessSync, constants, existsSync, realpathSync, rmSync, statSync } fro
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
-import { inUse, isBusy, sqliteCode, storeError } from './errors.ts';
+import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
 import { createTables, SCHEMA } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
 import { logFault } from './wal.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { DatabaseClock } from '../../src/storage/cassandra/clock.ts';
+import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';
 
 /** A clock of which the test sets what our monotonic clock shows and what the nodes answer. */
 function clockOf() {

@@ -5,8 +5,8 @@ import type { QueueLogger } from '../api/logger.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
-import type { Server } from '../storage/cassandra/shards.ts';
-import { fromWire, toWire } from './wire.ts';
+import type { Server } from '../storage/cassandra/shard-table.ts';
+import { fromWire, toWire } from './peer-encoding.ts';
 
 /** The time-out of a call that a peer has to answer at once. */
 export const PATIENCE_MS = 2_000;

@@ -11,13 +11,13 @@
 import { randomUUID } from 'node:crypto';
 import { type Environment, pause } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
-import type { Server, Shard, View } from '../storage/cassandra/shards.ts';
+import type { Server, Shard, View } from '../storage/cassandra/shard-table.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { FencedError } from '../storage/store.ts';
-import { Links } from './links.ts';
-import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peers.ts';
-import { plan } from './plan.ts';
+import { Links } from './link-monitor.ts';
+import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peer-client.ts';
 import { retryMs } from './retry.ts';
+import { plan } from './shard-plan.ts';
 
 const LOOK_MS = 1_000;
 /** If a call waits for the next look, it comes after so long. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { plan } from '../../src/cluster/plan.ts';
-import type { Server, Shard } from '../../src/storage/cassandra/shards.ts';
+import { plan } from '../../src/cluster/shard-plan.ts';
+import type { Server, Shard } from '../../src/storage/cassandra/shard-table.ts';
 
 const server = (name: string, address: string | null = `http://${name}`): Server => ({
   ...{ name, address },

@@ -15,8 +15,8 @@
 import { definite } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
+import { shardOfWrite } from './record.ts';
 import { bigint, bigintOrNull, numberOrNull } from './values.ts';
-import { shardOfWrite } from './writes.ts';
 
 /** A server that uses this keyspace, or did until lately. */
 export interface Server {

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
-import { Leasing, type Source } from '../../src/cluster/lease.ts';
+import { Leasing, type Source } from '../../src/cluster/lease-fan-out.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { testQueue } from '../support/queue.ts';

@@ -29,10 +29,10 @@ import {
   type Value,
   valueIn,
 } from './layout.ts';
-import { batched } from './request-batcher.ts';
+import type { Write } from './record.ts';
+import { batched } from './request-limits.ts';
 import { GRACE_S } from './table-options.ts';
 import { bigint, numberOf, numberOrNull } from './values.ts';
-import type { Write } from './writes.ts';
 
 /** The most rows and bytes in one batch. A single row may be larger. */
 const WRITE_ROWS = 100;

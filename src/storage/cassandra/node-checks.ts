@@ -3,7 +3,7 @@ import type { Host } from 'cassandra-driver';
 import { invalid } from '../../core/errors.ts';
 import type { CassandraAddress } from './address.ts';
 import type { Cluster, Row } from './client.ts';
-import { DatabaseClock, type Measurement } from './clock.ts';
+import { DatabaseClock, type Measurement } from './database-clock.ts';
 
 export interface StoreLog {
   info(fields: object, message: string): void;

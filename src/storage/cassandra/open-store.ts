@@ -4,7 +4,7 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { FencedError, StoreInUseError } from '../store.ts';
 import { Journal } from './journal.ts';
 import { type CassandraOptions, type Keyspace, openKeyspace } from './keyspace.ts';
-import { serversOf } from './shards.ts';
+import { serversOf } from './shard-table.ts';
 import { CassandraStore } from './store.ts';
 
 const RETRY_MS = 500;

@@ -4,8 +4,8 @@
  */
 import type { Environment } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
-import type { Server } from '../storage/cassandra/shards.ts';
-import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peers.ts';
+import type { Server } from '../storage/cassandra/shard-table.ts';
+import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peer-client.ts';
 
 /** A link is cut after pings have failed for this time. It is longer than the time after which a frozen peer is presumed dead. */
 const CUT_MS = 8_000;

@@ -2,7 +2,7 @@
  * Decides which server should hold which shard. Each server does this for itself, from the same rows, and normally all come
  * to the same result. If two servers want the same shard, the first one gets it, because the write of its row is conditional.
  */
-import type { Server, Shard } from '../storage/cassandra/shards.ts';
+import type { Server, Shard } from '../storage/cassandra/shard-table.ts';
 
 export interface Plan {
   /** Shards to take, by their former owners. */

@@ -1,7 +1,7 @@
 import { invalid } from '../../core/errors.ts';
 import type { CassandraAddress } from './address.ts';
-import { replicationOf, type StoreLog } from './checks.ts';
 import type { Cluster } from './client.ts';
+import { replicationOf, type StoreLog } from './node-checks.ts';
 
 /** The default number of replicas. */
 const REPLICAS = 3;

@@ -10,7 +10,7 @@ import { type Environment, pause, whenOver, within } from '../api/environment.ts
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
-import { PATIENCE_MS } from './peers.ts';
+import { PATIENCE_MS } from './peer-client.ts';
 import { retryMs } from './retry.ts';
 
 /** Another server that may have tasks. */
