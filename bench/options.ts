@@ -1,137 +1,124 @@
+/** The command line of `npm run bench`: the list of scenarios, the help text, and the validation of options. */
 import { parseArgs } from 'node:util';
 import { LEASE_TASKS } from '../src/core/bounds.ts';
 
-export type StoreKind = 'sqlite' | 'cassandra';
+type StoreKind = 'sqlite' | 'cassandra';
 
-/** Each scenario, and the stores it measures. */
+/** To add a scenario, add a line here. The compiler then asks for its function in main.ts. */
 const SCENARIOS = {
-  'in-process': ['sqlite'],
-  http: ['sqlite', 'cassandra'],
-  million: ['sqlite'],
-  stalled: ['sqlite', 'cassandra'],
-  delayed: ['sqlite', 'cassandra'],
-  topics: ['sqlite', 'cassandra'],
-  noisy: ['sqlite'],
-  hostile: ['sqlite'],
-  'request-reply': ['sqlite'],
-  ingest: ['sqlite'],
-  'ingest-topics': ['sqlite'],
-  overload: ['sqlite'],
-  soak: ['sqlite'],
-  'one-topic': ['cassandra'],
-  'many-topics': ['cassandra'],
-  'hand-over': ['cassandra'],
-  servers: ['cassandra'],
-  politeness: ['cassandra'],
-} as const satisfies Readonly<Record<string, readonly StoreKind[]>>;
-export type ScenarioName = keyof typeof SCENARIOS;
-const NAMES = Object.keys(SCENARIOS) as readonly ScenarioName[];
+  cpu: { on: ['sqlite'], about: 'processor time of a task from enqueue to ack' },
+  http: { on: ['sqlite', 'cassandra'], about: 'throughput and latency, beside a route that only validates' },
+  'large-payloads': { on: ['sqlite', 'cassandra'], about: 'how long a large payload delays small enqueues' },
+  startup: { on: ['sqlite'], about: 'processor time and heap of a start with 1,000,000 topics' },
+  dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
+  hostile: { on: ['sqlite'], about: "a tenant's latency while another API key attacks the server" },
+  soak: { on: ['sqlite'], about: 'a steady load through the client, for any length of time' },
+  'many-topics': { on: ['cassandra'], about: 'throughput of 16 and of 10,000 topics, beside plain INSERTs' },
+  'hand-over': { on: ['cassandra'], about: 'latency from enqueue to a waiting worker, beside a conditional write' },
+  failover: { on: ['cassandra'], about: 'recovery of 100,000 topics after one of three servers is killed' },
+} as const satisfies Record<string, { on: readonly StoreKind[]; about: string }>;
+type ScenarioName = keyof typeof SCENARIOS;
 
-/** What is measured where none is named: what takes minutes at the most. */
-const BY_DEFAULT: Readonly<Record<StoreKind, readonly ScenarioName[]>> = {
-  sqlite: ['in-process', 'http', 'million'],
-  cassandra: ['one-topic', 'many-topics', 'hand-over'],
-};
-const ROUNDS: Readonly<Record<StoreKind, number>> = { sqlite: 7, cassandra: 5 };
+/** The names of the scenarios that run on one kind of store. */
+export type ScenarioOn<Kind extends StoreKind> = {
+  [Name in ScenarioName]: Kind extends (typeof SCENARIOS)[Name]['on'][number] ? Name : never;
+}[ScenarioName];
 
-/** What the scenario `soak` does. */
-export interface SoakOptions {
+const DEFAULT_SCENARIOS = { sqlite: ['cpu', 'http'], cassandra: ['many-topics', 'hand-over'] } as const;
+const DEFAULT_ROUNDS = { sqlite: 7, cassandra: 5 } as const;
+
+/** Options that only some scenarios accept. */
+const ONLY_FOR = {
+  topics: ['startup', 'dashboard', 'many-topics', 'failover'],
+  slower: ['dashboard'],
+  seconds: ['soak', 'hostile'],
+  window: ['soak'],
+  publishers: ['soak'],
+  rate: ['soak'],
+  workers: ['soak'],
+  disturb: ['soak'],
+  csv: ['soak'],
+} as const satisfies Record<string, readonly ScenarioName[]>;
+
+interface SoakOptions {
   readonly seconds: number;
-  /** How long a window is; a whole number of them are measured. */
+  /** Divides `seconds`. */
   readonly windowSeconds: number;
-  /** Tasks a second that are published, whatever the answers take. Null: each publisher waits for its answer. */
+  /** Tasks to publish each second, regardless of results. Null: each publisher waits for its result. */
   readonly rate: number | null;
   readonly publishers: number;
-  /** Tasks that are worked on at the same time. */
   readonly workers: number;
-  /** Whether the server is killed, and started again, halfway. */
+  /** Kills and restarts the server halfway through. */
   readonly disturb: boolean;
 }
 
 export interface BenchOptions {
-  /** `sqlite`, `cassandra`, or the address of a cluster that is up. */
+  /** `sqlite`, `cassandra`, or the address of running Cassandra nodes. */
   readonly store: string;
   readonly kind: StoreKind;
   readonly scenarios: readonly ScenarioName[];
   readonly output: 'table' | 'json' | 'csv';
   readonly quick: boolean;
-  /** Rounds that count; one more warms up. */
+  /** The number of measured rounds, without the warm-up. */
   readonly rounds: number;
-  /** Tasks of the scenario `delayed`. */
-  readonly tasks: number;
+  /** Null: the scenario chooses the number of topics. */
+  readonly topics: number | null;
+  /** The factor by which `dashboard` throttles the browser. */
+  readonly slower: number;
   readonly soak: SoakOptions;
-  /** Told on stderr what is going on, so that stdout holds the figures alone. */
+  /** Reports progress on stderr, so that stdout contains only results. */
   readonly progress: (text: string) => void;
 }
 
-/** What takes longer. */
-const named = (kind: StoreKind): string =>
-  NAMES.filter(
-    (name) => (SCENARIOS[name] as readonly StoreKind[]).includes(kind) && !BY_DEFAULT[kind].includes(name),
-  ).join(', ');
-
 const HELP = `Usage: npm run bench -- [options]
 
-Measures enqueue, drain (lease and ack) and enqueue-to-lease latency, with payloads of 200 bytes, beside floors taken
-in turns with them in the same run.
+Builds Ebbmark and measures it, with payloads of 200 bytes. docs/performance.md has results.
+
+Scenarios:
+${Object.entries(SCENARIOS)
+  .map(([name, { on, about }]) => `  ${name.padEnd(17)}${on.join(', ').padEnd(19)}${about}`)
+  .join('\n')}
 
 Options:
-  --store STORE    where the tasks go. sqlite (the default): in a folder of its own that is removed afterwards.
-                   cassandra: one node that is started for it and stopped afterwards (Docker, or Java 17 and Maven).
-                   cassandra://HOST[,HOST…][:PORT][?dc=…&replication=…]: nodes that are up, in a keyspace of its own
-                   that is dropped afterwards
-  --scenario NAME  only this one; may be repeated.
-                   on SQLite:    ${BY_DEFAULT.sqlite.join(', ')}; only where named: ${named('sqlite')}
-                   on Cassandra: ${BY_DEFAULT.cassandra.join(', ')}; only where named: ${named('cassandra')}
-  --tasks N        tasks of the scenario delayed (default: 1000000; with --quick 200000)
-  --quick          fewer rounds and tasks: says whether it runs, not how fast
-  --rounds N       rounds that count, after one that warms up (default: ${ROUNDS.sqlite}, on Cassandra ${ROUNDS.cassandra}; with --quick 3)
-  --seconds N      of soak and hostile: how long is measured, after 2 s that warm up (default: 60; with --quick 10)
-  --window N       of soak: seconds of a window (default: 5; with --quick 1)
-  --publishers N   of soak: callers that each publish a task and wait for its result, again and again (default: 8)
-  --rate N         of soak: so many tasks published a second instead, 1,000 under way at the most; times count from
-                   when each was due
-  --workers N      of soak: tasks that are worked on at the same time (default: 8)
-  --disturb        of soak: kill -9 the server halfway, and start it again
-  --json           print JSON, to compare runs by a program
-  --csv            print CSV; with --scenario soak alone, a line a window as soon as it is over (see below)
-  --help           this text
+  --scenario NAME  may be repeated (default: ${DEFAULT_SCENARIOS.sqlite.join(', ')}; on Cassandra ${DEFAULT_SCENARIOS.cassandra.join(', ')})
+  --store STORE    sqlite (default): temporary files in TMPDIR; TMPDIR=/dev/shm leaves out the disk
+                   cassandra: starts a temporary node (needs Docker, or Java 17 and Maven)
+                   cassandra://HOST[,HOST…][:PORT][?dc=…&replication=…]: a temporary keyspace on running nodes
+  --rounds N       measured rounds (default: ${DEFAULT_ROUNDS.sqlite}; on Cassandra ${DEFAULT_ROUNDS.cassandra})
+  --quick          a small load that only shows whether a scenario works: 3 rounds, 1,000 topics, 10 seconds
+  --topics N       for ${ONLY_FOR.topics.join(', ')}: the number of topics
+  --slower N       for dashboard: throttles the browser by this factor (default: 4)
+  --seconds N      for soak and hostile: the duration, after a warm-up of 2 s (default: 60)
+  --json           prints JSON instead of a table
 
-Floors:
-  insert           the same rows, written by better-sqlite3 in transactions of 200 into the same table,
-                   WAL and synchronous=FULL
-  empty route      a POST route on the same server that validates the same body and does nothing, loaded the same way
-  plain HTTP       the same handler behind a route of its own, in the process of the subscriber, by as many callers
-  F1               the same task as a plain INSERT of one row, prepared, by 128 callers, over the same driver
-  F2               the same as a conditional INSERT (IF NOT EXISTS)
+Options for soak:
+  --publishers N   callers that publish a task and wait for its result, in a loop (default: 8)
+  --rate N         publishes N tasks a second instead, with at most 1,000 in flight
+  --workers N      concurrent handlers (default: 8)
+  --disturb        kills the server halfway through (kill -9), and restarts it
+  --window N       seconds for each line of --csv (default: 5)
+  --csv            prints a line after each window, with these columns:
+    time, second       the start of the window, as a date and in seconds since the first window
+    rate, p50, p99     round trips from publish to result: the number a second, and their latency in ms
+    errors             failed calls of publishers, even if a retry succeeded; the sum of the next five columns
+    connection_lost    the connection failed or broke
+    unavailable        the server had no store, did not own the topic, was stopping, or did not know the outcome
+    broker_busy        the server was overloaded
+    timeouts, other    no answer in time; any other error
+    pull_errors        failed lease calls of workers
+    completion_errors  failed or refused settlements and extensions
 
-Windows of soak, as CSV:
-  time, second     when the window began, and how long after the first one
-  rate, p50, p99   round trips from publish to result that ended in it: how many a second, and milliseconds
-  errors           calls of publishers that failed, the sum of the next five. Each counts, also where the client makes
-                   it again and nobody but it notices
-  connection_lost, unavailable, broker_busy, timeouts, other
-                   no server was reached, or the connection broke; the server had no store, was no holder, was shutting
-                   down or unsure; it had too much under way; no answer in time; anything else
-  pull_errors, completion_errors
-                   calls of workers that failed, of whatever kind: to lease tasks, and to settle or extend them, with
-                   what such a call refused
-What happens while it warms up, or ends, counts nowhere. The command fails where a task is not settled in the end.
+A ratio is the median of value ÷ baseline over all rounds. Without --quick, a row outside its target fails the command.`;
 
-The folder is made in TMPDIR. Where another program keeps the disk busy, floor and queue wait for it alike and their
-ratio flatters; in a folder that is kept in memory (TMPDIR=/dev/shm) only the processor counts.
-
-The ratio is the median of the rounds' ratios. The command fails when a target with a floor is missed; with --quick
-it does not.`;
-
-/** @returns null where only help was asked for. */
+/** Returns null after it has printed the help. */
 export function readOptions(args: readonly string[]): BenchOptions | null {
   const { values } = parseArgs({
     args: [...args],
     options: {
       scenario: { type: 'string', multiple: true },
       store: { type: 'string', default: 'sqlite' },
-      tasks: { type: 'string' },
+      topics: { type: 'string' },
+      slower: { type: 'string' },
       quick: { type: 'boolean', default: false },
       rounds: { type: 'string' },
       seconds: { type: 'string' },
@@ -150,31 +137,25 @@ export function readOptions(args: readonly string[]): BenchOptions | null {
     return null;
   }
   const kind = kindOf(values.store);
-  const scenarios = (values.scenario ?? BY_DEFAULT[kind]).map((name) => checkScenario(name, kind));
-  const output = values.json ? 'json' : values.csv ? 'csv' : 'table';
-  if (scenarios.includes('soak')) {
-    if (output === 'csv' && scenarios.length > 1) {
-      throw new Error(
-        `--csv: "${scenarios.join(', ')}" can't share one table, since soak has a line a window; for example: --scenario soak --csv`,
-      );
-    }
-  } else {
-    const stray = (['seconds', 'window', 'publishers', 'rate', 'workers', 'disturb'] as const).find(
-      (name) =>
-        values[name] !== undefined && values[name] !== false && !(name === 'seconds' && scenarios.includes('hostile')),
+  const scenarios = (values.scenario ?? DEFAULT_SCENARIOS[kind]).map((name) => checkScenario(name, kind));
+  for (const [option, accepting] of Object.entries(ONLY_FOR)) {
+    if (!values[option as keyof typeof ONLY_FOR] || accepting.some((name) => scenarios.includes(name))) continue;
+    throw new Error(
+      `--${option}: is for ${accepting.join(', ')}, not for ${scenarios.join(', ')}; for example: --scenario ${accepting[0]}`,
     );
-    if (stray !== undefined) {
-      throw new Error(`--${stray}: is for soak, not for ${scenarios.join(', ')}; for example: --scenario soak --csv`);
-    }
+  }
+  if (values.csv && scenarios.length > 1) {
+    throw new Error('--csv: prints only the windows of soak; for example: --scenario soak --csv');
   }
   return {
     store: values.store,
     kind,
     scenarios,
-    output,
+    output: values.json ? 'json' : values.csv ? 'csv' : 'table',
     quick: values.quick,
-    rounds: wholeNumber('rounds', values.rounds, values.quick ? 3 : ROUNDS[kind], 1, 100),
-    tasks: wholeNumber('tasks', values.tasks, values.quick ? 200_000 : 1_000_000, 50_000, 100_000_000),
+    rounds: wholeNumber('rounds', values.rounds, values.quick ? 3 : DEFAULT_ROUNDS[kind], 1, 100),
+    topics: values.topics || values.quick ? wholeNumber('topics', values.topics, 1_000, 1_000, 100_000_000) : null,
+    slower: wholeNumber('slower', values.slower, 4, 1, 100),
     soak: soakOptions(values),
     progress: showProgress,
   };
@@ -194,7 +175,7 @@ function soakOptions({ quick, disturb, rate, ...values }: SoakValues): SoakOptio
     );
   }
   if (rate !== undefined && values.publishers !== undefined) {
-    throw new Error(`--rate: "${rate}" goes without --publishers, who wait for answers; for example: --rate 100`);
+    throw new Error(`--rate: "${rate}" cannot be combined with --publishers; for example: --rate 100`);
   }
   return {
     seconds,
@@ -210,28 +191,30 @@ function kindOf(store: string): StoreKind {
   if (store === 'sqlite') return 'sqlite';
   if (store === 'cassandra' || store.startsWith('cassandra://')) return 'cassandra';
   throw new Error(
-    `--store: "${store}" is not a store that the bench knows; for example: sqlite, cassandra, cassandra://127.0.0.1:9042`,
+    `--store: "${store}" is not a known store; for example: sqlite, cassandra, cassandra://127.0.0.1:9042`,
   );
 }
 
 function checkScenario(name: string, kind: StoreKind): ScenarioName {
-  const known = NAMES.find((scenario) => scenario === name);
-  const fitting = NAMES.filter((scenario) => (SCENARIOS[scenario] as readonly StoreKind[]).includes(kind));
-  if (known === undefined || !fitting.includes(known)) {
-    throw new Error(`--scenario: "${name}" is not one of ${fitting.join(', ')}; for example: --scenario http`);
+  const available = (Object.keys(SCENARIOS) as ScenarioName[]).filter((one) =>
+    SCENARIOS[one].on.some((on) => on === kind),
+  );
+  const known = available.find((one) => one === name);
+  if (known === undefined) {
+    throw new Error(`--scenario: "${name}" is not one of ${available.join(', ')}; for example: --scenario http`);
   }
   return known;
 }
 
-function wholeNumber(name: string, text: string | undefined, otherwise: number, least: number, most: number): number {
-  const value = text === undefined ? otherwise : Number(text);
-  if (Number.isInteger(value) && value >= least && value <= most) return value;
+function wholeNumber(name: string, text: string | undefined, fallback: number, min: number, max: number): number {
+  const value = text === undefined ? fallback : Number(text);
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
   throw new Error(
-    `--${name}: "${text}" is not a whole number from ${least} to ${most}; for example: --${name} ${otherwise}`,
+    `--${name}: "${text}" is not a whole number from ${min} to ${max}; for example: --${name} ${fallback}`,
   );
 }
 
-/** On a terminal one line that is written over; elsewhere a line each. */
+/** On a terminal, each message overwrites the previous one. */
 function showProgress(text: string): void {
   process.stderr.write(process.stderr.isTTY ? `\r\u001b[K${text}` : `${text}\n`);
 }

@@ -1,18 +1,18 @@
-/** The loads under which all queues are measured. */
+/** The loads that `npm run bench:peers` runs on each queue. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { PAYLOAD } from '../payload.ts';
-import { median, together } from '../rounds.ts';
+import { PAYLOAD } from '../support/payload.ts';
+import { median, together } from '../support/rounds.ts';
 
 interface Payload {
   readonly text: string;
   readonly sentAt?: number;
 }
 
-/** Each file in `queues` opens one of these. */
+/** The common interface of all queues. Each file in `queues/` implements it. */
 export interface Contender {
   enqueue(topic: string, payload: Payload): Promise<unknown>;
   enqueueAll(topic: string, payloads: readonly Payload[]): Promise<unknown>;
-  /** Runs the handler for each task of all topics. @returns a function that stops the workers */
+  /** Runs the handler for each task of all topics. Returns a function that stops the workers. */
   work(handler: (payload: Payload) => Promise<void>, concurrency: number): Promise<() => Promise<unknown>>;
 }
 
@@ -28,7 +28,7 @@ const BATCH_CALLERS = 4;
 const ENQUEUE_MS = 1_000;
 const BACKLOG = 20_000;
 const PACE_MS = 10;
-/** The run that warms up has as many. After 200, V8 has not optimized the code of any queue yet. */
+/** The warm-up has the same number of tasks. After only 200 tasks, V8 has not optimized any of the queues. */
 const PACED_TASKS = 1_000;
 
 const payloadsOf = (count: number): Payload[] => Array.from({ length: count }, () => ({ text: PAYLOAD }));
@@ -59,7 +59,7 @@ async function callsPerSecond(callers: number, call: () => Promise<unknown>): Pr
   return (calls * 1_000) / (performance.now() - start);
 }
 
-/** The time runs from the first handler to the last. So it leaves out how long workers take to connect and to stop. */
+/** Measures from the first handler call to the last, which leaves out the time to connect and to stop. */
 async function workOff(queue: Contender, topics: readonly string[]): Promise<number> {
   const batch = Math.min(BATCH, BACKLOG / topics.length);
   let calls = 0;
@@ -79,15 +79,15 @@ async function untilHandled(queue: Contender, [topic]: readonly string[]): Promi
   return median(await waits);
 }
 
-/** Works on this many tasks, and notes a number for each. */
-async function handle(queue: Contender, tasks: number, note: (payload: Payload) => number): Promise<number[]> {
-  const notes: number[] = [];
+/** Handles `tasks` tasks, and returns the value of `sample` for each. */
+async function handle(queue: Contender, tasks: number, sample: (payload: Payload) => number): Promise<number[]> {
+  const samples: number[] = [];
   let finish = (): void => {};
   const finished = new Promise<void>((resolve) => (finish = resolve));
   const stop = await queue.work(async (payload) => {
-    if (notes.push(note(payload)) === tasks) finish();
+    if (samples.push(sample(payload)) === tasks) finish();
   }, CALLERS);
   await finished;
   await stop();
-  return notes;
+  return samples;
 }

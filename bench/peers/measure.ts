@@ -1,23 +1,23 @@
-/** A process that measures one queue under one load. The load runs twice, and the first run only warms up. */
+/** A child process that measures one queue under one load. The load runs twice, and the first run is the warm-up. */
 import type { PoolConfig } from 'pg';
-import { answerOrders } from '../child.ts';
+import { answerRequests } from '../processes/child.ts';
 import { type Contender, LOADS } from './loads.ts';
 
 export interface Servers {
   readonly folder: string;
   readonly postgres: PoolConfig;
-  /** The path of a socket. */
+  /** The path of Redis's Unix socket. */
   readonly redis: string;
   readonly ebbmark?: string | undefined;
 }
 
-export interface Order {
+export interface MeasureRequest {
   readonly queue: string;
   readonly load: string;
   readonly servers: Servers;
 }
 
-answerOrders(async ({ queue, load, servers }: Order) => {
+answerRequests(async ({ queue, load, servers }: MeasureRequest) => {
   const { topics, measure } = LOADS[load]!;
   const names = Array.from({ length: topics }, (_, index) => `topic-${index}`);
   const { open } = await import(`./queues/${queue}.mjs`);

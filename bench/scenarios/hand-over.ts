@@ -1,38 +1,38 @@
-/** How soon a waiting worker has a new task on Cassandra, at 100 tasks a second, beside one conditional write. */
+/** Measures the latency from an enqueue to a waiting worker on Cassandra, at 100 tasks a second. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Queue } from '../../src/api/queue.ts';
-import type { CassandraPlace } from '../cassandra.ts';
-import { cqlFloors } from '../cql-floors.ts';
 import type { BenchOptions } from '../options.ts';
-import { built, openBuiltQueue } from '../place.ts';
-import { inRounds, median, together } from '../rounds.ts';
-import { figure, type Row, rowBeside } from '../table.ts';
+import { built, openBuiltQueue } from '../support/build.ts';
+import type { CassandraStores } from '../support/cassandra.ts';
+import { cqlBaselines } from '../support/cql-baselines.ts';
+import { type Row, ratioRow, valueRow } from '../support/report.ts';
+import { inRounds, median, together } from '../support/rounds.ts';
 
 const PACE_MS = 10;
 const WORKERS = 10;
 
-export async function handOver(place: CassandraPlace, options: BenchOptions): Promise<readonly Row[]> {
-  const address = place.fresh();
+export async function handOver(stores: CassandraStores, options: BenchOptions): Promise<readonly Row[]> {
+  const address = stores.fresh();
   const queue = await openBuiltQueue(address);
-  const cluster = await place.connect(address);
+  const cluster = await stores.connect(address);
   const tasks = options.quick ? 50 : 300;
   try {
-    const floors = await cqlFloors(cluster);
+    const baselines = await cqlBaselines(cluster);
     const write = async (): Promise<number> => {
       const times: number[] = [];
-      while (times.length < tasks) times.push(1_000 / (await floors.conditional(1)));
+      while (times.length < tasks) times.push(1_000 / (await baselines.conditional(1)));
       return median(times);
     };
     const series = { write, lease: () => byLease(queue, tasks), client: () => byClient(queue, tasks) };
     const times = await inRounds(series, options.rounds, options.progress);
     const [lease, client] = [times.get('lease')!, times.get('client')!];
-    const floor = { name: 'one conditional write', values: times.get('write')! };
+    const baseline = { name: 'one conditional write', values: times.get('write')! };
     const moreMs = median(client.map((ms, round) => ms - lease[round]!));
     const target = { of: 'ratio', is: 'at most', bound: 2.5 } as const;
     return [
-      rowBeside('hand-over', 'enqueue to a waiting lease call, p50', { unit: 'ms', values: lease }, floor, target),
-      rowBeside('hand-over', 'publish to a handler, p50', { unit: 'ms', values: client }, floor),
-      figure('hand-over', 'the client adds', moreMs, 'ms', { of: 'value', is: 'at most', bound: 5 }),
+      ratioRow('hand-over', 'enqueue to a waiting lease call, p50', { unit: 'ms', values: lease }, baseline, target),
+      ratioRow('hand-over', 'publish to a handler, p50', { unit: 'ms', values: client }, baseline),
+      valueRow('hand-over', 'the client adds', moreMs, 'ms', { of: 'value', is: 'at most', bound: 5 }),
     ];
   } finally {
     await cluster.close();
@@ -70,7 +70,7 @@ async function byClient(queue: Queue, tasks: number): Promise<number> {
   return median(waits);
 }
 
-/** Sends the present time at a steady pace, however long the answers take. */
+/** Sends the current time at a fixed rate, without waiting for responses. */
 async function paced(tasks: number, send: (now: number) => Promise<unknown>): Promise<void> {
   const sent: Promise<unknown>[] = [];
   for (const start = performance.now(); sent.length < tasks; sent.push(send(performance.now()))) {

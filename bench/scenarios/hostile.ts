@@ -1,4 +1,4 @@
-/** Q10: a key for one prefix attacks a real server with a heap of 512 MB, while another tenant works. */
+/** Tests Q10: one API key attacks a server with a heap of 512 MB, while another tenant measures its latency. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
@@ -6,30 +6,30 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { ROLES } from '../../src/core/api-key.ts';
 import { openKeys } from '../../src/open.ts';
-import type { AttackOrder } from '../attacker.ts';
-import { Child } from '../child.ts';
 import type { BenchOptions } from '../options.ts';
-import type { Place } from '../place.ts';
-import { Times } from '../rounds.ts';
-import { figure, type Row, rowBeside } from '../table.ts';
+import type { AttackRequest } from '../processes/attacker.ts';
+import { Child } from '../processes/child.ts';
+import { type Row, ratioRow, valueRow } from '../support/report.ts';
+import { Times } from '../support/rounds.ts';
+import type { Stores } from '../support/stores.ts';
 
 const CLI = fileURLToPath(new URL('../../dist/cli.js', import.meta.url));
-/** The other tenant begins a task so often, whatever the answers take. */
+/** The interval at which the good tenant starts a task, without waiting for earlier tasks. */
 const EVERY_MS = 50;
 
-export async function hostile(place: Place, { soak: { seconds }, progress }: BenchOptions): Promise<readonly Row[]> {
-  const store = place.fresh();
+export async function hostile(stores: Stores, { soak: { seconds }, progress }: BenchOptions): Promise<readonly Row[]> {
+  const store = stores.fresh();
   const { keys, close } = await openKeys({ store });
   const keyOf = async (name: string) => (await keys.createKey({ name, roles: ROLES, prefixes: [`${name}/`] })).key;
   const [good, evil] = [await keyOf('good'), await keyOf('evil')];
   await close();
   const args = ['--max-old-space-size=512', CLI, 'serve', '--store', store, '--listen', '127.0.0.1:0'];
   const server = spawn(process.execPath, args, { env: { ...process.env, EBBMARK_REQUIRE_KEYS: 'on' } });
-  const attacker = new Child<AttackOrder, null>('attacker.ts');
+  const attacker = new Child<AttackRequest, null>('./attacker.ts');
   const ended = once(server, 'exit');
   try {
     const origin = await new Promise<string>((resolve, reject) => {
-      void ended.then(() => reject(new Error('the server ended at its start')));
+      void ended.then(() => reject(new Error('failed to start the server')));
       for (const input of [server.stdout, server.stderr])
         createInterface({ input }).on('line', (line) => line.includes('"listening"') && resolve(JSON.parse(line).url));
     });
@@ -44,8 +44,12 @@ export async function hostile(place: Place, { soak: { seconds }, progress }: Ben
       { name: 'alone', values: [alone.p99] },
     ];
     return [
-      rowBeside('hostile', 'calls of another tenant, p99', p99, usual, { of: 'ratio', is: 'at most', bound: 3 }),
-      figure('hostile', 'its errors', alone.errors + beside.errors, 'calls', { of: 'value', is: 'at most', bound: 0 }),
+      ratioRow('hostile', 'calls of another tenant, p99', p99, usual, { of: 'ratio', is: 'at most', bound: 3 }),
+      valueRow('hostile', 'its errors', alone.errors + beside.errors, 'calls', {
+        of: 'value',
+        is: 'at most',
+        bound: 0,
+      }),
     ];
   } finally {
     server.kill('SIGKILL');

@@ -1,34 +1,37 @@
 /**
- * A load through the client for as long as one likes, window by window: tasks that are published, worked on and answered.
- * The server is a process of its own, which may be killed amid; publishers and workers are here and speak HTTP.
+ * Runs a steady load for any length of time: publishers wait for the results that workers return. The clients run in
+ * this process, and the server in a child process that `--disturb` kills halfway through.
  */
 import { setMaxListeners } from 'node:events';
 import { setTimeout as wait } from 'node:timers/promises';
 import type { HttpQueue } from '../../src/client/http-queue.ts';
 import type { Client, Task } from '../../src/client/index.ts';
-import { Child } from '../child.ts';
-import { countFailures, countTrouble } from '../failures.ts';
 import type { BenchOptions } from '../options.ts';
-import { PAYLOAD } from '../payload.ts';
-import { built, type Place } from '../place.ts';
-import { together } from '../rounds.ts';
-import type { ServerOrder, ServerReport } from '../server.ts';
-import { figure, type Row, type ValueTarget } from '../table.ts';
-import { ERRORS, WINDOW_COLUMNS, Windows } from '../windows.ts';
+import { Child } from '../processes/child.ts';
+import type { ServerReport, ServerRequest } from '../processes/server.ts';
+import { built } from '../support/build.ts';
+import { countFailures, countTrouble } from '../support/count-errors.ts';
+import { PAYLOAD } from '../support/payload.ts';
+import { type Row, type ValueTarget, valueRow } from '../support/report.ts';
+import { together } from '../support/rounds.ts';
+import type { Stores } from '../support/stores.ts';
+import { ERRORS, WINDOW_COLUMNS, Windows } from '../support/windows.ts';
 
 const TOPIC = 'soak';
 const WARM_UP_MS = 2_000;
-/** What a server handed out as it was killed is back soon. */
+/** Leases are short, so that tasks return soon after the server is killed. */
 const LEASE_MS = 2_000;
-/** As a client's own (src/client/client.ts). */
+/** The same as the client's default. */
 const REQUEST_TIMEOUT_MS = 10_000;
-/** Round trips under way at a given rate: what is due while so many are waits, and its time runs. */
-const MOST_UNDER_WAY = 1_000;
+/**
+ * The maximum number of round trips in flight with `--rate`. Further publishes wait, and the wait counts as latency.
+ */
+const MAX_IN_FLIGHT = 1_000;
 
 const NONE: ValueTarget = { of: 'value', is: 'at most', bound: 0 };
 
-export async function soak(place: Place, options: BenchOptions): Promise<readonly Row[]> {
-  const server = new Server(place.fresh());
+export async function soak(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
+  const server = new Server(stores.fresh());
   try {
     return await soakOn(server, await server.start(), options);
   } finally {
@@ -38,20 +41,20 @@ export async function soak(place: Place, options: BenchOptions): Promise<readonl
 
 class Server {
   readonly #store: string;
-  #child: Child<ServerOrder, ServerReport> | null = null;
+  #child: Child<ServerRequest, ServerReport> | null = null;
   #isOver = false;
 
   constructor(store: string) {
     this.#store = store;
   }
 
-  /** @returns where it listens */
+  /** Returns the server's origin. */
   async start(port = 0): Promise<string> {
-    this.#child = new Child('server.ts');
+    this.#child = new Child('./server.ts');
     return (await this.#child.ask({ kind: 'open', store: this.#store, port })).origin;
   }
 
-  /** Kills it, and starts it again where it was. */
+  /** Kills the server, and restarts it on the same port. */
   async restart(port: number): Promise<void> {
     await this.#child?.stop('SIGKILL');
     if (!this.#isOver) await this.start(port);
@@ -83,13 +86,13 @@ async function soakOn(server: Server, origin: string, options: BenchOptions): Pr
     if (options.output === 'csv') console.log(WINDOW_COLUMNS);
     await Promise.all([showWindows(windows, options, pause), ...(disturb ? [killAndRestart()] : [])]);
     load.stop();
-    options.progress('soak: waiting for what is under way');
+    options.progress('soak: waiting for the last results');
   };
   try {
     const answering = working.client
       .subscriber(TOPIC, { leaseMs: LEASE_MS })
       .run(({ payload }: Task) => payload, { concurrency: workers });
-    // Workers that end before they are told to would let the load wait for ever.
+    // If the workers stopped early, the publishers would wait for ever.
     await Promise.race([Promise.all([timetable(), load.run()]), answering.then(endedEarly)]);
     await publishing.client.drain();
     await working.client.drain();
@@ -106,7 +109,7 @@ async function soakOn(server: Server, origin: string, options: BenchOptions): Pr
 }
 
 function endedEarly(): never {
-  throw new Error('the workers ended before they were told to');
+  throw new Error('the workers stopped unexpectedly');
 }
 
 async function showWindows(
@@ -116,7 +119,7 @@ async function showWindows(
 ): Promise<void> {
   for (let index = 0; index < windows.count; index++) {
     options.progress(`soak: window ${index + 1}/${windows.count}`);
-    // A timer may be early, by less than a millisecond.
+    // A timer can fire up to a millisecond early.
     for (let left = windows.leftMs(index); left > 0; left = windows.leftMs(index)) await pause(left);
     const line = windows.close(index);
     if (options.output === 'csv') console.log(line);
@@ -145,7 +148,7 @@ async function connect(origin: string, windows: Windows): Promise<Connected> {
   };
 }
 
-/** Publishes, and waits for the results: each publisher one after the other, or all of them at a given rate. */
+/** Publishes tasks and waits for their results, in a closed loop or at a fixed rate. */
 class Load {
   readonly #publisher: ReturnType<Client['publisher']>;
   readonly #windows: Windows;
@@ -158,7 +161,7 @@ class Load {
   constructor(client: Client, windows: Windows, { soak: { rate, publishers } }: BenchOptions) {
     this.#publisher = client.publisher();
     this.#windows = windows;
-    this.#publishers = rate === null ? publishers : MOST_UNDER_WAY;
+    this.#publishers = rate === null ? publishers : MAX_IN_FLIGHT;
     setMaxListeners(this.#publishers, this.#over.signal);
     const start = performance.now();
     let index = 0;
@@ -169,7 +172,7 @@ class Load {
     this.#over.abort();
   }
 
-  /** Until it is stopped, and all that is under way has its result. */
+  /** Resolves after `stop()`, once all published tasks have their results. */
   async run(): Promise<void> {
     const { signal } = this.#over;
     await together(this.#publishers, async () => {
@@ -182,7 +185,7 @@ class Load {
     });
   }
 
-  /** @param due from when on its time counts */
+  /** @param due the scheduled start, from which the latency counts */
   async #roundTrip(due: number): Promise<void> {
     try {
       const handle = await this.#publisher.publish(TOPIC, PAYLOAD);
@@ -202,7 +205,7 @@ function rowsOf(
   { unanswered, open }: { readonly unanswered: number; readonly open: number },
 ): readonly Row[] {
   const row = (metric: string, value: number, unit: string, target: ValueTarget | null = null): Row =>
-    figure('soak', metric, value, unit, target);
+    valueRow('soak', metric, value, unit, target);
   const { p50, p99 } = total.percentiles();
   return [
     row('publish to result, rate', total.roundTrips / seconds, 'round trips/s'),

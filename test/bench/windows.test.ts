@@ -1,13 +1,13 @@
 import { once } from 'node:events';
 import net from 'node:net';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { kindOfError, WINDOW_COLUMNS, Windows } from '../../bench/windows.ts';
+import { kindOfError, WINDOW_COLUMNS, Windows } from '../../bench/support/windows.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { QueueError, ResultTimeoutError, TaskFailedError } from '../../src/client/index.ts';
 import { ERROR_CODES, type ErrorCode } from '../../src/core/errors.ts';
 import { openQueue } from '../../src/index.ts';
 
-describe('what a load saw, by windows', () => {
+describe('the windows of a soak', () => {
   const clock = { ms: 0 };
   const windowsOf = (count: number): Windows => {
     clock.ms = 70;
@@ -17,13 +17,13 @@ describe('what a load saw, by windows', () => {
     Array.from({ length: windows.count }, (_, index) => windows.close(index));
   const busy = (): QueueError => new QueueError('busy');
 
-  test('has the columns that others read', () => {
+  test('keep their CSV columns', () => {
     expect(WINDOW_COLUMNS).toBe(
       'time,second,rate,p50,p99,errors,connection_lost,unavailable,broker_busy,timeouts,other,pull_errors,completion_errors',
     );
   });
 
-  test('counts what happens between the beginning of a window and its end, and nothing before the first or behind the last', () => {
+  test('count each event in its window, and ignore events outside all windows', () => {
     const windows = windowsOf(2);
     windows.error(busy());
     windows.roundTrip(1);
@@ -46,7 +46,7 @@ describe('what a load saw, by windows', () => {
     expect(windows.total.errors('broker_busy')).toBe(1);
   });
 
-  test('has as errors the sum of what callers met; those of workers stand beside it, whatever they are', () => {
+  test('sum the errors of publishers, and count those of workers separately', () => {
     const windows = windowsOf(1);
     windows.begin(0);
     const met = ['busy', 'busy', 'not-owner', 'request-timeout', 'internal'] as const;
@@ -56,7 +56,7 @@ describe('what a load saw, by windows', () => {
     expect(lines(windows)).toEqual(['1970-01-01T00:00:00.000Z,0,0,,,5,0,1,2,1,1,1,3']);
   });
 
-  test('counts an error once that several are told of', () => {
+  test('count the same error object once', () => {
     const windows = windowsOf(1);
     windows.begin(0);
     const error = busy();
@@ -84,7 +84,7 @@ describe('the kind of an error', () => {
     expect(of('other')).toHaveLength(codes.length - 6);
   });
 
-  test('is a lost connection where no server is, or it breaks off', async () => {
+  test('is a lost connection if the connection is refused or breaks', async () => {
     const server = net.createServer((socket) => socket.once('data', () => socket.destroy())).listen(0, '127.0.0.1');
     await once(server, 'listening');
     const queue = new HttpQueue(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
@@ -95,7 +95,7 @@ describe('the kind of an error', () => {
     expect(kindOfError(await failureOf(queue.lease()))).toBe('connection_lost');
   });
 
-  test('is a time-out where a server does not answer, or a result does not come, in time', async () => {
+  test('is a time-out if a response or a result is late', async () => {
     const sockets = new Set<net.Socket>();
     const silent = net.createServer((socket) => sockets.add(socket.on('error', () => {}))).listen(0, '127.0.0.1');
     await once(silent, 'listening');
@@ -110,7 +110,7 @@ describe('the kind of an error', () => {
     expect(kindOfError(new ResultTimeoutError('mail', 'id', 5))).toBe('timeouts');
   });
 
-  test('is another one for all else', async () => {
+  test('is «other» for any other error', async () => {
     const queue = await openQueue({ store: 'sqlite::memory:' });
     onTestFinished(() => queue.stop());
     const { id } = await queue.enqueue('mail', { payload: 1 });

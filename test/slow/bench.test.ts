@@ -1,22 +1,21 @@
-/** What `npm run bench` prints: whether it can be read and adds up, not how fast it is. */
+/** Checks that `npm run bench` runs and prints consistent output. It does not check speed. */
 import { execFile } from 'node:child_process';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { beforeAll, expect, test } from 'vitest';
-import { WINDOW_COLUMNS } from '../../bench/windows.ts';
+import { WINDOW_COLUMNS } from '../../bench/support/windows.ts';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 
-/** @throws where it ends with another code than 0 */
+/** Rejects if the benchmark exits with an error. */
 const bench = (args: string) =>
-  run(process.execPath, ['--import', 'tsx', 'bench/bench.ts', ...args.split(' ')], { cwd: root });
+  run(process.execPath, ['--import', 'tsx', 'bench/main.ts', ...args.split(' ')], { cwd: root });
 
-// As `npm run bench` does each time.
 beforeAll(() => run('npm', ['run', '--silent', 'prebench'], { cwd: root }));
 
-test('a load over HTTP, window by window: a server that is killed amid shows in the columns, and no task is lost', async () => {
-  // More workers than publishers: one is free at any time, and asks for tasks.
+test('a soak shows a killed server in its error columns, and loses no task', async () => {
+  // With more workers than publishers, a lease call is always in flight when the server dies.
   const { stdout, stderr } = await bench('--scenario soak --csv --disturb --seconds 4 --window 1 --workers 16');
   const [head, ...lines] = stdout.trimEnd().split('\n');
   expect(head).toBe(WINDOW_COLUMNS);
@@ -30,7 +29,7 @@ test('a load over HTTP, window by window: a server that is killed amid shows in 
     return { second: Number(second), rate: Number(rate), errors: Number(errors), lost: lost!, pull: pull! };
   });
   expect(windows.map(({ second }) => second)).toEqual([0, 1, 2, 3]);
-  // The server is killed two seconds later.
+  // The first window ends before the kill.
   expect(windows[0]).toMatchObject({ errors: 0, pull: 0 });
   expect(windows[0]!.rate).toBeGreaterThan(0);
   expect(Math.max(...windows.map(({ lost }) => lost))).toBeGreaterThan(0);
@@ -40,7 +39,7 @@ test('a load over HTTP, window by window: a server that is killed amid shows in 
   expect(answered).toBe(published);
 });
 
-test('a load at a given rate keeps to it', async () => {
+test('a soak keeps to --rate', async () => {
   const { stdout, stderr } = await bench('--scenario soak --json --rate 50 --seconds 2 --window 1');
   const { rows } = JSON.parse(stdout) as {
     rows: readonly { metric: string; value: number; reached: boolean | null }[];
@@ -49,25 +48,16 @@ test('a load at a given rate keeps to it', async () => {
   expect(figureOf('publish to result, p50')).toBeGreaterThan(0);
   expect(figureOf('published, and no result in the end')).toBe(0);
   expect(figureOf('not settled in the end')).toBe(0);
-  // Two seconds more, which warm up. Publishers that do not wait in between publish a thousand and more.
+  // Four seconds at 50 a second, including the warm-up. Without the rate limit, over 1,000 tasks are published.
   const published = Number(/soak: (\d+) published/.exec(stderr)?.[1]);
   expect(published).toBeGreaterThan(100);
   expect(published).toBeLessThan(400);
 });
 
-test('request and reply stand beside the same handler, called over plain HTTP', async () => {
-  const { stdout } = await bench('--scenario request-reply --json --quick --rounds 1');
-  const { rows } = JSON.parse(stdout) as {
-    rows: readonly { metric: string; value: number; floor: { name: string; value: number }; ratio: number }[];
-  };
-  const figures = ['rate', 'p50', 'p99'];
-  const series = ['over HTTP, 1', 'embedded, 1', 'over HTTP, 32', 'embedded, 32'];
-  expect(rows.map(({ metric }) => metric)).toEqual(
-    series.flatMap((name) => figures.map((figure) => `${name} at a time, ${figure}`)),
-  );
-  for (const { value, floor, ratio } of rows) {
-    expect(floor.name).toBe('plain HTTP');
-    expect(ratio).toBeCloseTo(value / floor.value, 9);
-    expect(value).toBeGreaterThan(0);
-  }
+// Scenarios import the build by file name, which the compiler cannot check.
+test.each(['cpu', 'http', 'large-payloads', 'startup'])('the scenario %s runs', async (scenario) => {
+  const { stdout } = await bench(`--scenario ${scenario} --json --quick --rounds 1`);
+  const { rows } = JSON.parse(stdout) as { rows: readonly { scenario: string; value: number }[] };
+  expect(rows.length).toBeGreaterThan(0);
+  for (const row of rows) expect(row).toMatchObject({ scenario, value: expect.any(Number) });
 });

@@ -1,4 +1,4 @@
-/** BullMQ has a queue and a worker for each topic. They share a connection, apart from the one in which a worker waits. */
+/** BullMQ needs a queue and a worker for each topic. They share one connection, except for blocking reads. */
 import { Queue, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 
@@ -12,7 +12,7 @@ export async function open({ redis }, topics) {
     enqueue: (topic, data) => queues.get(topic).add('task', data),
     enqueueAll: (topic, all) => queues.get(topic).addBulk(all.map((data) => ({ name: 'task', data }))),
     work: async (handler, concurrency) => {
-      // To start 2,000 workers can take longer than a lock lasts by default.
+      // Starting 2,000 workers can take longer than the default lock duration.
       const each = { connection, lockDuration: 600_000, concurrency: Math.ceil(concurrency / topics.length) };
       const workers = topics.map((topic) => new Worker(topic, ({ data }) => handler(data), each));
       return () => Promise.all(workers.map((worker) => worker.close()));

@@ -1,4 +1,4 @@
-/** Ebbmark as a server on a SQLite file. The client combines the publishes of one moment into one request. */
+/** Ebbmark as a server on a SQLite file. The client combines concurrent publishes into one request. */
 import { Client } from '../../../dist/client/index.js';
 import { workOf } from './ebbmark.mjs';
 

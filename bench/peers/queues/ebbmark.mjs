@@ -1,4 +1,4 @@
-/** Ebbmark on a SQLite file, in the process of its callers, with all settings at their defaults. */
+/** Ebbmark embedded in the caller's process, on a SQLite file, with default settings. */
 import { join } from 'node:path';
 import { Client } from '../../../dist/client/index.js';
 import { openQueue } from '../../../dist/index.js';

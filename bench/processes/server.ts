@@ -1,0 +1,72 @@
+/** A child process that runs a server. It adds the empty route, the baseline of the scenario `http`. */
+import type { Queue } from '../../src/api/queue.ts';
+import { built } from '../support/build.ts';
+import { PAYLOAD, tasksOf } from '../support/payload.ts';
+import { fillTopics } from '../support/rates.ts';
+import { answerRequests } from './child.ts';
+
+export type ServerRequest =
+  /** Starts the server. Without `port`, it picks a free port. */
+  | { readonly kind: 'open'; readonly store: string; readonly port?: number }
+  /** Enqueues tasks into one topic, without HTTP. */
+  | { readonly kind: 'fill'; readonly topic: string; readonly tasks: number }
+  /** Enqueues one task into each of `topics` topics, without HTTP. */
+  | { readonly kind: 'fill-topics'; readonly topics: number }
+  | { readonly kind: 'stop' };
+
+export interface ServerReport {
+  /** For example `http://127.0.0.1:43210`. */
+  readonly origin: string;
+  readonly residentMb: number;
+}
+
+let origin = '';
+let queue: Queue;
+let stopServer: () => Promise<void>;
+
+async function open(store: string, port: number): Promise<void> {
+  const { createServer } = await built<typeof import('../../src/http/server.ts')>('http/server.js');
+  const contract = await built<typeof import('../../src/api/schemas/tasks.ts')>('api/schemas/tasks.js');
+  const { TopicParams } = await built<typeof import('../../src/api/schemas/topics.ts')>('api/schemas/topics.js');
+  const { openLocalQueue } = await built<typeof import('../../src/open.ts')>('open.js');
+  const opened = await openLocalQueue({ store });
+  queue = opened;
+  const leasesHeld = () => opened.leasesHeld;
+  const server = await createServer(opened, { ...('peers' in opened ? { peers: opened.peers } : {}), leasesHeld });
+  server.app.post(
+    '/empty/:topic/tasks',
+    {
+      schema: {
+        params: TopicParams,
+        headers: contract.EnqueueHeaders,
+        body: contract.EnqueueBody,
+        response: { 201: contract.EnqueueAnswer },
+      },
+      config: { access: 'open' },
+    },
+    async (request, reply) => {
+      reply.code(201);
+      // The response has the same size as that of a real enqueue.
+      return {
+        tasks: request.body.tasks.map(() => ({ id: '01ARZ3NDEKTSV4RRFFQ69G5FAV-5-1000000', deduplicated: false })),
+      };
+    },
+  );
+  stopServer = () => server.stop();
+  origin = await server.listen('127.0.0.1', port);
+  if ('peers' in opened) await opened.reachableAt(origin);
+}
+
+async function fill(topic: string, tasks: number): Promise<void> {
+  const batch = tasksOf(200);
+  for (let left = tasks; left > 0; left -= batch.length) await queue.enqueue(topic, batch.slice(0, left));
+}
+
+answerRequests<ServerRequest, ServerReport>(async (request) => {
+  if (request.kind === 'open') await open(request.store, request.port ?? 0);
+  else if (request.kind === 'fill') await fill(request.topic, request.tasks);
+  else if (request.kind === 'fill-topics')
+    await fillTopics(queue, request.topics, (i) => `crawl/host-${i}.example`, PAYLOAD);
+  else await stopServer().then(() => queue.stop());
+  return { origin, residentMb: Math.round(process.memoryUsage.rss() / 1024 ** 2) };
+});
