@@ -1,4 +1,4 @@
-/** The model of servers that share a keyspace, as far as it is quick. `npm run model` explores all of it. */
+/** Runs the quick parts of the model. `npm run model` explores all scenarios. */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -7,13 +7,13 @@ import { expect, test } from 'vitest';
 const run = promisify(execFile);
 const MODEL = join(import.meta.dirname, 'journal.mjs');
 
-test('nothing breaks, whatever servers do between two steps of another', { timeout: 120_000 }, async () => {
+test('the invariants hold in each order of steps', { timeout: 120_000 }, async () => {
   const { stdout } = await run(process.execPath, [MODEL, '--scenario', 'late']);
   expect(stdout).toContain('OK, all states explored');
 });
 
 test.each(['no-close', 'one-timestamp', 'give-unwritten'])(
-  'finds what is wrong with %s',
+  'the model catches the bug %s',
   { timeout: 60_000 },
   async (variant) => {
     const found = run(process.execPath, [MODEL, '--variant', variant]);

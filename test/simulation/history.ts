@@ -1,4 +1,7 @@
-/** What happened, as the clients saw it: calls and answers. The auditor knows nothing else. */
+/**
+ * A history lists the calls and answers of one simulation, as the clients saw them. It is the history checker's only
+ * input.
+ */
 import type {
   EnqueueResult,
   LeasedTask,
@@ -18,19 +21,19 @@ import type {
 } from '../../src/api/queue.ts';
 import type { TopicSettings } from '../../src/core/settings.ts';
 
-/** When something happened: by the simulation, and by the clock of the server that was asked. */
+/** A point in time. `at` is simulation time, and `clock` is the wall clock of the called server. */
 export interface Moment {
   readonly at: number;
   readonly clock: number;
 }
 
-/** A task as a producer sent it; its payload is `{ t: token }`, a token of its own. */
+/** A task as the producer sent it. The payload `{ t: token }` identifies it in deliveries. */
 export interface SentTask {
   readonly token: number;
   readonly input: TaskInput;
 }
 
-/** What is asked and answered in each kind of call. */
+/** The arguments and the result of each kind of call. */
 export interface Calls {
   enqueue: { args: { topic: string; tasks: readonly SentTask[]; key?: string }; value: readonly EnqueueResult[] };
   lease: { args: Omit<LeaseRequest, 'signal'>; value: readonly LeasedTask[] };
@@ -55,9 +58,9 @@ export interface Calls {
 export type CallKind = keyof Calls;
 
 /**
- * - `ok`: the answer arrived;
- * - `refused`: an error with a code;
- * - `lost`: the connection broke, or the server died; whether anything was done is not known.
+ * - `ok`: the client received a result.
+ * - `refused`: the client received an error code.
+ * - `lost`: the connection broke or the server died, so the outcome is unknown.
  */
 export type Answer<V> =
   | { readonly kind: 'ok'; readonly value: V }
@@ -65,15 +68,15 @@ export type Answer<V> =
   | { readonly kind: 'lost' };
 
 export interface Call<K extends CallKind = CallKind> {
-  /** In the order in which calls began. */
+  /** The sequence number of the call, by its start. */
   readonly n: number;
   readonly kind: K;
   readonly actor: string;
-  /** Which server was asked. */
+  /** The id of the called server process. */
   readonly server: number;
   readonly args: Calls[K]['args'];
   readonly began: Moment;
-  /** Null: it never ended. */
+  /** Null if the call never ended. */
   ended: Moment | null;
   answer: Answer<Calls[K]['value']> | null;
 }
@@ -81,22 +84,22 @@ export type AnyCall = { [K in CallKind]: Call<K> }[CallKind];
 
 export interface History {
   readonly calls: readonly AnyCall[];
-  /** Nothing went wrong: what is promised of time holds as well. */
+  /** True if the run had no faults. The rules on timing and fairness apply only then. */
   readonly calm: boolean;
-  /** How late a delayed task may come up in such a history. */
+  /** The maximum time between a delayed task's due time and its becoming ready. */
   readonly delayedLateMs: number;
-  /** What the database's clock showed when the simulation's stood at 0. */
+  /** The wall-clock time at simulation time 0. */
   readonly epoch: number;
-  /** Calls that set the topics up, before anything else happened. */
+  /** The sequence numbers of the calls that configured the topics initially. */
   readonly setup: readonly number[];
-  /** Servers at the same time: with several, whoever is asked passes on to others. */
+  /** The number of servers that run at the same time. */
   readonly servers: number;
-  /** By how much the clocks of two servers may differ. */
+  /** The maximum difference between the clocks of two servers. */
   readonly clockErrorMs: number;
-  /** When the last phase began, in which nothing goes wrong and everything is worked off. */
+  /** The simulation time at which the final drain began. No faults occur after it. */
   readonly quietFrom: number;
-  /** Settings of the topics as they were before anything else happened; calls tell of changes. */
+  /** The initial settings of each topic. Later changes appear as `configure` calls. */
   readonly settings: ReadonlyMap<string, TopicSettings>;
-  /** What was put into a topic by nobody but this. */
+  /** The schedule, if the scenario has one. No producer enqueues into its topic. */
   readonly schedule: { readonly topic: string; readonly periodMs: number } | null;
 }

@@ -1,8 +1,5 @@
 #!/usr/bin/env node
-/**
- * Runs the simulator. One seed is one simulation: the same seed does the same things in the same order, wherever and
- * however often it runs.
- */
+/** The command line of the simulator. A seed determines the whole run, so a failure can be replayed on any machine. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
@@ -13,18 +10,18 @@ import { Summary, type SummaryNumbers } from './summary.ts';
 
 const HELP = `Simulates servers, producers, workers and operators on a virtual clock, and checks the promises Q1 to Q9.
 
-  npm run sim -- --seeds 2000             that many seeds, from 1 on
-  npm run sim -- --seeds 500 --from 7000  the same, from 7000 on
+  npm run sim -- --seeds 2000             seeds 1 to 2000
+  npm run sim -- --seeds 500 --from 7000  500 seeds, starting at 7000
   npm run sim -- --seed 42                one seed
-  npm run sim -- --seed 42 --trace        one seed, with a line for everything that happens in it
+  npm run sim -- --seed 42 --trace        one seed, with a line for each event
 
-  --profile NAME   only one kind of trouble: ${PROFILES.join(', ')}
-  --seconds N      stop after so many seconds of real time
-  --jobs N         processes that share the seeds; as many as there are processors when absent
+  --profile NAME   only one kind of fault: ${PROFILES.join(', ')}
+  --seconds N      stop after N seconds of real time
+  --jobs N         parallel processes (default: one for each core)
   --keep-going     don't stop at the first seed that breaks a promise
-  --json           the summary as JSON, with what was broken by which seed
+  --json           print the summary and the violations as JSON
 
-Ends with 1 where a promise was broken; the seed and what broke it are printed.`;
+If a seed breaks a promise, the command prints the seed and its violations, and exits with 1.`;
 
 const { values: opt } = parseArgs({
   options: {
@@ -34,7 +31,7 @@ const { values: opt } = parseArgs({
     profile: { type: 'string' },
     seconds: { type: 'string', default: '3600' },
     jobs: { type: 'string', default: String(availableParallelism()) },
-    /** From one seed to the next: each process has a part of them. */
+    /** The stride between seeds. The parent sets it to divide the seeds among its child processes. */
     step: { type: 'string', default: '1' },
     trace: { type: 'boolean', default: false },
     'keep-going': { type: 'boolean', default: false },
@@ -55,7 +52,7 @@ function oneOf<T extends string>(name: string, text: string, all: readonly T[]):
 }
 
 async function main(): Promise<number> {
-  // Thousands of errors are made in a seed, and few are looked at: with --trace they tell where they come from.
+  // A seed creates thousands of errors, so collect their stack traces only with --trace.
   if (!opt.trace) Error.stackTraceLimit = 0;
   if (opt.help) {
     console.log(HELP);
@@ -66,12 +63,13 @@ async function main(): Promise<number> {
   const count = opt.seed === undefined ? whole('seeds', opt.seeds) : 1;
   const jobs = Math.min(whole('jobs', opt.jobs), count);
   const seconds = whole('seconds', opt.seconds);
-  const summary = jobs > 1 ? await together(jobs, first, count, seconds) : await alone(first, count, seconds, profile);
+  const summary =
+    jobs > 1 ? await runInParallel(jobs, first, count, seconds) : await runSeeds(first, count, seconds, profile);
   console.log(opt.json ? JSON.stringify(summary.numbers()) : summary.text());
   return summary.failed === 0 ? 0 : 1;
 }
 
-async function alone(first: number, count: number, seconds: number, profile: Profile | undefined): Promise<Summary> {
+async function runSeeds(first: number, count: number, seconds: number, profile: Profile | undefined): Promise<Summary> {
   const end = performance.now() + seconds * 1_000;
   const step = whole('step', opt.step);
   const trace = opt.trace ? { trace: (line: string) => console.log(line) } : {};
@@ -80,15 +78,15 @@ async function alone(first: number, count: number, seconds: number, profile: Pro
     const report = await simulate(seed, { ...(profile === undefined ? {} : { profile }), ...trace });
     summary.add(report);
     if (report.violations.length === 0) continue;
-    console.error(`seed ${seed} (${report.scenario.profile}) breaks what is promised:`);
+    console.error(`seed ${seed} (${report.scenario.profile}) breaks a promise:`);
     for (const violation of report.violations.slice(0, 10)) console.error(`  ${violation}`);
     if (!opt['keep-going']) break;
   }
   return summary;
 }
 
-/** Several processes, of which each takes every so manieth seed; where one finds something, the others end too. */
-async function together(jobs: number, first: number, count: number, seconds: number): Promise<Summary> {
+/** Divides the seeds among child processes. The first violation stops all of them, unless --keep-going is set. */
+async function runInParallel(jobs: number, first: number, count: number, seconds: number): Promise<Summary> {
   const summary = new Summary();
   const children: ChildProcess[] = [];
   await Promise.all(
@@ -96,8 +94,8 @@ async function together(jobs: number, first: number, count: number, seconds: num
       const own = ['--from', String(first + index), '--seeds', String(count - index), '--seconds', String(seconds)];
       const shared = ['--step', String(jobs), '--jobs', '1', '--json'];
       const profile = opt.profile === undefined ? [] : ['--profile', opt.profile];
-      const goOn = opt['keep-going'] ? ['--keep-going'] : [];
-      const args = [...process.execArgv, fileURLToPath(import.meta.url), ...own, ...shared, ...profile, ...goOn];
+      const keepGoing = opt['keep-going'] ? ['--keep-going'] : [];
+      const args = [...process.execArgv, fileURLToPath(import.meta.url), ...own, ...shared, ...profile, ...keepGoing];
       const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
       children.push(child);
       const out = (await child.stdout!.toArray()).join('');

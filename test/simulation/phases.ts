@@ -1,4 +1,4 @@
-/** The course of a simulation: settings first, then trouble, then quiet, in which everything has to come right. */
+/** Runs the phases of a simulation: setup, load with faults, a drain without faults, and the final checks. */
 import { Client, type World } from './actors/client.ts';
 import { Operator } from './actors/operator.ts';
 import { Producer } from './actors/producer.ts';
@@ -8,20 +8,20 @@ import type { Random } from './random.ts';
 import type { Deployment } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
-/** Nothing may come up any more once nothing came up for so long: longer than any delay, lease and backoff there is. */
-const STILL_MS = 9_000;
-/** The same where the tables have nothing left that could come up, and no server is taken over from. */
-const STILL_SETTLED_MS = 1_000;
-/** No message is on its way for longer once nothing goes wrong. */
-const UNDER_WAY_MS = 50;
-/** Longer than any lease that is not extended. */
+/** The drain ends after this long without a task. It exceeds each delay, lease and back-off. */
+const DRAIN_IDLE_MS = 9_000;
+/** The drain ends after this long without a task if the tables show no unsettled task. */
+const DRAIN_SETTLED_MS = 1_000;
+/** The maximum latency of a message when no faults occur. */
+const MAX_LATENCY_MS = 50;
+/** Longer than any lease without an extension. */
 const SQUATTED_MS = 3_000;
-/** Long enough for others to take the shards of a server over: they watch it stand still for ten seconds. */
-const LONG_SLEEP_MS = 12_000;
-/** What is under way when a server stops is at its end after so long. */
+/** A pause that is long enough for a failover. */
+const LONG_PAUSE_MS = 12_000;
+/** The deadline for a graceful stop. */
 const STOP_MS = 10_000;
-/** Calls are answered within this time once nothing goes wrong, waits included. */
-const PATIENCE_MS = 60_000;
+/** The deadline for each call after faults have stopped, including long polls. */
+const CALL_TIMEOUT_MS = 60_000;
 
 export class Phases {
   readonly #world: World;
@@ -29,7 +29,7 @@ export class Phases {
   readonly #faults: Faults;
   readonly #deployment: Deployment;
   readonly violations: string[] = [];
-  /** Calls that set the topics up. */
+  /** The sequence numbers of the calls that configured the topics initially. */
   setup: readonly number[] = [];
   quietFrom = Number.POSITIVE_INFINITY;
 
@@ -51,44 +51,45 @@ export class Phases {
 
     this.#faults.rates = scenario.rates;
     const actors = this.#actors(keeper);
-    const stopTrouble = this.#injectProcessFaults();
+    const stopFaults = this.#injectProcessFaults();
     await actors.produced;
-    // Where one lease is extended on and on, others run out behind it meanwhile.
+    // With a squatter, wait longer, so that other leases expire behind its task.
     await loop.sleep(this.#random.exponential(scenario.squatter ? SQUATTED_MS : 500));
-    await stopTrouble();
+    await stopFaults();
     const { delayMs } = scenario.rates;
     this.#faults.rates = { ...NO_FAULTS, delayMs };
     this.#world.quiet = true;
-    // Some may still be asleep between two things they do.
-    if (!(await this.#within(PATIENCE_MS + 4_000 * scenario.timeScale, actors.gone))) {
+    // Allow for actors that are still in their think time.
+    if (!(await this.#within(CALL_TIMEOUT_MS + 4_000 * scenario.timeScale, actors.finished))) {
       for (const { n, kind, ended } of cluster.calls) {
         if (ended === null) this.violations.push(`liveness: ${kind} #${n} was never answered`);
       }
-      if (this.violations.length === 0) this.violations.push('liveness: somebody did not come to an end');
+      if (this.violations.length === 0) this.violations.push('liveness: an actor did not finish');
       return;
     }
     while (this.#faults.late > 0) await loop.sleep(100);
-    // Where a holder was at a call that takes seconds, it has not heard yet what others told of.
+    // Wait for the answers to slow commits.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
-    // A call whose client has gone may still be on its way from one server to another, and pause what was to go on.
-    for (let idleSince = loop.now; loop.now - idleSince < UNDER_WAY_MS; ) {
-      await loop.sleep(UNDER_WAY_MS / 5);
+    // Wait until the servers are idle. An abandoned call could otherwise pause a topic after the resume below.
+    for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS; ) {
+      await loop.sleep(MAX_LATENCY_MS / 5);
       if (!cluster.idle) idleSince = loop.now;
     }
     for (const { name, patch } of scenario.topics) {
-      // A dead letter would stop it for good.
+      // With `stopAtDead`, a dead letter would block the topic for ever.
       await inspector.configureWithRetry(name, { paused: false, ...(patch.stopAtDead ? { stopAtDead: false } : {}) });
     }
     await loop.sleep(this.#world.lastDueAt - loop.now);
-    if (keeper !== null && !(await this.#within(PATIENCE_MS, keeper.delete()))) {
-      this.violations.push('liveness: a schedule did not fire what was due, or could not be deleted');
+    if (keeper !== null && !(await this.#within(CALL_TIMEOUT_MS, keeper.delete()))) {
+      this.violations.push('liveness: the schedule missed a firing, or could not be deleted');
     }
     this.quietFrom = loop.now;
     await this.#drain();
     if (this.#random.chance(0.3)) {
-      // What was only right in memory comes to light now, and a look before would mend some of it.
+      // Crash the server to expose state that was correct only in memory. Do it before the reads, which could repair
+      // some.
       cluster.pick(this.#random)?.process.crash();
-      await this.#drain(scenario.exclusive ? STILL_MS : this.#deployment.takeOverMs);
+      await this.#drain(scenario.exclusive ? DRAIN_IDLE_MS : this.#deployment.takeOverMs);
     }
     await this.#readFinalState(inspector);
     this.violations.push(...(await this.#deployment.check()), ...(await this.#deployment.checkCleanup()));
@@ -99,7 +100,7 @@ export class Phases {
     return new Client(name, this.#random.fork(), this.#world);
   }
 
-  #actors(keeper: ScheduleKeeper | null): { readonly produced: Promise<unknown>; readonly gone: Promise<unknown> } {
+  #actors(keeper: ScheduleKeeper | null): { readonly produced: Promise<unknown>; readonly finished: Promise<unknown> } {
     const { scenario } = this.#world;
     const many = <T>(count: number, make: (index: number) => T): T[] =>
       Array.from({ length: count }, (_, index) => make(index));
@@ -117,10 +118,10 @@ export class Phases {
       new Operator(`operator ${index}`, this.#random.fork(), this.#world).run(),
     );
     const squatters = scenario.squatter ? [new Squatter('squatter', this.#random.fork(), this.#world).run()] : [];
-    return { produced, gone: Promise.all([produced, ...workers, ...operators, ...squatters, keeper?.run()]) };
+    return { produced, finished: Promise.all([produced, ...workers, ...operators, ...squatters, keeper?.run()]) };
   }
 
-  /** Pauses servers, and lets their clocks jump, now and then. */
+  /** Randomly pauses servers and makes their clocks jump. Returns a function that stops these faults. */
   #injectProcessFaults(): () => Promise<void> {
     const { cluster, loop, scenario } = this.#world;
     const random = this.#random.fork();
@@ -133,32 +134,31 @@ export class Phases {
         every(meanMs, act);
       });
     };
-    let asleep = 0;
+    let paused = 0;
     every(scenario.pauseEveryMs, () => {
       const running = cluster.pick(random);
       if (running === null || running.process.paused) return;
       this.#faults.counts.pause++;
       const { process } = running;
       process.pause();
-      asleep++;
-      // Where only one process can have the store open, no other takes its place.
+      paused++;
+      // A server that holds an exclusive store cannot be replaced, so it always resumes.
       if (scenario.exclusive || random.chance(0.5)) {
         const long = !scenario.exclusive && random.chance(0.4);
-        loop.after(long ? LONG_SLEEP_MS + random.exponential(1_500) : random.exponential(scenario.pauseMs), () => {
+        loop.after(long ? LONG_PAUSE_MS + random.exponential(1_500) : random.exponential(scenario.pauseMs), () => {
           process.resume();
-          asleep--;
+          paused--;
         });
         return;
       }
-      // Taken for dead, and replaced; it wakes up late, goes on with what it was at, and ends. It may have slept for so
-      // long that others hand out what it did.
-      const sleepMs = random.chance(0.5) ? LONG_SLEEP_MS + random.exponential(1_500) : 300 + random.exponential(1_500);
+      // Make a zombie: the server is presumed dead and replaced, then resumes its work for a while, and crashes.
+      const sleepMs = random.chance(0.5) ? LONG_PAUSE_MS + random.exponential(1_500) : 300 + random.exponential(1_500);
       loop.after(random.exponential(300), () => cluster.replace(process));
       loop.after(sleepMs, () => {
         process.resume();
         loop.after(random.exponential(1_000), () => {
           process.crash();
-          asleep--;
+          paused--;
         });
       });
     });
@@ -171,38 +171,38 @@ export class Phases {
     });
     return async () => {
       stopped = true;
-      while (asleep > 0) await loop.sleep(100);
+      while (paused > 0) await loop.sleep(100);
     };
   }
 
-  /** Well-behaved workers take and finish what is there, until nothing comes up any more. */
-  async #drain(stillMs = STILL_MS): Promise<void> {
+  /** Leases and acks tasks until no more appear. */
+  async #drain(idleMs = DRAIN_IDLE_MS): Promise<void> {
     const { loop } = this.#world;
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = this.#client(name);
-      while (loop.now - lastAt < stillMs) {
-        const answer = await client.lease({ max: 100, maxPerTopic: 100, waitMs: STILL_SETTLED_MS, worker: name });
-        // Where nobody hands out anything just now, nothing can be concluded from it.
+      while (loop.now - lastAt < idleMs) {
+        const answer = await client.lease({ max: 100, maxPerTopic: 100, waitMs: DRAIN_SETTLED_MS, worker: name });
+        // A failed call does not show that the queue is empty, so it restarts the wait.
         if (answer.kind !== 'ok' || answer.value.length > 0) lastAt = loop.now;
-        else if (loop.now - lastAt >= STILL_SETTLED_MS && this.#isSettled()) break;
+        else if (loop.now - lastAt >= DRAIN_SETTLED_MS && this.#isSettled()) break;
         if (answer.kind !== 'ok') await client.sleep(200);
         if (answer.kind !== 'ok' || answer.value.length === 0) continue;
         await client.settle({ ack: answer.value.map(({ leaseId }) => ({ leaseId, result: { by: name } })) });
       }
     });
-    if (!(await this.#within(PATIENCE_MS * 10, Promise.all(workers)))) {
-      this.violations.push('liveness: what is there could not be worked off');
+    if (!(await this.#within(CALL_TIMEOUT_MS * 10, Promise.all(workers)))) {
+      this.violations.push('liveness: the queue could not be drained');
     }
   }
 
-  /** Nothing can come up any more, and all that there is was counted by whoever tells of it. */
+  /** True if the tables have no unsettled task, and no failover is in progress. */
   #isSettled(): boolean {
     const { cluster, loop } = this.#world;
     return loop.now - cluster.lastReplacedAt >= this.#deployment.takeOverMs && this.#deployment.isSettled();
   }
 
-  /** What there is to see at the end; the auditor compares it with what must be. */
+  /** Reads the final state of all topics and tasks. The calls enter the history, where the checker verifies them. */
   async #readFinalState(inspector: Client): Promise<void> {
     const { scenario, enqueued: known } = this.#world;
     for (const { name } of scenario.topics) {
@@ -218,10 +218,10 @@ export class Phases {
     if (scenario.schedule !== null) await inspector.list(scenario.schedule.topic, null);
   }
 
-  async #within(ms: number, something: Promise<unknown>): Promise<boolean> {
+  async #within(ms: number, promise: Promise<unknown>): Promise<boolean> {
     let over = false;
     await Promise.race([
-      something.then(() => {
+      promise.then(() => {
         over = true;
       }),
       this.#world.loop.sleep(ms),

@@ -1,12 +1,12 @@
 import { SeededRandom } from '../../src/testing/seeded-random.ts';
 
-/** What a simulation draws. */
+/** A seeded random generator with the distributions that the simulator needs. */
 export class Random extends SeededRandom {
   between(min: number, max: number): number {
     return min + this.next() * (max - min);
   }
 
-  /** An integer, both ends included. */
+  /** Draws an integer from `min` to `max`, inclusive. */
   int(min: number, max: number): number {
     return min + Math.floor(this.next() * (max - min + 1));
   }
@@ -19,7 +19,7 @@ export class Random extends SeededRandom {
     return list[Math.floor(this.next() * list.length)]!;
   }
 
-  /** A name by its weight. */
+  /** Draws a key with a probability proportional to its weight. */
   weighted<K extends string>(weights: Readonly<Partial<Record<K, number>>>): K {
     const entries = Object.entries(weights) as [K, number][];
     let at = this.next() * entries.reduce((sum, [, weight]) => sum + weight, 0);
@@ -30,7 +30,7 @@ export class Random extends SeededRandom {
     return entries.at(-1)![0];
   }
 
-  /** Short mostly, long now and then: exponential around `mean`, at most twenty times that. */
+  /** Draws from an exponential distribution, capped at twenty times the mean. */
   exponential(mean: number): number {
     return Math.min(-Math.log(1 - this.next()) * mean, mean * 20);
   }

@@ -1,4 +1,4 @@
-/** What a seed stands for: the topics, who does what how often, and what goes wrong. */
+/** A scenario is the configuration that a seed draws: topics, actors, load and fault rates. */
 import type { SettingsPatch } from '../../src/api/queue.ts';
 import type { Random } from './random.ts';
 import { type FaultRates, NO_FAULTS } from './world/faults.ts';
@@ -20,62 +20,59 @@ export type Profile = (typeof PROFILES)[number];
 
 export interface Scenario {
   readonly profile: Profile;
-  /** Ids of a log that lie together. */
+  /** The number of task ids in one segment of a log. */
   readonly segmentSize: number;
   readonly rates: FaultRates;
   readonly topics: readonly { readonly name: string; readonly patch: SettingsPatch }[];
   readonly producers: number;
   readonly workers: number;
   readonly operators: number;
-  /** A worker that extends the lease of one task for ever. */
+  /** Adds a worker that keeps extending the lease of one task. */
   readonly squatter: boolean;
-  /** How often it does, in milliseconds: four times a lease. */
+  /** The interval between the squatter's extensions. */
   readonly squatEveryMs: number;
-  /** Tasks in all. */
+  /** The total number of tasks that the producers enqueue. */
   readonly tasks: number;
-  /** How likely one of them is delayed. */
+  /** The probability that a task is delayed. */
   readonly delayed: number;
-  /**
-   * Producers don't rest between calls, so that more is ready than is handed out for a while, and workers take what they
-   * get, from whatever topic: it comes to light whose turn it is.
-   */
+  /** Producers never pause, and workers lease from all topics. The resulting backlog exposes unfair scheduling. */
   readonly saturated: boolean;
-  /** Producers and workers take so many times as many tasks to a call. */
+  /** Multiplies the number of tasks in each enqueue and lease call. */
   readonly batchFactor: number;
-  /** Priorities that are used, but for those of topics with bands. */
+  /** The priorities that producers use for topics without bands. */
   readonly priorities: readonly number[];
-  /** Everybody waits so many times as long: hours instead of seconds. */
+  /** Multiplies the think times of all actors, so that a run can span hours. */
   readonly timeScale: number;
-  /** How likely a client goes away before its answer. */
+  /** The probability that a client disconnects before its answer arrives. */
   readonly disconnects: number;
   readonly restartMs: number;
-  /** A server is paused, or taken for dead, every so many milliseconds on average; 0: never. */
+  /** The mean interval between pauses of a server. 0 means never. */
   readonly pauseEveryMs: number;
-  /** How long a pause takes on average. */
+  /** The mean length of a pause. */
   readonly pauseMs: number;
   readonly jumpEveryMs: number;
   readonly drift: number;
   readonly aheadMs: number;
-  /** Only one process can have the store open, so that a new server takes over at once. */
+  /** The store is locked by one process, as on SQLite. So a paused server is never replaced. */
   readonly exclusive: boolean;
-  /** Limits come and go. */
+  /** Topics have limits, and operators change them. */
   readonly limits: boolean;
   readonly schedule: PlannedSchedule | null;
 }
 
-/** A schedule, which puts its tasks into a topic that is nobody else's. */
+/** A schedule with a topic of its own. */
 export interface PlannedSchedule {
   readonly name: string;
   readonly topic: string;
   readonly pattern: string;
-  /** It fires at each multiple of this. */
+  /** The schedule fires at each multiple of this period. */
   readonly periodMs: number;
-  /** Settings of its topic. */
+  /** The settings of the schedule's topic. */
   readonly patch: SettingsPatch;
   readonly seed: number;
 }
 
-/** Settings of a topic as they are set before anything else happens. */
+/** Returns the initial settings of a topic. */
 export const patchOf = ({ topics, schedule }: Scenario, topic: string): SettingsPatch =>
   topic === schedule?.topic ? schedule.patch : topics.find(({ name }) => name === topic)!.patch;
 
@@ -90,16 +87,16 @@ const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
   clocks: 4,
   all: 12,
   hours: 4,
-  // Others have a schedule now and then; this one, which has to be asked for, always does, and all kinds of trouble.
+  // Only `--profile schedules` selects this profile. It has a schedule and all kinds of faults.
   schedules: 0,
 };
 
 const ALL_PRIORITIES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
-/** Most calls are of more than one task, so that batches cross the ends of segments. */
-const BULKS = [1, 6, 6, 6, 12, 12, 12, 24];
+/** Most calls carry several tasks, so that batches cross segment boundaries. */
+const BATCH_FACTORS = [1, 6, 6, 6, 12, 12, 12, 24];
 const SEGMENT_SIZES = [4, 6, 8, 12, 16, 24, 32, 48];
-/** Few priorities make few logs, and long ones. */
+/** Most scenarios use few priorities, which makes their logs longer. */
 const PRIORITIES = [[5], [5, 9], [5, 9], [0, 5, 9], [0, 5, 9], [0, 5, 9], ALL_PRIORITIES];
 
 export function drawScenario(random: Random, only?: Profile): Scenario {
@@ -147,14 +144,14 @@ export function drawScenario(random: Random, only?: Profile): Scenario {
     pauseEveryMs: has('zombies') || profile === 'pauses' ? random.between(1500, 6000) : 0,
     pauseMs: profile === 'pauses' ? random.pick([800, 5_000, 12_000]) : 800,
     jumpEveryMs: has('clocks') ? 4000 : 0,
-    // The servers of a shared store go by its clock, which each knows a little wrong.
+    // Servers on a shared store follow the store's clock, so their clock errors are smaller.
     drift: has('clocks') ? random.pick(exclusive ? [0, 0.0005, -0.0005, 0.01] : [0, 0.0001, -0.0001]) : 0,
     aheadMs: has('clocks') ? random.pick(exclusive ? [0, 300, 1500] : [0, 50, 200]) : 0,
     exclusive,
     limits,
     saturated: random.chance(0.25),
     schedule: random.chance(0.2) || profile === 'schedules' ? drawSchedule(random, hours) : null,
-    batchFactor: random.pick(BULKS),
+    batchFactor: random.pick(BATCH_FACTORS),
     priorities: random.pick(PRIORITIES),
   };
 }
@@ -169,13 +166,13 @@ function drawSchedule(random: Random, hours: boolean): PlannedSchedule {
     backoffMs: 20,
     maxBackoffMs: 1000,
     retentionMs: 300_000,
-    // Those that forget ids at once, or soon, most often: it must not matter.
+    // Favour short dedup windows: a schedule must fire once even if its topic forgets message ids.
     dedupWindowMs: random.pick([0, 0, 300, null]),
   };
   return { name: 'tick', topic: 'z', pattern, periodMs, patch, seed: random.int(1, 2 ** 31) };
 }
 
-/** Settings of a topic, as they are set before anything else happens. */
+/** Draws the initial settings of a topic. */
 function drawSettings(random: Random, limits: boolean): SettingsPatch {
   const leaseMs = random.pick([200, 500, 1000, 2500]);
   const backoff = random.pick([0, 20, 200]);
@@ -192,7 +189,7 @@ function drawSettings(random: Random, limits: boolean): SettingsPatch {
   };
 }
 
-/** Makes some topics ordered. It has randomness of its own: seeds mean what they meant before. */
+/** Makes some topics ordered. It takes a separate generator, so that it does not shift the seed's other draws. */
 export function withOrder(scenario: Scenario, random: Random): Scenario {
   const topics = scenario.topics.map(({ name, patch }) => {
     if (!random.chance(0.2)) return { name, patch };

@@ -11,17 +11,17 @@ test.each(PROFILES)('the promises hold: %s', { timeout: 120_000 }, async (profil
   }
 });
 
-test('a seed does the same whenever it runs', async () => {
+test('a seed always gives the same run', async () => {
   const [first, second] = [await simulate(4_711, { profile: 'all' }), await simulate(4_711, { profile: 'all' })];
   expect(second.fingerprint).toBe(first.fingerprint);
   expect(second.steps).toBe(first.steps);
   expect((await simulate(4_712, { profile: 'all' })).fingerprint).not.toBe(first.fingerprint);
 });
 
-test('the trace tells what happens', async () => {
+test('the trace shows calls, commits and crashes', async () => {
   const lines: string[] = [];
   await simulate(1, { profile: 'crashes', trace: (line) => lines.push(line) });
-  for (const part of ['enqueue', 'lease', 'settle', 'commit', 'gone']) {
+  for (const part of ['enqueue', 'lease', 'settle', 'commit', 'crashed']) {
     expect(
       lines.some((line) => line.includes(part)),
       part,

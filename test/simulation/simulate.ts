@@ -1,4 +1,4 @@
-/** Runs one seed from beginning to end. */
+/** Runs one seed: builds the simulated world, runs its phases, and collects the violations of all checkers. */
 import { DUE_TICK_MS } from '../../src/core/bounds.ts';
 import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
 import type { World } from './actors/client.ts';
@@ -15,7 +15,7 @@ import { type ClockFault, EPOCH } from './world/server-process.ts';
 
 export interface SimulationOptions {
   readonly profile?: Profile;
-  /** Gets a line for everything that happens. */
+  /** Receives a line for each event. */
   readonly trace?: (line: string) => void;
 }
 
@@ -28,14 +28,14 @@ export interface Report {
   readonly storeCalls: number;
   readonly faults: FaultCounts;
   readonly restarts: number;
-  /** Virtual milliseconds. */
+  /** The length of the run in simulation time. */
   readonly lastedMs: number;
-  /** A hash over everything that happened, in its order. */
+  /** A hash of all calls and their times. Equal runs have equal fingerprints. */
   readonly fingerprint: string;
 }
 
-const MOST_STEPS = 400_000;
-/** Two ticks: one in which it falls due, and one that its move may take. */
+const MAX_STEPS = 400_000;
+/** Two timer ticks: one to notice that a task is due, and one to move it into its log. */
 const DELAYED_LATE_MS = 2 * DUE_TICK_MS;
 
 export async function simulate(seed: number, options: SimulationOptions = {}): Promise<Report> {
@@ -72,14 +72,14 @@ export async function simulate(seed: number, options: SimulationOptions = {}): P
   );
   const found = watchStore(world, deployment, new Random(seed), () => over);
   const inTime = await loop
-    .run(() => over, MOST_STEPS)
+    .run(() => over, MAX_STEPS)
     .catch((error: Error) => {
       cluster.unexpectedErrors.push(`a step failed: ${error.stack}`);
       return true;
     });
   const violations = [...cluster.unexpectedErrors, ...rejections.end(), ...phases.violations];
-  if (!inTime) violations.push(`liveness: not over after ${MOST_STEPS} steps, at ${loop.now.toFixed(0)} ms`);
-  else if (!over) violations.push('liveness: nothing is left to run, and yet somebody waits');
+  if (!inTime) violations.push(`liveness: not finished after ${MAX_STEPS} steps, at ${loop.now.toFixed(0)} ms`);
+  else if (!over) violations.push('liveness: deadlock, an actor waits but no step is scheduled');
   violations.push(...deployment.violations, ...found, ...(await deployment.auditTables()));
   const history: History = {
     calls: cluster.calls,
@@ -114,27 +114,27 @@ function settingsOf({ topics, schedule }: Scenario): History['settings'] {
   return settings;
 }
 
-/** Looks the store over now and then; tells what was found first. */
+/** Checks the store at random intervals until a check fails. The returned array fills with the violations. */
 function watchStore(world: World, deployment: Deployment, random: Random, over: () => boolean): readonly string[] {
   const { loop, scenario } = world;
   const found: string[] = [];
-  const look = async (): Promise<void> => {
-    // Once it is quiet, the last look is enough.
+  const check = async (): Promise<void> => {
+    // After faults have stopped, the final check is enough.
     if (over() || world.quiet || found.length > 0) return;
     const at = loop.now.toFixed(0);
     found.push(...(await deployment.check()).map((finding) => `at ${at} ms: ${finding}`));
-    later();
+    scheduleCheck();
   };
-  const later = (): void => {
+  const scheduleCheck = (): void => {
     loop.after(random.exponential(deployment.checkEveryMs * scenario.timeScale), () => {
-      look().catch((error: unknown) => found.push(`the audit failed: ${(error as Error).stack}`));
+      check().catch((error: unknown) => found.push(`the audit failed: ${(error as Error).stack}`));
     });
   };
-  later();
+  scheduleCheck();
   return found;
 }
 
-/** Collects rejections that nobody handles; a promise that fails behind everybody's back is a fault of its own. */
+/** Collects unhandled promise rejections. Each one is a violation, because it would end a real server. */
 function watchRejections(): { end(): readonly string[] } {
   const found: string[] = [];
   const listener = (reason: unknown): void => {

@@ -3,14 +3,14 @@ import type { FaultCounts } from './world/faults.ts';
 
 export type SummaryNumbers = ReturnType<Summary['numbers']>;
 
-/** What one seed broke. */
+/** The violations of one seed. */
 export interface Broken {
   readonly seed: number;
   readonly profile: string;
   readonly violations: readonly string[];
 }
 
-/** Adds up what simulations did. */
+/** The totals of many simulations. */
 export class Summary {
   readonly #began = performance.now();
   readonly #faults: Partial<FaultCounts> = {};
@@ -50,7 +50,7 @@ export class Summary {
     }
   }
 
-  /** Adds what another process has added up. */
+  /** Adds the totals of a child process. */
   merge(numbers: SummaryNumbers): void {
     this.#seeds += numbers.seeds;
     this.failed += numbers.failed;

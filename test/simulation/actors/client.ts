@@ -1,3 +1,4 @@
+/** The base class of all actors. An actor is a simulated program that calls the queue: producer, worker or operator. */
 import type { LeaseRequest, Queue, SettingsPatch, SettleRequest, TaskInfo, TaskState } from '../../../src/api/queue.ts';
 import type { Answer, CallKind, Calls } from '../history.ts';
 import type { Random } from '../random.ts';
@@ -5,16 +6,16 @@ import type { Scenario } from '../scenario.ts';
 import type { Cluster } from '../world/cluster.ts';
 import type { EventLoop } from '../world/event-loop.ts';
 
-/** What the actors share: the way to the servers, and what they know of tasks. */
+/** The state that all actors share. */
 export interface World {
   readonly loop: EventLoop;
   readonly cluster: Cluster;
   readonly scenario: Scenario;
-  /** The last phase has begun: everybody finishes what he has and goes home. */
+  /** True once faults have stopped. Each actor then finishes its current call and exits. */
   quiet: boolean;
-  /** When the last delayed task is due; by the simulation's clock. */
+  /** The simulation time at which the last delayed task is due. */
   lastDueAt: number;
-  /** Tasks, as enqueues were answered. */
+  /** The tasks whose enqueue was acknowledged. */
   readonly enqueued: { readonly topic: string; readonly id: string }[];
   nextToken(): number;
 }
@@ -22,7 +23,6 @@ export interface World {
 const abortedBy = (signal: AbortSignal | undefined): { signal?: AbortSignal } =>
   signal === undefined ? {} : { signal };
 
-/** A client: calls the server that is there, and waits for one where there is none. */
 export class Client {
   readonly name: string;
   readonly random: Random;
@@ -38,7 +38,7 @@ export class Client {
     return this.world.loop.sleep(ms);
   }
 
-  /** Waits as everybody does between two things. */
+  /** Waits for a random think time between two calls. */
   pause(meanMs: number): Promise<void> {
     return this.sleep(this.random.exponential(meanMs * (this.world.quiet ? 1 : this.world.scenario.timeScale)));
   }
@@ -50,8 +50,9 @@ export class Client {
   ): Promise<Answer<Calls[K]['value']>> {
     for (;;) {
       const { disconnects } = this.world.scenario;
-      const breaks = !this.world.quiet && this.random.chance(disconnects) ? this.random.exponential(5) : undefined;
-      const answer = await this.world.cluster.call(this.name, kind, args, invoke, breaks);
+      const disconnectAfterMs =
+        !this.world.quiet && this.random.chance(disconnects) ? this.random.exponential(5) : undefined;
+      const answer = await this.world.cluster.call(this.name, kind, args, invoke, disconnectAfterMs);
       if (answer !== null) return answer;
       await this.sleep(this.random.exponential(20));
     }
@@ -106,7 +107,7 @@ export class Client {
     });
   }
 
-  /** Sets what has to be set, however often it takes. */
+  /** Retries until the server accepts the settings. */
   async configureWithRetry(topic: string, patch: SettingsPatch): Promise<void> {
     while ((await this.configure(topic, patch)).kind !== 'ok') await this.sleep(this.random.exponential(50));
   }

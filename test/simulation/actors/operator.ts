@@ -1,7 +1,7 @@
 import { drawLimits } from '../scenario.ts';
 import { Client } from './client.ts';
 
-/** Looks at topics and tasks, and meddles with them. */
+/** An actor that makes random admin calls: it reads, cancels, reschedules, redrives, pauses and purges. */
 export class Operator extends Client {
   async run(): Promise<void> {
     while (!this.world.quiet) {
@@ -14,7 +14,7 @@ export class Operator extends Client {
     const { random } = this;
     const topic = random.pick(this.world.scenario.topics).name;
     const known = this.world.enqueued.length > 0 ? random.pick(this.world.enqueued.slice(-60)) : null;
-    const deed = random.weighted({
+    const action = random.weighted({
       cursors: 8,
       counts: 5,
       list: 4,
@@ -27,7 +27,7 @@ export class Operator extends Client {
       limits: this.world.scenario.limits ? 4 : 0,
       purge: 1,
     });
-    switch (deed) {
+    switch (action) {
       case 'cursors':
         await this.cursors(topic);
         return;

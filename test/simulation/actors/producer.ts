@@ -2,10 +2,10 @@ import type { TaskInput } from '../../../src/api/queue.ts';
 import type { SentTask } from '../history.ts';
 import { Client } from './client.ts';
 
-/** Codes after which nobody knows whether the tasks are in. */
-const DOUBTFUL = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down']);
+/** Error codes after which the producer cannot know whether its tasks were stored. */
+const UNKNOWN_OUTCOME = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down']);
 
-/** Enqueues tasks of every kind, and tries again where that is safe. */
+/** An actor that enqueues tasks with random options, and retries calls that are idempotent. */
 export class Producer extends Client {
   async run(tasks: number): Promise<void> {
     for (let sent = 0; sent < tasks && !this.world.quiet; ) {
@@ -30,14 +30,14 @@ export class Producer extends Client {
           key === undefined ? {} : { idempotencyKey: key },
         ),
       );
-      // A delay counts from when a server took the call, however late that was.
+      // A delay starts when the server processes the call, which is now at the latest.
       for (const { input } of batch) this.#noteDue(input);
       if (answer.kind === 'ok') {
         for (const result of answer.value) if (result.id !== null) this.world.enqueued.push({ topic, id: result.id });
         return;
       }
-      if (answer.kind === 'refused' && !DOUBTFUL.has(answer.code)) return;
-      // Again is safe where every task is known by an id.
+      if (answer.kind === 'refused' && !UNKNOWN_OUTCOME.has(answer.code)) return;
+      // A retry is safe only with an idempotency key, or if each task has a message id.
       if (key === undefined && batch.some(({ input }) => input.messageId === undefined)) return;
       await this.sleep(this.random.exponential(50));
     }
@@ -62,7 +62,7 @@ export class Producer extends Client {
           }
         : {}),
       ...(random.chance(this.world.scenario.delayed)
-        ? { delayMs: random.pick([0, 10, 100, 400, 1600, 3000]) * this.#longer() }
+        ? { delayMs: random.pick([0, 10, 100, 400, 1600, 3000]) * this.#delayFactor() }
         : {}),
       ...(random.chance(0.08) ? { ttlMs: random.pick([5, 200, 1000]) } : {}),
       ...(random.chance(0.1) ? { maxAttempts: random.int(1, 4) } : {}),
@@ -75,8 +75,8 @@ export class Producer extends Client {
     if (delayMs !== undefined) this.world.lastDueAt = Math.max(this.world.lastDueAt, this.world.loop.now + delayMs);
   }
 
-  /** Where everybody takes hours, delays outlast the retention, and whole periods of the activity index. */
-  #longer(): number {
+  /** In the profile `hours`, half of the delays are scaled up so that they can outlast the retention. */
+  #delayFactor(): number {
     return this.world.scenario.timeScale > 1 && this.random.chance(0.5) ? 2_000 : 1;
   }
 }

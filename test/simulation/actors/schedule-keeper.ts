@@ -2,20 +2,20 @@ import { Random } from '../random.ts';
 import type { PlannedSchedule } from '../scenario.ts';
 import { Client, type World } from './client.ts';
 
-/** Longer than servers are ever replaced one after the other, before one is there for long enough to fire anything. */
+/** Longer than any simulated outage, so that the schedule must catch up on each firing. */
 const CATCH_UP_MS = 3_600_000;
 
-/** Keeps a schedule: makes it, sets it again with other payloads, and deletes it. */
+/** An actor that creates a schedule, updates its payload repeatedly, and finally deletes it. */
 export class ScheduleKeeper extends Client {
   readonly #plan: PlannedSchedule;
   #version = 0;
 
   constructor(plan: PlannedSchedule, world: World) {
-    super('planner', new Random(plan.seed), world);
+    super('schedule keeper', new Random(plan.seed), world);
     this.#plan = plan;
   }
 
-  /** Before anything goes wrong. */
+  /** Creates the schedule. Runs before faults begin. */
   async create(): Promise<void> {
     await this.configureWithRetry(this.#plan.topic, this.#plan.patch);
     while ((await this.#set()).kind !== 'ok') await this.sleep(this.random.exponential(50));
@@ -23,13 +23,13 @@ export class ScheduleKeeper extends Client {
 
   async run(): Promise<void> {
     while (!this.world.quiet) {
-      // Others wait for it at the end, for no more than twice this.
+      // The cap keeps this actor from delaying the end of the simulation.
       await this.sleep(Math.min(this.random.exponential(1_500), 2_000) * this.world.scenario.timeScale);
       if (!this.world.quiet) await this.#set();
     }
   }
 
-  /** Once nothing goes wrong any more, and all that was due by then has fired. */
+  /** Waits until all due firings have happened, then deletes the schedule. Runs after faults have stopped. */
   async delete(): Promise<void> {
     const { name } = this.#plan;
     const due = this.world.cluster.clock;

@@ -2,7 +2,7 @@ import type { LeasedTask, LeaseRequest, SettleRequest } from '../../../src/api/q
 import { patchOf } from '../scenario.ts';
 import { Client } from './client.ts';
 
-/** Leases tasks and does with them all that workers do, good and bad. */
+/** An actor that leases tasks and settles them at random: correctly, late, twice, in conflicting ways, or never. */
 export class Worker extends Client {
   async run(): Promise<void> {
     while (!this.world.quiet) {
@@ -37,7 +37,7 @@ export class Worker extends Client {
       ...(random.chance(0.1) ? { priorities: [random.int(0, 9), random.int(0, 9), 5] } : {}),
       ...(random.chance(0.15) ? { order: 'priority' as const } : {}),
       ...(random.chance(0.3) ? { leaseMs: random.pick([100, 300, 2000]) } : {}),
-      // Of an ordered topic, a worker gets several tasks only if it says so.
+      // An ordered topic gives several tasks to one call only if the call sets `maxPerTopic`.
       ...(topics.some(({ patch }) => patch.ordered) && random.chance(0.6) ? { maxPerTopic: random.int(2, 6) } : {}),
       worker: this.name,
     };
@@ -56,7 +56,7 @@ export class Worker extends Client {
     const leaseMs = asked ?? patchOf(this.world.scenario, tasks[0]!.topic).leaseMs!;
     const ids = tasks.map(({ leaseId }) => ({ leaseId }));
     const ack: SettleRequest = { ack: ids.map((one) => ({ ...one, result: { by: this.name } })) };
-    const deed = random.weighted({
+    const action = random.weighted({
       ack: 50,
       late: 8,
       twice: 5,
@@ -68,35 +68,35 @@ export class Worker extends Client {
       die: 7,
       contradict: 3,
     });
-    const tookMs = deed === 'late' ? leaseMs * 1.5 : Math.min(30, leaseMs / 10);
-    // Nothing new comes of being later than that, and everybody waits for it at the end.
+    const tookMs = action === 'late' ? leaseMs * 1.5 : Math.min(30, leaseMs / 10);
+    // Cap the work time: a longer one tests nothing new, and delays the end of the simulation.
     await this.sleep(Math.min(random.exponential(tookMs), leaseMs * 4));
-    switch (deed) {
+    switch (action) {
       case 'die':
         return;
       case 'ack':
       case 'late':
-        return this.#insist(ack);
+        return this.#settleWithRetry(ack);
       case 'twice':
         await Promise.all([this.settle(ack), this.settle(ack)]);
         await this.settle(ack);
         return;
       case 'nack':
-        return this.#insist({ nack: ids.map((one) => ({ ...one, ...this.#nack() })) });
+        return this.#settleWithRetry({ nack: ids.map((one) => ({ ...one, ...this.#nack() })) });
       case 'dead':
-        return this.#insist({ nack: ids.map((one) => ({ ...one, dead: true, reason: 'hopeless' })) });
+        return this.#settleWithRetry({ nack: ids.map((one) => ({ ...one, dead: true, reason: 'hopeless' })) });
       case 'release':
-        return this.#insist({ release: ids });
+        return this.#settleWithRetry({ release: ids });
       case 'extend':
         for (let times = random.int(1, 4); times > 0 && !this.world.quiet; times--) {
           const extended = await this.settle({ extend: ids.map((one) => ({ ...one, leaseMs })) });
           if (extended.kind !== 'ok' || !extended.value.extend.some(({ ok }) => ok)) break;
           await this.sleep(random.exponential(leaseMs / 2));
         }
-        return this.#insist(ack);
+        return this.#settleWithRetry(ack);
       case 'progress':
         await this.settle({ progress: ids.map((one) => ({ ...one, position: { at: random.int(1, 9) } })) });
-        return random.chance(0.5) ? undefined : this.#insist(ack);
+        return random.chance(0.5) ? undefined : this.#settleWithRetry(ack);
       case 'contradict':
         await Promise.all([
           this.settle(ack),
@@ -114,8 +114,8 @@ export class Worker extends Client {
     };
   }
 
-  /** Settles, again where the answer did not arrive. */
-  async #insist(request: SettleRequest): Promise<void> {
+  /** Tries a settlement up to three times, until an answer arrives. */
+  async #settleWithRetry(request: SettleRequest): Promise<void> {
     for (let tries = 0; tries < 3; tries++) {
       const answer = await this.settle(request);
       if (answer.kind === 'ok') return;
@@ -126,7 +126,7 @@ export class Worker extends Client {
 
 const SQUATS_MS = 300_000;
 
-/** Keeps one task for as long as it is allowed to. */
+/** A worker that extends the lease of one task for as long as it can. It tests Q5: the task must not block others. */
 export class Squatter extends Worker {
   override async run(): Promise<void> {
     const { squatEveryMs } = this.world.scenario;
@@ -138,7 +138,7 @@ export class Squatter extends Worker {
         await this.pause(50);
         continue;
       }
-      // Five minutes are enough, also where everybody else takes hours.
+      // Do not scale this time in the profile `hours`: the extensions would take too many steps.
       for (let until = this.world.loop.now + SQUATS_MS; this.world.loop.now < until && !this.world.quiet; ) {
         await this.sleep(squatEveryMs);
         const extended = await this.settle({ extend: [{ leaseId: task.leaseId, leaseMs }] });

@@ -1,10 +1,10 @@
-/** Delays, attempts, and what is said of a topic as a whole. */
+/** Rules for delays, attempt numbers, `drained`, and the counts of a topic. */
 import type { TaskState } from '../../../src/api/queue.ts';
 import { type Delivery, type Facts, inOrder, isOrderUnknown, mayBeRecalled, name, type TaskFacts } from './facts.ts';
 
 const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']);
 
-/** No task is handed out before its time. */
+/** No task is delivered before its delay has passed. */
 export function neverEarly(facts: Facts): readonly string[] {
   const violations: string[] = [];
   const tolerance = facts.history.clockErrorMs;
@@ -45,7 +45,7 @@ export function neverEarly(facts: Facts): readonly string[] {
 const redrivenTopics = (facts: Facts): ReadonlySet<string> =>
   new Set(facts.calls('redrive').map(({ args }) => args.topic));
 
-/** The nack that ended a lease, where nothing else can have. */
+/** Returns the accepted nack of a lease, if no other settlement may have ended the lease. */
 function onlyNack({ settlements }: Delivery) {
   const endings = settlements.filter(({ ending, ok }) => ending && ok !== false);
   return endings.length === 1 && endings[0]!.kind === 'nack' && endings[0]!.ok === true ? endings[0] : null;
@@ -60,36 +60,36 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
       ),
   );
 
-/** Every delivery counts once, and a release not at all. */
+/** Each delivery raises the attempt number by one, unless the previous lease was released. */
 export function attemptsCount(facts: Facts): readonly string[] {
   const violations: string[] = [];
   const redriven = redrivenTopics(facts);
   for (const task of facts.tasks.values()) {
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
-    const most = accepted?.sent.input.maxAttempts ?? facts.settings(task.topic).maxAttempts;
+    const maxAttempts = accepted?.sent.input.maxAttempts ?? facts.settings(task.topic).maxAttempts;
     const deliveries = inOrder(facts, task.deliveries);
     for (const [index, delivery] of deliveries.entries()) {
       const { attempt } = delivery.task;
-      const say = (what: string) =>
+      const report = (what: string) =>
         violations.push(`attempts: ${task.id} came as attempt ${attempt} (${name(delivery.call)}), ${what}`);
-      if (accepted !== undefined && attempt > most) say(`and has ${most}`);
+      if (accepted !== undefined && attempt > maxAttempts) report(`and has ${maxAttempts}`);
       if (redriven.has(task.topic)) continue;
       const before = deliveries[index - 1];
       if (before !== undefined && isOrderUnknown(facts, before, delivery)) continue;
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
       const uncounted = released || (before !== undefined && mayBeRecalled(facts, before));
       const least = before === undefined ? 1 : before.task.attempt + (uncounted ? 0 : 1);
-      if (attempt < least) say(`after attempt ${before?.task.attempt ?? 0}`);
+      if (attempt < least) report(`after attempt ${before?.task.attempt ?? 0}`);
       const nacked = before?.settlements.some(({ kind, ok }) => kind === 'nack' && ok !== false) ?? false;
       const exact = before === undefined ? 1 : before.task.attempt + (released && !nacked ? 0 : 1);
-      // A delivery whose answer was lost counts as well, and nobody saw it.
-      if (facts.history.calm && attempt > exact) say(`and ${exact} was next`);
+      // With faults, a delivery with a lost answer may have used an attempt, so the exact number is unknown.
+      if (facts.history.calm && attempt > exact) report(`and ${exact} was next`);
     }
   }
   return violations;
 }
 
-/** `drained` says so only when nothing is ready, delayed or leased. */
+/** `drained` returns true only if the topic has no ready, delayed or leased task. */
 export function drainedIsDrained(facts: Facts): readonly string[] {
   const redriven = redrivenTopics(facts);
   return facts.calls('drained').flatMap((call) => {
@@ -101,7 +101,7 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
       const later = task.deliveries.find((delivery) => delivery.call.began.at > call.ended!.at);
       if (later !== undefined)
         return [
-          `drained: ${name(call)} said so of ${task.topic}, and then ${task.id} was handed out (${name(later.call)})`,
+          `drained: ${name(call)} returned true for ${task.topic}, and then ${task.id} was handed out (${name(later.call)})`,
         ];
     }
     return [];
@@ -109,8 +109,8 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
 }
 
 /**
- * When everything was worked off, nothing counts as waiting or leased, and dead is who is listed as dead. A task that nobody
- * was told of may be found only now: whether one that is listed may still wait, other rules say.
+ * After the final drain, the counts of a topic must match its listing. loss.ts checks whether a listed task may still
+ * be unsettled.
  */
 export function finalCounts(facts: Facts): readonly string[] {
   return facts.calls('counts').flatMap((call) => {
@@ -124,7 +124,7 @@ export function finalCounts(facts: Facts): readonly string[] {
     const unsettled = listed?.filter((state) => UNSETTLED.has(state)).length ?? 0;
     if (ready + delayed + leased <= unsettled && dead === listedDead) return [];
     return [
-      `counts: ${name(call)} told ${JSON.stringify(call.answer.value)} of ${call.args.topic}, where ${unsettled} are not settled and ${listedDead} dead`,
+      `counts: ${name(call)} returned ${JSON.stringify(call.answer.value)} of ${call.args.topic}, where ${unsettled} are not settled and ${listedDead} dead`,
     ];
   });
 }

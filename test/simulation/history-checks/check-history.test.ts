@@ -1,4 +1,4 @@
-/** The auditor is worth what it refuses: a bad history for each rule, and a good one it must let pass. */
+/** Tests the history checker: each rule must reject a bad history, and a good history must pass. */
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask, PriorityCursors, ScheduleInfo, SettleResult, TaskInfo } from '../../../src/api/queue.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../../src/core/settings.ts';
@@ -10,8 +10,8 @@ const LEASE_MS = 1_000;
 const id = (index: number, messageId?: string): string =>
   `01HF7YAT00000000000000000${index}${messageId === undefined ? `.5.${index}` : `~${Buffer.from(messageId).toString('base64url')}`}`;
 
-/** Builds a history call by call; times are the simulation's. */
-class Story {
+/** Builds a history call by call. All times are simulation times. */
+class HistoryBuilder {
   readonly calls: AnyCall[] = [];
   readonly settings = new Map<string, TopicSettings>([
     ['t', { ...DEFAULT_SETTINGS, leaseMs: LEASE_MS, maxAttempts: 3, backoffMs: 100, maxBackoffMs: 100 }],
@@ -42,7 +42,7 @@ class Story {
     return this;
   }
 
-  /** Puts a task in, with its number as its token. */
+  /** Enqueues a task whose token is `index`. */
   put(
     at: number,
     index: number,
@@ -59,7 +59,7 @@ class Story {
     );
   }
 
-  /** Hands tasks out. */
+  /** Adds a lease call that returns these tasks. */
   lease(
     at: number,
     tasks: readonly (Partial<LeasedTask> & { readonly index: number })[],
@@ -98,13 +98,13 @@ class Story {
     return this.call('settle', at, { [kind]: [{ leaseId, ...changed }] }, ok(value));
   }
 
-  /** Looks at everything, at the end. */
-  look(states: Readonly<Record<number, TaskInfo['state']>>, changed: Partial<TaskInfo> = {}): this {
+  /** Adds the final listing, with the state of each task by its index. */
+  finalListing(states: Readonly<Record<number, TaskInfo['state']>>, changed: Partial<TaskInfo> = {}): this {
     const tasks = Object.entries(states).map(([index, state]) => info(Number(index), state, changed));
     return this.call('list', this.quietFrom + 1, { topic: 't', state: null }, ok(tasks));
   }
 
-  /** The rules that were broken, by the names with which their messages begin. */
+  /** Returns the names of the violated rules. */
   broken(): readonly string[] {
     const history: History = {
       calls: this.calls,
@@ -163,15 +163,15 @@ const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
   ...changed,
 });
 
-/** A task that is put in, handed out at 10 and acknowledged. */
-const whole = (): Story =>
-  new Story()
+/** A task that is enqueued, leased at time 10, and acked. */
+const whole = (): HistoryBuilder =>
+  new HistoryBuilder()
     .put(0, 1)
     .lease(10, [{ index: 1 }])
     .settle(20, 'ack', 'lease-1-10')
-    .look({ 1: 'done' });
+    .finalListing({ 1: 'done' });
 
-test('lets a good history pass', () => {
+test('a good history passes', () => {
   const story = whole()
     .put(30, 2, { messageId: 'm', delayMs: 50 })
     .lease(400, [{ index: 2, messageId: 'm' }])
@@ -192,46 +192,46 @@ test('lets a good history pass', () => {
   expect(story.broken()).toEqual([]);
 });
 
-describe('Q1: nothing is lost, nothing comes from nowhere', () => {
+describe('Q1: no lost and no phantom tasks', () => {
   test.each([
     ['ready', 'ready'],
     ['delayed', 'delayed'],
     ['leased', 'leased'],
   ] as const)('a task that is %s in the end', (_, state) => {
-    expect(new Story().put(0, 1).look({ 1: state }).broken()).toEqual(['Q1 loss']);
+    expect(new HistoryBuilder().put(0, 1).finalListing({ 1: state }).broken()).toEqual(['Q1 loss']);
   });
 
-  test.each(['done', 'dead', 'expired', 'cancelled'] as const)('a task that nobody made %s', (state) => {
-    expect(new Story().put(0, 1).look({ 1: state }).broken()).toEqual(['Q1 loss']);
+  test.each(['done', 'dead', 'expired', 'cancelled'] as const)('a task that is %s without a cause', (state) => {
+    expect(new HistoryBuilder().put(0, 1).finalListing({ 1: state }).broken()).toEqual(['Q1 loss']);
   });
 
-  test('a task that is nowhere', () => {
-    expect(new Story().put(0, 1).look({}).broken()).toEqual(['Q1 loss']);
-    const asked = new Story().put(0, 1).look({});
+  test('a missing task', () => {
+    expect(new HistoryBuilder().put(0, 1).finalListing({}).broken()).toEqual(['Q1 loss']);
+    const asked = new HistoryBuilder().put(0, 1).finalListing({});
     asked.call('task', 100_002, { topic: 't', id: id(1) }, { kind: 'refused', code: 'task-not-found' });
     expect(asked.broken()).toEqual(['Q1 loss']);
   });
 
-  test('a result that its worker did not give', () => {
-    const story = new Story()
+  test('a result that no ack sent', () => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10', { result: 'mine' });
-    expect(story.look({ 1: 'done' }, { result: 'another' }).broken()).toEqual(['Q1 loss']);
+    expect(story.finalListing({ 1: 'done' }, { result: 'another' }).broken()).toEqual(['Q1 loss']);
   });
 
-  test('an acknowledged task that ends otherwise', () => {
-    const story = new Story()
+  test('an acknowledged task that ends in another state', () => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10');
-    expect(story.look({ 1: 'dead' }, { attempt: 3 }).broken()).toEqual(['Q1 loss']);
+    expect(story.finalListing({ 1: 'dead' }, { attempt: 3 }).broken()).toEqual(['Q1 loss']);
   });
 
-  test('a cancelled task that ends otherwise', () => {
-    const story = new Story().put(0, 1).lease(10, [{ index: 1 }]);
+  test('a cancelled task that ends in another state', () => {
+    const story = new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }]);
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));
-    expect(story.settle(20, 'ack', 'lease-1-10', {}, false).look({ 1: 'done' }).broken()).toEqual(['Q1 loss']);
+    expect(story.settle(20, 'ack', 'lease-1-10', {}, false).finalListing({ 1: 'done' }).broken()).toEqual(['Q1 loss']);
   });
 
   test.each([
@@ -241,7 +241,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
     ['another message id', { messageId: 'x', id: id(1) }],
   ])('a delivery with %s', (_, changed) => {
     expect(
-      new Story()
+      new HistoryBuilder()
         .put(0, 1)
         .lease(10, [{ index: 1, ...changed }])
         .broken(),
@@ -249,7 +249,7 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
   });
 
   test('a delivery of a task that was refused', () => {
-    const story = new Story();
+    const story = new HistoryBuilder();
     story.call(
       'enqueue',
       0,
@@ -261,23 +261,23 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
 
   test('a delivery of a task that was purged', () => {
     const story = (purgedAt: number) =>
-      new Story()
+      new HistoryBuilder()
         .put(0, 1)
         .call('purge', purgedAt, { topic: 't' }, ok(null))
         .lease(100, [{ index: 1 }])
-        .look({ 1: 'cancelled' });
+        .finalListing({ 1: 'cancelled' });
     expect(story(50).broken()).toEqual(['purge']);
     expect(story(99).broken()).toEqual([]);
   });
 
-  test('but not of one in doubt', () => {
-    const story = new Story();
+  test('a delivery after an enqueue with an unknown outcome passes', () => {
+    const story = new HistoryBuilder();
     story.call('enqueue', 0, { topic: 't', tasks: [{ token: 1, input: { payload: { t: 1 } } }] }, lost);
     expect(
       story
         .lease(10, [{ index: 1 }])
         .settle(20, 'ack', 'lease-1-10')
-        .look({ 1: 'done' })
+        .finalListing({ 1: 'done' })
         .broken(),
     ).toEqual([]);
   });
@@ -285,15 +285,15 @@ describe('Q1: nothing is lost, nothing comes from nowhere', () => {
 
 describe('Q2 and Q3: one lease, one settlement', () => {
   test('two leases at once', () => {
-    const story = new Story()
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .lease(500, [{ index: 1, attempt: 2 }]);
     expect(story.broken()).toEqual(['Q2']);
   });
 
-  test('a lease taken away that was extended', () => {
-    const story = new Story()
+  test('a second lease during an extension', () => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .lease(1_200, [{ index: 1, attempt: 2 }]);
@@ -303,30 +303,30 @@ describe('Q2 and Q3: one lease, one settlement', () => {
     expect(story.broken()).toEqual(['Q2']);
   });
 
-  test('a settlement by who lost the lease', () => {
-    const story = new Story()
+  test('a settlement with a stale lease', () => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .lease(1_500, [{ index: 1, attempt: 2 }]);
-    expect(story.settle(1_600, 'ack', 'lease-1-10').look({ 1: 'done' }).broken()).toEqual(['Q3']);
+    expect(story.settle(1_600, 'ack', 'lease-1-10').finalListing({ 1: 'done' }).broken()).toEqual(['Q3']);
   });
 
-  test.each(['nack', 'release', 'extend'] as const)('%s after another one has got it', (kind) => {
-    const story = new Story()
+  test.each(['nack', 'release', 'extend'] as const)('%s after another worker has leased the task', (kind) => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .lease(1_500, [{ index: 1, attempt: 2 }]);
     expect(story.settle(1_600, kind, 'lease-1-10').broken()).toContain('Q3');
   });
 
-  test('a settlement of what was cancelled', () => {
-    const story = new Story().put(0, 1).lease(10, [{ index: 1 }]);
+  test('a settlement of a cancelled task', () => {
+    const story = new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }]);
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));
     expect(story.settle(20, 'nack', 'lease-1-10').broken()).toEqual(['Q3']);
   });
 
   test('a lease that ends in two ways', () => {
-    const story = new Story()
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .settle(20, 'ack', 'lease-1-10')
@@ -342,14 +342,14 @@ describe('Q2 and Q3: one lease, one settlement', () => {
     ).toContain('Q3');
   });
 
-  test('but not an ack that is asked again', () => {
+  test('a repeated ack passes', () => {
     expect(whole().settle(2_000, 'ack', 'lease-1-10').broken()).toEqual([]);
   });
 });
 
 describe('Q4: cursors', () => {
-  const looks = (...cursors: readonly PriorityCursors[]): Story => {
-    const story = new Story();
+  const looks = (...cursors: readonly PriorityCursors[]): HistoryBuilder => {
+    const story = new HistoryBuilder();
     for (const [index, one] of cursors.entries())
       story.call('cursors', index * 10, { topic: 't' }, ok({ topic: 't', priorities: [one] }));
     return story;
@@ -370,55 +370,59 @@ describe('Q4: cursors', () => {
   });
 });
 
-describe('Q5: nobody waits in vain', () => {
-  test('a lease that ends empty while something was ready', () => {
-    const story = new Story().put(0, 1).lease(3_000, []);
+describe('Q5: ready tasks are delivered', () => {
+  test('an empty lease while a task was ready', () => {
+    const story = new HistoryBuilder().put(0, 1).lease(3_000, []);
     story
       .lease(4_000, [{ index: 1 }])
       .settle(4_010, 'ack', 'lease-1-4000')
-      .look({ 1: 'done' });
+      .finalListing({ 1: 'done' });
     expect(story.broken()).toEqual(['Q5']);
   });
 
   test('a stalled task that is not back in time', () => {
-    const story = new Story()
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .lease(5_000, []);
     story
       .lease(6_000, [{ index: 1, attempt: 2 }])
       .settle(6_010, 'ack', 'lease-1-6000')
-      .look({ 1: 'done' });
+      .finalListing({ 1: 'done' });
     expect(story.broken()).toEqual(['Q5']);
   });
 
   test('a delayed task that is late', () => {
-    const story = new Story().put(0, 1, { delayMs: 1_000 }).lease(3_000, []);
+    const story = new HistoryBuilder().put(0, 1, { delayMs: 1_000 }).lease(3_000, []);
     story
       .lease(4_000, [{ index: 1 }])
       .settle(4_010, 'ack', 'lease-1-4000')
-      .look({ 1: 'done' });
+      .finalListing({ 1: 'done' });
     expect(story.broken()).toEqual(['Q5']);
   });
 });
 
 describe('Q6: message ids', () => {
-  const two = (input: object = {}): Story =>
-    new Story()
+  const two = (input: object = {}): HistoryBuilder =>
+    new HistoryBuilder()
       .put(0, 1, { messageId: 'm' })
       .lease(10, [{ index: 1, messageId: 'm' }])
       .settle(20, 'ack', 'lease-1-10')
       .put(100, 2, { messageId: 'm', ...input });
 
   test('two tasks at once', () => {
-    const story = new Story().put(0, 1, { messageId: 'm' }).put(100, 2, { messageId: 'm', onDuplicate: 'again' });
+    const story = new HistoryBuilder()
+      .put(0, 1, { messageId: 'm' })
+      .put(100, 2, { messageId: 'm', onDuplicate: 'again' });
     story.lease(200, [{ index: 1, messageId: 'm' }]);
     expect(story.broken()).toEqual(['Q6']);
   });
 
-  test('two at once, unless another server may have handed the first one out to nobody', () => {
-    const story = (leaseTookMs: number): Story => {
-      const told = new Story().put(0, 1, { messageId: 'm' }).put(100, 2, { messageId: 'm', onDuplicate: 'again' });
+  test('two at once, unless a lost delivery may have settled the first', () => {
+    const story = (leaseTookMs: number): HistoryBuilder => {
+      const told = new HistoryBuilder()
+        .put(0, 1, { messageId: 'm' })
+        .put(100, 2, { messageId: 'm', onDuplicate: 'again' });
       told.calm = false;
       return told.call('lease', 10, { waitMs: 500 }, ok([]), leaseTookMs);
     };
@@ -431,12 +435,12 @@ describe('Q6: message ids', () => {
     expect(two({ onDuplicate: 'again' }).broken()).toEqual([]);
   });
 
-  test('an answer that names a task nobody enqueued', () => {
-    expect(new Story().put(0, 1, { messageId: 'm' }, 7).broken()).toEqual(['Q6']);
+  test('an answer that names a task that was never enqueued', () => {
+    expect(new HistoryBuilder().put(0, 1, { messageId: 'm' }, 7).broken()).toEqual(['Q6']);
   });
 
   test('an answer that names a task whose window is over', () => {
-    const story = new Story();
+    const story = new HistoryBuilder();
     story.settings.set('t', { ...story.settings.get('t')!, dedupWindowMs: 50 });
     story
       .put(0, 1, { messageId: 'm' })
@@ -448,7 +452,7 @@ describe('Q6: message ids', () => {
 
 describe('Q7 and Q8: order', () => {
   test('a lower priority while a higher one was ready', () => {
-    const story = new Story()
+    const story = new HistoryBuilder()
       .put(0, 1, { priority: 9 })
       .put(0, 2, { priority: 3 })
       .lease(3_000, [{ index: 2, priority: 3 }]);
@@ -456,12 +460,12 @@ describe('Q7 and Q8: order', () => {
       .settle(3_010, 'ack', 'lease-2-3000')
       .lease(4_000, [{ index: 1, priority: 9 }])
       .settle(4_010, 'ack', 'lease-1-4000');
-    expect(story.look({ 1: 'done', 2: 'done' }).broken()).toEqual(['Q7']);
+    expect(story.finalListing({ 1: 'done', 2: 'done' }).broken()).toEqual(['Q7']);
   });
 
-  test('a topic that is passed by again and again, not one whose higher tasks have their turn', () => {
-    const story = (isServed: boolean): Story => {
-      const told = new Story().put(0, 1, { priority: 0 });
+  test('a topic that is skipped repeatedly, unless its higher priorities are served', () => {
+    const story = (isServed: boolean): HistoryBuilder => {
+      const told = new HistoryBuilder().put(0, 1, { priority: 0 });
       told.settings.set('u', told.settings.get('t')!);
       for (let index = 0; index < 12; index++) {
         const token = 100 + index;
@@ -482,11 +486,11 @@ describe('Q7 and Q8: order', () => {
   });
 
   test('more than was asked for', () => {
-    const story = new Story().put(0, 1).put(0, 2);
+    const story = new HistoryBuilder().put(0, 1).put(0, 2);
     expect(story.lease(10, [{ index: 1 }, { index: 2 }], { max: 1 }).broken()).toEqual(['lease']);
-    const other = new Story().put(0, 1).lease(10, [{ index: 1 }], { topics: ['u', 'x*'] });
+    const other = new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }], { topics: ['u', 'x*'] });
     expect(other.broken()).toEqual(['lease']);
-    const many = new Story()
+    const many = new HistoryBuilder()
       .put(0, 1)
       .put(0, 2)
       .lease(10, [{ index: 1 }, { index: 2 }], { max: 5, maxPerTopic: 1 });
@@ -495,8 +499,8 @@ describe('Q7 and Q8: order', () => {
 });
 
 describe('Q9: limits', () => {
-  const limited = (patch: Partial<TopicSettings>): Story => {
-    const story = new Story().put(0, 1).put(0, 2);
+  const limited = (patch: Partial<TopicSettings>): HistoryBuilder => {
+    const story = new HistoryBuilder().put(0, 1).put(0, 2);
     story.settings.set('t', { ...story.settings.get('t')!, ...patch });
     return story;
   };
@@ -542,8 +546,8 @@ describe('Q9: limits', () => {
     story.call('configure', 10, { topic: 't', patch: { paused: true } }, ok(null)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['Q9']);
   });
-  test('a lease is held to what was set last, of two calls at the same time to either', () => {
-    const story = (secondAt: number): Story =>
+  test('the latest limit applies, or either of two concurrent limits', () => {
+    const story = (secondAt: number): HistoryBuilder =>
       limited({})
         .call('configure', 10, { topic: 't', patch: { minIntervalMs: null } }, ok(null), 50)
         .call('configure', secondAt, { topic: 't', patch: { minIntervalMs: 50 } }, ok(null))
@@ -552,7 +556,7 @@ describe('Q9: limits', () => {
     expect(story(70).broken()).toEqual(['Q9']);
     expect(story(20).broken()).toEqual([]);
   });
-  test('a lease is not held to a limit that came later', () => {
+  test('a limit does not apply to earlier leases', () => {
     const story = limited({})
       .lease(10, [{ index: 1 }])
       .lease(20, [{ index: 2 }]);
@@ -563,14 +567,14 @@ describe('Q9: limits', () => {
 describe('times and counts', () => {
   test('a delayed task that comes early', () => {
     expect(
-      new Story()
+      new HistoryBuilder()
         .put(0, 1, { delayMs: 500 })
         .lease(100, [{ index: 1 }])
         .broken(),
     ).toEqual(['early']);
   });
-  test('one given back that comes early', () => {
-    const story = new Story()
+  test('a nacked task that returns early', () => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .settle(20, 'nack', 'lease-1-10', { delayMs: 500 });
@@ -580,14 +584,14 @@ describe('times and counts', () => {
     ['not counted', 1],
     ['counted twice', 3],
   ])('an attempt that is %s', (_, attempt) => {
-    const story = new Story()
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .settle(20, 'nack', 'lease-1-10', { delayMs: 0 });
     expect(story.lease(100, [{ index: 1, attempt }]).broken()).toEqual(['attempts']);
   });
-  test('a release that counts', () => {
-    const story = new Story()
+  test('a release that uses up an attempt', () => {
+    const story = new HistoryBuilder()
       .put(0, 1)
       .lease(10, [{ index: 1 }])
       .settle(20, 'release', 'lease-1-10');
@@ -595,33 +599,33 @@ describe('times and counts', () => {
   });
   test('more attempts than a task has', () => {
     expect(
-      new Story()
+      new HistoryBuilder()
         .put(0, 1, { maxAttempts: 1 })
         .lease(10, [{ index: 1, attempt: 2 }])
         .broken(),
     ).toContain('attempts');
   });
-  test('drained, and then something is handed out', () => {
-    const story = new Story().put(0, 1);
+  test('drained, followed by a delivery', () => {
+    const story = new HistoryBuilder().put(0, 1);
     story.call('drained', 10, { topic: 't', timeoutMs: 0 }, ok(true)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['drained']);
   });
-  test('counts that do not return to nothing', () => {
+  test('counts that do not return to zero', () => {
     const story = whole();
     story.call('counts', 100_000, { topic: 't' }, ok({ ready: 0, delayed: 0, leased: 1, dead: 0 }));
     expect(story.broken()).toEqual(['counts']);
   });
-  test('counts of a task that nobody was told of, and that was found only when they were asked for', () => {
+  test('counts that include an unacknowledged task from the final listing', () => {
     const sent = { token: 1, input: { payload: { t: 1 } } };
-    const story = new Story().call('enqueue', 0, { topic: 't', tasks: [sent] }, lost);
+    const story = new HistoryBuilder().call('enqueue', 0, { topic: 't', tasks: [sent] }, lost);
     story.call('counts', 100_000, { topic: 't' }, ok({ ready: 1, delayed: 0, leased: 0, dead: 0 }), 0.5);
-    expect(story.look({ 1: 'ready' }).broken()).toEqual([]);
+    expect(story.finalListing({ 1: 'ready' }).broken()).toEqual([]);
   });
 });
 
 describe('a schedule that fires', () => {
   const MADE_AT = EPOCH + 17;
-  /** As it tells of itself. */
+  /** The schedule as the API reports it. */
   const told = (changed: Partial<ScheduleInfo>): ScheduleInfo => ({
     name: 's',
     topic: 't',
@@ -646,9 +650,9 @@ describe('a schedule that fires', () => {
     next: [],
     ...changed,
   });
-  /** It hands out the firings of these times, by their ids, is looked at 3.5 s behind its making, and deleted. */
-  const story = (firings: Readonly<Record<number, number>>, changed: Partial<ScheduleInfo> = {}): Story => {
-    const all = new Story();
+  /** Delivers the given firings, reads the schedule 3.5 s after its creation, and deletes it. */
+  const story = (firings: Readonly<Record<number, number>>, changed: Partial<ScheduleInfo> = {}): HistoryBuilder => {
+    const all = new HistoryBuilder();
     all.schedule = { topic: 't', periodMs: 1_000 };
     const input = { topic: 't', pattern: '* * * * * *', payload: 1 };
     all.call('setSchedule', 17, { name: 's', input }, ok(told({})));
@@ -666,16 +670,16 @@ describe('a schedule that fires', () => {
   test('each time once, passes', () => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }).broken()).toEqual([]);
   });
-  test('one more between the last look and its end, passes', () => {
+  test('once more between the last read and the deletion, passes', () => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }, { firedUpTo: EPOCH + 2_000, fired: 2 }).broken()).toEqual([]);
   });
   test('one time twice', () => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: 2_000 }).broken()).toEqual(['Q6 schedule']);
   });
-  test('one time never', () => {
+  test('with one time missing', () => {
     expect(story({ 1: 1_000, 3: 3_000 }).broken()).toEqual(['Q1 schedule']);
   });
-  test('a time that is none of its own', () => {
+  test('at a time outside its pattern', () => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: 2_500 }).broken()).toEqual(['Q1 schedule']);
   });
   test('before it was made', () => {

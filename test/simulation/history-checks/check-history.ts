@@ -1,6 +1,6 @@
 /**
- * Says whether a history of calls and answers keeps the promises. It shares no code with the queue and knows nothing of
- * how the queue works: only what was asked, what was answered, and when.
+ * The history checker tests recorded calls and answers against the promises. It shares no code with the queue, so a bug
+ * in the queue cannot hide in the checker.
  */
 
 import type { History } from '../history.ts';
@@ -14,7 +14,7 @@ import { limitsHold } from './limits.ts';
 import { noPhantomTasks, nothingLost, purgedIsGone } from './loss.ts';
 import { firedOnce } from './schedules.ts';
 
-/** Each rule returns what broke it. */
+/** Each rule returns its violations. */
 const RULES: readonly ((facts: Facts) => readonly string[])[] = [
   noPhantomTasks,
   nothingLost,

@@ -3,14 +3,14 @@ import type { PriorityCursors } from '../../../src/api/queue.ts';
 import type { Call } from '../history.ts';
 import { type Facts, name } from './facts.ts';
 
-interface Mark {
+interface Reading {
   readonly call: Call<'cursors'>;
   readonly at: PriorityCursors;
 }
 
 export function cursorsGrow(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  const marks = new Map<string, Mark[]>();
+  const readings = new Map<string, Reading[]>();
   for (const call of facts.calls('cursors')) {
     if (call.answer?.kind !== 'ok') continue;
     for (const at of call.answer.value.priorities) {
@@ -21,22 +21,23 @@ export function cursorsGrow(facts: Facts): readonly string[] {
           `Q4: ${log} in ${name(call)}: ${trimmed} ≤ ${completionCursor} ≤ ${scanCursor} ≤ ${nextId} does not hold`,
         );
       }
-      const earlier = marks.get(log) ?? [];
-      for (const mark of earlier) {
-        const fault = mark.call.ended!.at <= call.began.at ? fallen(mark, { call, at }, facts.history.servers) : null;
-        if (fault !== null) violations.push(`Q4: ${log} fell: ${fault} (${name(mark.call)}, ${name(call)})`);
+      const earlier = readings.get(log) ?? [];
+      for (const reading of earlier) {
+        const fault =
+          reading.call.ended!.at <= call.began.at ? decrease(reading, { call, at }, facts.history.servers) : null;
+        if (fault !== null) violations.push(`Q4: ${log} fell: ${fault} (${name(reading.call)}, ${name(call)})`);
       }
-      marks.set(log, [...earlier, { call, at }]);
+      readings.set(log, [...earlier, { call, at }]);
     }
   }
   return violations;
 }
 
 /**
- * What fell between two looks. Where another server answers, or one that was deposed meanwhile, the completion cursor
- * begins at what was written down of it last: that is a hint, and rises again as the entries are looked at.
+ * Describes a cursor that decreased between two readings. The completion cursor and the trim position are compared only
+ * within one server process.
  */
-function fallen(before: Mark, after: Mark, servers: number): string | null {
+function decrease(before: Reading, after: Reading, servers: number): string | null {
   const sameServer = servers === 1 && before.call.server === after.call.server;
   const fields: readonly (keyof PriorityCursors)[] =
     before.at.priority === 'dead' ? ['nextId'] : ['nextId', 'scanCursor'];

@@ -1,9 +1,9 @@
-/** Q6: until the dedup window after its settlement is over, a message id of a topic has at most one task. */
+/** Q6: a topic has at allowed one task for a message id, until the dedup window after its settlement has passed. */
 import type { Call } from '../history.ts';
 import { type EnqueueAttempt, type Facts, name, type TaskFacts, tokenOf } from './facts.ts';
 
-/** Who waits so much longer than it asked for has waited for another server. */
-const PASSED_ON_MS = 5_000;
+/** A lease call that outlasts its `waitMs` by this much has probably waited for another server. */
+const FORWARD_TIMEOUT_MS = 5_000;
 
 export function oneTaskPerMessageId(facts: Facts): readonly string[] {
   const violations: string[] = [];
@@ -19,14 +19,14 @@ export function oneTaskPerMessageId(facts: Facts): readonly string[] {
     }
   }
   for (const attempt of facts.attempts) {
-    const fault = attempt.outcome === 'known' ? wronglyKnown(facts, attempt) : null;
+    const fault = attempt.outcome === 'known' ? wronglyDeduplicated(facts, attempt) : null;
     if (fault !== null)
       violations.push(`Q6: ${name(attempt.call)} was answered with ${attempt.id} for ${attempt.messageId}: ${fault}`);
   }
   return violations;
 }
 
-/** Tasks that were accepted or delivered, by topic and message id. */
+/** Groups the accepted or delivered tasks by topic and message id. */
 function byMessageId(facts: Facts): ReadonlyMap<string, readonly TaskFacts[]> {
   const found = new Map<string, TaskFacts[]>();
   for (const task of facts.tasks.values()) {
@@ -41,7 +41,7 @@ function byMessageId(facts: Facts): ReadonlyMap<string, readonly TaskFacts[]> {
 const acceptedBy = (task: TaskFacts): EnqueueAttempt | undefined =>
   task.attempts.find(({ outcome }) => outcome === 'accepted');
 
-/** Two tasks of an id that could both be delivered at the same time. */
+/** Reports two tasks with the same message id that were unsettled at the same time. */
 function bothAlive(facts: Facts, a: TaskFacts, b: TaskFacts): readonly string[] {
   const [one, two] = [aliveFrom(a), aliveFrom(b)];
   if (one === null || two === null) return [];
@@ -52,7 +52,7 @@ function bothAlive(facts: Facts, a: TaskFacts, b: TaskFacts): readonly string[] 
   ];
 }
 
-/** Since when a task certainly had its message id: it was acknowledged, or delivered. */
+/** The time from which the task certainly existed: its first acknowledgement or delivery. */
 function aliveFrom(task: TaskFacts): number | null {
   const times = task.deliveries.map(({ call }) => call.ended!.at);
   const accepted = acceptedBy(task);
@@ -60,25 +60,25 @@ function aliveFrom(task: TaskFacts): number | null {
   return times.length === 0 ? null : Math.min(...times);
 }
 
-/** The first moment at which a task may have been settled. */
+/** The earliest time at which the task may have been settled. */
 export function mayBeSettledAt(facts: Facts, task: TaskFacts): number {
   const times: number[] = task.cancels.map(({ began }) => began.at);
   for (const call of facts.calls('purge')) if (call.args.topic === task.topic) times.push(call.began.at);
-  // Which tries made it is known of those alone that were answered; of others by what was delivered.
+  // An unanswered enqueue has no task id, so find it by the token in the delivered payload.
   const delivered = task.deliveries.flatMap(({ task: { payload } }) => facts.byToken.get(tokenOf(payload) ?? -1) ?? []);
   for (const { sent, call } of [...task.attempts, ...delivered]) {
     if (sent.input.ttlMs !== undefined) times.push(call.began.at);
   }
   const { maxAttempts } = facts.settings(task.topic);
   for (const delivery of task.deliveries) {
-    const most = task.attempts[0]?.sent.input.maxAttempts ?? maxAttempts;
-    // The last attempt ends in the dead letters, by itself or by a nack.
-    if (delivery.task.attempt >= most) times.push(delivery.call.began.at);
+    const allowed = task.attempts[0]?.sent.input.maxAttempts ?? maxAttempts;
+    // The last attempt may end as a dead letter, by a nack or an expired lease.
+    if (delivery.task.attempt >= allowed) times.push(delivery.call.began.at);
     for (const { ok, kind, dead, call } of delivery.settlements) {
       if (ok !== false && (kind === 'ack' || dead)) times.push(call.began.at);
     }
   }
-  // A delivery whose answer was lost may have been the last.
+  // A lease call with a lost answer may have used up the last attempt.
   if (task.deliveries.some(({ task: { attempt } }, index) => attempt > index + 1) || !facts.history.calm) {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
@@ -86,11 +86,11 @@ export function mayBeSettledAt(facts: Facts, task: TaskFacts): number {
   return Math.min(Number.POSITIVE_INFINITY, ...times);
 }
 
-/** Another server may have handed something out for a call, and died, or its answer may have got lost on the way. */
+/** True if the call took so long that another server's part of the answer may be lost. */
 const mayBeIncomplete = ({ args, began, ended }: Call<'lease'>): boolean =>
-  ended!.at - began.at > (args.waitMs ?? 0) + PASSED_ON_MS;
+  ended!.at - began.at > (args.waitMs ?? 0) + FORWARD_TIMEOUT_MS;
 
-/** A second task that was accepted before the window of the first one was over. */
+/** Reports a second task that was accepted within the dedup window of the first. */
 function tooEarly(facts: Facts, first: TaskFacts, second: TaskFacts): readonly string[] {
   const [a, b] = [acceptedBy(first), acceptedBy(second)];
   if (a === undefined || b === undefined || b.sent.input.onDuplicate === 'again' || a.call.ended!.at >= b.call.began.at)
@@ -110,7 +110,7 @@ function tooEarly(facts: Facts, first: TaskFacts, second: TaskFacts): readonly s
   ];
 }
 
-function wronglyKnown(facts: Facts, attempt: EnqueueAttempt): string | null {
+function wronglyDeduplicated(facts: Facts, attempt: EnqueueAttempt): string | null {
   const task = facts.task(attempt.topic, attempt.id!);
   const made = facts.attempts.some(
     (other) =>
@@ -122,9 +122,9 @@ function wronglyKnown(facts: Facts, attempt: EnqueueAttempt): string | null {
   const repeats = attempt.call.args.tasks.some(
     ({ input }) => input.messageId === attempt.messageId && input !== attempt.sent.input,
   );
-  // An id that occurs twice in a call is one task, as the first of them is.
+  // A message id that is repeated within one call is deduplicated against its first occurrence.
   if (repeats) return null;
-  if (!made) return 'nobody enqueued that';
+  if (!made) return 'no producer enqueued that task';
   if (!facts.history.calm) return null;
   const acks = task.deliveries.flatMap(({ settlements }) =>
     settlements.filter(({ kind, ok }) => kind === 'ack' && ok === true),
@@ -133,5 +133,5 @@ function wronglyKnown(facts: Facts, attempt: EnqueueAttempt): string | null {
   const window = facts.settings(attempt.topic).dedupWindowMs;
   const until =
     attempt.sent.input.onDuplicate === 'again' ? settledAt : settledAt + (window ?? Number.POSITIVE_INFINITY);
-  return attempt.call.began.clock > until + 1 ? `that was settled, and its window was over` : null;
+  return attempt.call.began.clock > until + 1 ? `that task was settled, and its dedup window had passed` : null;
 }

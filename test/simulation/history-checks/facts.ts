@@ -1,4 +1,4 @@
-/** The history of calls, put together by task and by lease. Knows only what clients saw. */
+/** Indexes a history by task and by lease, for all rules. It uses only the calls and answers that clients saw. */
 
 import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
@@ -7,47 +7,47 @@ import type { AnyCall, Call, CallKind, History, SentTask } from '../history.ts';
 export type SettleKind = 'ack' | 'nack' | 'extend' | 'progress' | 'release';
 const ENDING: ReadonlySet<SettleKind> = new Set(['ack', 'nack', 'release']);
 
-/** One try to put a task in. */
+/** One task of one enqueue call. A retry is a separate attempt. */
 export interface EnqueueAttempt {
   readonly call: Call<'enqueue'>;
   readonly sent: SentTask;
   readonly topic: string;
-  /** The message id by which the queue knows it, if it has one. */
+  /** The explicit message id, or the one derived from the idempotency key. */
   readonly messageId: string | null;
   /**
-   * - `accepted`: a task of its own, with this id;
-   * - `known`: answered with the task of its message id;
-   * - `refused`: nothing was written, as the answer says;
-   * - `doubtful`: nobody knows.
+   * - `accepted`: the server created a task.
+   * - `known`: the server answered with an existing task of the same message id.
+   * - `refused`: the server answered that it stored nothing.
+   * - `doubtful`: the outcome is unknown.
    */
   readonly outcome: 'accepted' | 'known' | 'refused' | 'doubtful';
   readonly id: string | null;
 }
 
-/** What a worker asked for a lease, and what came of it. */
+/** One item of a settle call, and its outcome. */
 export interface Settlement {
   readonly call: Call<'settle'>;
   readonly kind: SettleKind;
-  /** Ends the lease if it is accepted. */
+  /** True for the kinds that end a lease: ack, nack and release. */
   readonly ending: boolean;
-  /** Null: nobody knows. */
+  /** Whether the server accepted the item. Null if the outcome is unknown. */
   readonly ok: boolean | null;
   readonly code: string | null;
   readonly result: unknown;
   readonly delayMs: number | null;
   readonly dead: boolean;
-  /** For an extension: until when, as answered; or as it may be where nobody knows. */
+  /** The lease's end after an extension. If the outcome is unknown, the latest possible end. */
   readonly until: number | null;
-  /** For an extension: the time that the worker asked for. */
+  /** The `leaseMs` that an extension requested. */
   readonly askedMs: number | null;
 }
 
-/** A delivery. */
+/** One task that a lease call returned. */
 export interface Delivery {
   readonly call: Call<'lease'>;
   readonly task: LeasedTask;
   readonly topic: string;
-  /** When it was handed out, by the server's clock. */
+  /** The time of the lease, by the server's clock. */
   readonly claimedAt: number;
   readonly settlements: Settlement[];
 }
@@ -56,18 +56,18 @@ export interface TaskFacts {
   readonly id: string;
   readonly topic: string;
   readonly attempts: EnqueueAttempt[];
-  /** In the order of their calls' ends. */
+  /** Sorted by the end of their lease calls. */
   readonly deliveries: Delivery[];
   readonly cancels: Call<'cancel'>[];
   readonly reschedules: Call<'reschedule'>[];
-  /** What was seen of it after everything was worked off. */
+  /** The reads of this task after faults stopped. `info` is null if the task was not found. */
   readonly seen: { readonly call: AnyCall; readonly info: TaskInfo | null }[];
 }
 
-/** Answers that leave open whether something was done. */
+/** Error codes that leave the outcome of a call unknown. */
 const DOUBTFUL_CODES = new Set(['outcome-unknown', 'internal']);
-/** A change that failed with this one may have been done in part. */
-const unsureOf = (call: AnyCall): boolean =>
+/** True if the call may or may not have taken effect. */
+const isOutcomeUnknown = (call: AnyCall): boolean =>
   call.answer === null ||
   call.answer.kind === 'lost' ||
   (call.answer.kind === 'refused' && DOUBTFUL_CODES.has(call.answer.code));
@@ -137,7 +137,7 @@ export class Facts {
             : result.deduplicated
               ? 'known'
               : 'accepted'
-          : unsureOf(call)
+          : isOutcomeUnknown(call)
             ? 'doubtful'
             : 'refused';
       const messageId = sent.input.messageId ?? (key === undefined ? null : `idempotency-key:${key}:${index}`);
@@ -173,21 +173,21 @@ export class Facts {
       for (const [index, item] of (args[kind] ?? []).entries()) {
         const delivery = this.leases.get(item.leaseId);
         if (delivery === undefined) continue;
-        const told = answer?.kind === 'ok' ? answer.value[kind][index]! : null;
+        const answered = answer?.kind === 'ok' ? answer.value[kind][index]! : null;
         const asked = 'leaseMs' in item ? (item.leaseMs as number) : null;
         const latest = asked === null ? null : (call.ended?.clock ?? Number.POSITIVE_INFINITY) + asked;
         delivery.settlements.push({
           call,
           kind,
           ending: ENDING.has(kind),
-          // A refusal of the whole call leaves open what was done: it may have failed after the fence was passed.
-          ok: told === null ? null : told.ok,
-          code: told !== null && !told.ok ? told.code : null,
+          // If the whole call failed, this item may still have been applied.
+          ok: answered === null ? null : answered.ok,
+          code: answered !== null && !answered.ok ? answered.code : null,
           result: 'result' in item ? item.result : undefined,
           delayMs: 'delayMs' in item ? ((item.delayMs as number | undefined) ?? null) : null,
           dead: 'dead' in item && item.dead === true,
           askedMs: asked,
-          until: told?.ok === true ? (told.leaseUntil ?? null) : latest,
+          until: answered?.ok === true ? (answered.leaseUntil ?? null) : latest,
         });
       }
     }
@@ -207,7 +207,7 @@ export class Facts {
   }
 }
 
-/** The last moment at which a lease may still have held, by the server's clock, extensions that may have come included. */
+/** The latest possible end of a lease, by the server's clock. Extensions with unknown outcomes count. */
 export function latestExpiry(delivery: Delivery): number {
   let until = delivery.task.leaseUntil;
   for (const { kind, ok, until: extended } of delivery.settlements) {
@@ -216,38 +216,35 @@ export function latestExpiry(delivery: Delivery): number {
   return until;
 }
 
-/** Until when a lease held for sure, by the server's clock, where nobody ended it. */
+/** The earliest possible expiry of a lease, by the server's clock. */
 export function earliestExpiry(delivery: Delivery): number {
   let until = delivery.task.leaseUntil;
   for (const { kind, ok, until: extended, askedMs } of delivery.settlements) {
     if (kind === 'extend' && ok === true && extended !== null) until = extended;
-    // An extension whose answer was lost may have made the lease shorter.
+    // An extension with a lost answer may have shortened the lease.
     if (ok === null && askedMs !== null) until = Math.min(until, delivery.claimedAt + askedMs);
   }
   return until;
 }
 
-/** In an ordered topic, a task comes back with one before it, whoever has it, and the attempt does not count. */
+/** True if the server may end the lease early: an ordered topic recalls a batch when an earlier task of it returns. */
 export const mayBeRecalled = (facts: Facts, { topic, call }: Delivery): boolean =>
   facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1;
 
-/** A call as messages name it. */
+/** Names a call in a violation message. */
 export const name = (call: { readonly kind: string; readonly n: number; readonly actor: string }): string =>
   `${call.kind} #${call.n} of ${call.actor}`;
 
-/** The token by which a payload tells the task that it was sent for. */
+/** Extracts the producer's token from a payload. */
 export const tokenOf = (payload: unknown): number | null =>
   typeof payload === 'object' && payload !== null && 't' in payload && typeof payload.t === 'number' ? payload.t : null;
 
-/**
- * Leases of one task in the order in which they were handed out: by the clock by which they were, or, where the servers'
- * clocks differ, by their answers.
- */
+/** Sorts the deliveries of one task by server time, or by the arrival of their answers if clocks may differ. */
 export const inOrder = ({ history }: Facts, deliveries: readonly Delivery[]): readonly Delivery[] =>
   [...deliveries].sort((a, b) =>
     history.clockErrorMs === 0 ? a.claimedAt - b.claimedAt : a.call.ended!.at - b.call.ended!.at,
   );
 
-/** Whether two of them may have been handed out the other way round. */
+/** True if two deliveries may have happened in the opposite order. */
 export const isOrderUnknown = ({ history }: Facts, earlier: Delivery, later: Delivery): boolean =>
   history.clockErrorMs > 0 && later.call.began.at <= earlier.call.ended!.at;

@@ -1,14 +1,17 @@
-/** Q5, Q7 and Q8: who is ready is handed out, highest first, and nobody starves. Only for histories in which all was calm. */
+/**
+ * Q5, Q7 and Q8: ready tasks are delivered promptly, by priority, and fairly across topics. These rules apply only to
+ * histories without faults.
+ */
 import type { Call } from '../history.ts';
 import { type Facts, name } from './facts.ts';
 import { type ReadyInterval, readyIntervals, unrestrictedTopics } from './readiness.ts';
 
-/** "As known to the topic's server, within a second." */
+/** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
-/** Where all is calm, whoever hands out knows of a task much sooner; a topic that is passed by is seen only while others last. */
+/** A shorter allowance for the starvation rule, because a backlog rarely lasts a whole second. */
 const KNOWN_WHEN_CALM_MS = 150;
 
-/** Q7: inside a topic, a lease takes from the highest tier that has something. */
+/** Q7: within a topic, a lease takes from the highest priority that has a ready task. */
 export function highestFirst(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   const violations: string[] = [];
@@ -34,29 +37,28 @@ export function highestFirst(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** Q8: as leases go round, a topic that has something is served before others are again and again. */
+/** Q8: a topic with a ready task is skipped for at maxSkips one round of the other topics. */
 export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   const open = unrestrictedTopics(facts);
-  // Each server begins its leases with another holder in turn, and clients take now this server and now that; and some
-  // calls are under way at the same time.
+  // One round is the sum of all weights. Four more leases allow for concurrent calls.
   const turns = [...facts.history.settings.values()].reduce((sum, { weight }) => sum + weight, 0);
-  const most = facts.history.servers * (turns + 4);
+  const maxSkips = facts.history.servers * (turns + 4);
   const leases = facts
     .calls('lease')
     .filter((call) => served(call).length > 0)
     .sort((a, b) => a.ended!.at - b.ended!.at);
   return readyIntervals(facts).flatMap(({ task, from, to }) => {
     if (!open.has(task.topic)) return [];
-    // In a row: each time its topic has its turn, a task may still have to wait for those above it.
-    let passedBy: Call<'lease'>[] = [];
+    // Count only consecutive skips. When the topic is served, this task may still wait behind higher priorities.
+    let skippedBy: Call<'lease'>[] = [];
     for (const call of leases) {
       if (call.ended!.at >= to) break;
-      if (served(call).some(({ topic }) => topic === task.topic)) passedBy = [];
-      else if (goesRound(call) && call.began.at > from + KNOWN_WHEN_CALM_MS) passedBy.push(call);
-      if (passedBy.length <= most) continue;
+      if (served(call).some(({ topic }) => topic === task.topic)) skippedBy = [];
+      else if (isRoundRobin(call) && call.began.at > from + KNOWN_WHEN_CALM_MS) skippedBy.push(call);
+      if (skippedBy.length <= maxSkips) continue;
       return [
-        `Q8: ${passedBy.length} leases passed ${task.topic} by while ${task.id} was ready in it (${name(passedBy[0]!)} …)`,
+        `Q8: ${skippedBy.length} leases skipped ${task.topic} while ${task.id} was ready in it (${name(skippedBy[0]!)} …)`,
       ];
     }
     return [];
@@ -65,13 +67,13 @@ export function noStarvation(facts: Facts): readonly string[] {
 
 const served = (call: Call<'lease'>) => (call.answer?.kind === 'ok' ? call.answer.value : []);
 
-/** It takes of any topic whose turn it is. */
-const goesRound = ({ args }: Call<'lease'>): boolean =>
+/** True if the call leases round robin from all topics. */
+const isRoundRobin = ({ args }: Call<'lease'>): boolean =>
   args.topics === undefined && args.priorities === undefined && args.order !== 'priority';
 
 /**
- * Nobody waits in vain: a lease that ends empty had nothing to get. In time (delayed tasks at most two ticks late, stalled
- * ones within two seconds of their lease's end), whatever else is long in coming (Q5).
+ * Q5: a lease call returns empty only if no matching task was ready. A delayed task may be two ticks late, and a task
+ * with an expired lease two seconds.
  */
 export function noMissedTasks(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
@@ -99,7 +101,7 @@ function asksFor(facts: Facts, { args }: Call<'lease'>, { task, priority }: Read
   );
 }
 
-/** A lease holds only what it asked for, and no more of it. */
+/** A lease call returns only the requested topics, and no more than `max` and `maxPerTopic` tasks. */
 export function matchesRequest(facts: Facts): readonly string[] {
   return facts.calls('lease').flatMap((call) => {
     if (call.answer?.kind !== 'ok') return [];
@@ -116,6 +118,6 @@ export function matchesRequest(facts: Facts): readonly string[] {
         args.topics.some((text) => (text.endsWith('*') ? topic.startsWith(text.slice(0, -1)) : text === topic));
       if (!asked) faults.push(`tasks of ${topic}`);
     }
-    return faults.map((fault) => `lease: ${name(call)} got ${fault}, and had not asked for that`);
+    return faults.map((fault) => `lease: ${name(call)} got ${fault}, which it did not request`);
   });
 }

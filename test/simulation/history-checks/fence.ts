@@ -1,4 +1,4 @@
-/** Q2 and Q3: one valid lease at a time, and only it settles, once. */
+/** Q2 and Q3: a task has at most one valid lease, and only that lease can settle it. */
 import {
   type Delivery,
   earliestExpiry,
@@ -11,7 +11,7 @@ import {
   type TaskFacts,
 } from './facts.ts';
 
-/** A task is handed out again only once its lease was given back, or is over. */
+/** A task is leased again only after its previous lease has ended or expired. */
 export function oneLease(facts: Facts): readonly string[] {
   const violations: string[] = [];
   for (const task of facts.tasks.values()) {
@@ -31,7 +31,7 @@ export function oneLease(facts: Facts): readonly string[] {
 function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   if (mayBeRecalled(facts, earlier)) return true;
   if (earliestExpiry(earlier) <= later.claimedAt) return true;
-  // By another server's clock it may be over: the clocks of two servers differ, which is allowed to shorten a lease.
+  // The lease may have expired by another server's clock. Clock errors may shorten a lease.
   const isOneClock = facts.history.servers === 1 && earlier.call.server === later.call.server;
   if (!isOneClock && facts.history.clockErrorMs > 0) {
     if (earliestExpiry(earlier) - facts.history.clockErrorMs <= later.claimedAt) return true;
@@ -42,7 +42,7 @@ function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   );
 }
 
-/** Whoever lost the lease is refused: the task went on, ended, or was cancelled. */
+/** The server must refuse a stale lease: its task was leased again, settled or cancelled. */
 export function fenced(facts: Facts): readonly string[] {
   const violations: string[] = [];
   for (const task of facts.tasks.values()) {
@@ -62,7 +62,7 @@ export function fenced(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** Of two leases that two servers handed out, their clocks may tell the order wrong. */
+/** Compares two deliveries. If clocks may differ, only calls that do not overlap have a known order. */
 const cameAfter = ({ history }: Facts, later: Delivery, earlier: Delivery): boolean =>
   history.clockErrorMs > 0 ? later.call.began.at > earlier.call.ended!.at : later.claimedAt > earlier.claimedAt;
 
@@ -75,12 +75,12 @@ function staleness(facts: Facts, task: TaskFacts, delivery: Delivery, settlement
     (other) =>
       other !== settlement &&
       other.ending &&
-      wayOf(other) === wayOf(settlement) &&
+      endingOf(other) === endingOf(settlement) &&
       other.ok !== false &&
       other.call.began.at < call.ended!.at,
   );
   if (repeated && settlement.ending) return null;
-  if (next !== undefined) return `${next.call.actor} had got it meanwhile (${name(next.call)})`;
+  if (next !== undefined) return `${next.call.actor} had leased it meanwhile (${name(next.call)})`;
   const cancelled = task.cancels.find((one) => one.answer?.kind === 'ok' && one.ended!.at < call.began.at);
   if (cancelled !== undefined) return `it had been cancelled (${name(cancelled)})`;
   const ended = delivery.settlements.find(
@@ -89,12 +89,12 @@ function staleness(facts: Facts, task: TaskFacts, delivery: Delivery, settlement
   return ended === undefined ? null : `its lease had ended by ${ended.kind} in ${name(ended.call)}`;
 }
 
-/** One lease ends in one way, and an ack ends the task. */
+/** A lease ends in only one way, and no delivery follows an ack. */
 function settledOnce(task: TaskFacts): readonly string[] {
   const violations: string[] = [];
   for (const { settlements } of task.deliveries) {
-    const ways = new Set(settlements.filter(({ ending, ok }) => ending && ok === true).map(wayOf));
-    if (ways.size > 1) violations.push(`Q3: a lease of ${task.id} ended by ${[...ways].join(' and by ')}`);
+    const endings = new Set(settlements.filter(({ ending, ok }) => ending && ok === true).map(endingOf));
+    if (endings.size > 1) violations.push(`Q3: a lease of ${task.id} ended by ${[...endings].join(' and by ')}`);
   }
   const acked = task.deliveries.filter(({ settlements }) =>
     settlements.some(({ kind, ok }) => kind === 'ack' && ok === true),
@@ -109,5 +109,5 @@ function settledOnce(task: TaskFacts): readonly string[] {
   return violations;
 }
 
-/** Nack and release both move the task on; a repeated one is answered as the first was, whichever that was. */
-const wayOf = ({ kind }: Settlement): string => (kind === 'ack' ? 'ack' : 'giving it back');
+/** Nack and release count as the same ending, because the server answers a repeat of either like the first. */
+const endingOf = ({ kind }: Settlement): string => (kind === 'ack' ? 'ack' : 'nack or release');

@@ -3,7 +3,7 @@ import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall } from '../history.ts';
 import { type Delivery, earliestExpiry, type Facts, mayBeRecalled, name } from './facts.ts';
 
-/** The values that a setting may have had at some time in a stretch of the simulation's time. */
+/** Returns all values that a setting may have had between two simulation times. */
 function valuesOf<K extends keyof TopicSettings>(
   facts: Facts,
   topic: string,
@@ -12,25 +12,25 @@ function valuesOf<K extends keyof TopicSettings>(
   to: number,
 ): readonly TopicSettings[K][] {
   let values: TopicSettings[K][] = [facts.settings(topic)[key]];
-  // What a call set may come into force at any time until its end; where nobody was told of that, later still.
-  const underWay: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
+  // A new value takes effect at some time before its call ends. If the answer was lost, it may take effect later.
+  const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
   for (const call of facts.calls('configure')) {
     const { patch } = call.args;
     if (call.args.topic !== topic || !(key in patch) || call.began.at > to) continue;
     const value = (patch as Partial<TopicSettings>)[key] as TopicSettings[K];
-    const isTold = call.answer?.kind === 'ok';
-    const late = underWay.flatMap((one) => (one.until > call.began.at ? [one.value] : []));
-    values = isTold && call.ended!.at < from ? [value, ...late] : [...values, value];
-    underWay.push({ value, until: isTold ? call.ended!.at : call.began.at + SET_LATE_MS });
+    const isAcknowledged = call.answer?.kind === 'ok';
+    const late = pending.flatMap((one) => (one.until > call.began.at ? [one.value] : []));
+    values = isAcknowledged && call.ended!.at < from ? [value, ...late] : [...values, value];
+    pending.push({ value, until: isAcknowledged ? call.ended!.at : call.began.at + SET_LATE_MS });
   }
   return values;
 }
 
-/** How late what a call set may come into force that nobody was told the end of: as long as writes may be in doubt. */
+/** The maximum delay until a `configure` call without an answer takes effect. */
 const SET_LATE_MS = 30_000;
 
-/** A limit that was in force for certain: the loosest of those it may have been. Null: perhaps none. */
-function strictest(values: readonly (number | null)[], looser: (a: number, b: number) => number): number | null {
+/** Returns the loosest of the possible limits, which is the only one that certainly applied. Null if one is unset. */
+function loosest(values: readonly (number | null)[], looser: (a: number, b: number) => number): number | null {
   let least: number | null = null;
   for (const value of values) {
     if (value === null) return null;
@@ -58,42 +58,42 @@ const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
   Boolean(facts.settings(topic)[key]) ||
   facts.calls('configure').some(({ args }) => args.topic === topic && Boolean(args.patch[key]));
 
-/** How old settings may be that a server knows of a topic of another's shard, its reading of them included. */
+/** The maximum age of the settings that a server caches for another server's topic. */
 const SETTINGS_KNOWN_MS = 10_000;
 
-/** A clock may gain so much of the time that passes. */
-const MOST_DRIFT = 0.01;
+/** The maximum drift of a clock, as a fraction of elapsed time. */
+const MAX_DRIFT = 0.01;
 
 /**
- * How much time can have passed until a lease at the most, as the server saw it: limits go by a clock that nobody sets.
- * Null where two servers saw it, whose clocks differ.
- * @param since the call in which it began
- * @param at by the clock of its server
+ * Returns an upper bound on the monotonic time between an earlier event and a delivery. Null if the two happened on
+ * servers with different clocks.
+ * @param since the call of the earlier event
+ * @param at the time of the earlier event, by its server's clock
  */
-function passedMost({ history }: Facts, since: AnyCall, at: number, delivery: Delivery): number | null {
-  // Times are told in whole milliseconds.
+function maxElapsed({ history }: Facts, since: AnyCall, at: number, delivery: Delivery): number | null {
+  // Add a millisecond, because the API rounds times to whole milliseconds.
   if (history.clockErrorMs === 0) return delivery.claimedAt - at + 1;
   if (since.server !== delivery.call.server) return null;
-  return (delivery.call.ended!.at - since.began.at) * (1 + MOST_DRIFT);
+  return (delivery.call.ended!.at - since.began.at) * (1 + MAX_DRIFT);
 }
 
-/** Whether the clocks of two moments can be compared. */
+/** True if times from the servers `a` and `b` are comparable. */
 const comparable = ({ history }: Facts, a: number, b: number): boolean =>
   history.clockErrorMs === 0 || (history.servers === 1 && a === b);
 
 function inFlight(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
   return deliveries.flatMap((delivery) => {
     const { call } = delivery;
-    const most = strictest(valuesOf(facts, topic, 'maxInFlight', call.began.at, call.ended!.at), Math.max);
+    const most = loosest(valuesOf(facts, topic, 'maxInFlight', call.began.at, call.ended!.at), Math.max);
     if (most === null) return [];
-    const others = deliveries.filter((other) => other.call !== call && surelyHeldAt(facts, other, delivery));
+    const others = deliveries.filter((other) => other.call !== call && certainlyLeasedAt(facts, other, delivery));
     const together = deliveries.filter((other) => other.call === call && other.claimedAt === delivery.claimedAt).length;
     if (others.length + together <= most) return [];
     return [`Q9: ${name(call)} got a task of ${topic}, which had ${others.length} in flight and may have ${most}`];
   });
 }
 
-function surelyHeldAt(facts: Facts, held: Delivery, at: Delivery): boolean {
+function certainlyLeasedAt(facts: Facts, held: Delivery, at: Delivery): boolean {
   if (held.call.ended!.at >= at.call.began.at || earliestExpiry(held) <= at.claimedAt) return false;
   if (!comparable(facts, held.call.server, at.call.server) || mayBeRecalled(facts, held)) return false;
   const task = facts.task(held.topic, held.task.id);
@@ -107,12 +107,12 @@ function intervals(facts: Facts, topic: string, deliveries: readonly Delivery[])
   return deliveries.flatMap((delivery, index) => {
     const before = deliveries[index - 1];
     if (before === undefined) return [];
-    const passed = passedMost(facts, before.call, before.claimedAt, delivery);
+    const elapsed = maxElapsed(facts, before.call, before.claimedAt, delivery);
     const from = Math.min(before.call.began.at, delivery.call.began.at);
-    const least = strictest(valuesOf(facts, topic, 'minIntervalMs', from, delivery.call.ended!.at), Math.min);
-    if (passed === null || least === null || passed > least) return [];
+    const least = loosest(valuesOf(facts, topic, 'minIntervalMs', from, delivery.call.ended!.at), Math.min);
+    if (elapsed === null || least === null || elapsed > least) return [];
     return [
-      `Q9: ${name(delivery.call)} got a task of ${topic} less than ${passed} ms after ${name(before.call)}, at least ${least} ms apart`,
+      `Q9: ${name(delivery.call)} got a task of ${topic} less than ${elapsed} ms after ${name(before.call)}, at least ${least} ms apart`,
     ];
   });
 }
@@ -121,17 +121,17 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
   for (const [first, delivery] of deliveries.entries()) {
     for (let last = first + 1; last < deliveries.length; last++) {
       const end = deliveries[last]!;
-      const passed = passedMost(facts, delivery.call, delivery.claimedAt, end);
-      if (passed === null) break;
+      const elapsed = maxElapsed(facts, delivery.call, delivery.claimedAt, end);
+      if (elapsed === null) break;
       const from = Math.min(delivery.call.began.at, end.call.began.at);
       const values = valuesOf(facts, topic, 'rate', from, end.call.ended!.at);
-      // A rate that was changed meanwhile says nothing of the stretch as a whole.
+      // Skip intervals during which the rate may have changed.
       const [rate] = values;
       if (values.length !== 1 || rate === null || rate === undefined) break;
-      const most = rate.burst + (passed * rate.tasks) / rate.perMs + 1e-6;
+      const most = rate.burst + (elapsed * rate.tasks) / rate.perMs + 1e-6;
       if (last - first + 1 > most) {
         return [
-          `Q9: ${topic} gave ${last - first + 1} tasks in less than ${passed} ms, from ${name(delivery.call)} to ${name(end.call)}; ${most.toFixed(2)} were allowed`,
+          `Q9: ${topic} gave ${last - first + 1} tasks in less than ${elapsed} ms, from ${name(delivery.call)} to ${name(end.call)}; ${most.toFixed(2)} were allowed`,
         ];
       }
     }
@@ -139,11 +139,10 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
   return [];
 }
 
-/** The calls by which tasks were settled for certain, where it is known when. */
+/** Returns the calls that certainly ended a lease. */
 const settlementsOf = (deliveries: readonly Delivery[]): readonly AnyCall[] =>
   deliveries.flatMap(({ settlements }) => {
-    // One that is repeated settles nothing any more. Where the first one failed, or its answer was lost, it is not known
-    // since when it was settled.
+    // Only the first settlement starts a cooldown. If its outcome is unknown, so is the start.
     const first = settlements.find(({ ending, ok }) => ending && ok !== false);
     return first?.ok === true && first.call.ended !== null ? [first.call as AnyCall] : [];
   });
@@ -154,15 +153,14 @@ function cooldowns(facts: Facts, topic: string, deliveries: readonly Delivery[])
     const { call } = delivery;
     for (const settled of settlements) {
       if (settled.ended!.at >= call.began.at) continue;
-      const passed = passedMost(facts, settled, settled.began.clock, delivery);
-      if (passed === null) continue;
-      // A server that does not schedule the topic learns of new settings within some seconds; until then it acknowledges a
-      // settlement before the one that does has heard of it.
+      const elapsed = maxElapsed(facts, settled, settled.began.clock, delivery);
+      if (elapsed === null) continue;
+      // With several servers, a new cooldown may take some seconds to reach the server that handles the settlement.
       const since = settled.began.at - (facts.history.servers > 1 ? SETTINGS_KNOWN_MS : 0);
-      const least = strictest(valuesOf(facts, topic, 'cooldownMs', since, call.ended!.at), Math.min);
-      if (least === null || passed > least) continue;
+      const least = loosest(valuesOf(facts, topic, 'cooldownMs', since, call.ended!.at), Math.min);
+      if (least === null || elapsed > least) continue;
       return [
-        `Q9: ${name(call)} got a task of ${topic} less than ${passed} ms after ${name(settled)}; the cooldown is ${least} ms`,
+        `Q9: ${name(call)} got a task of ${topic} less than ${elapsed} ms after ${name(settled)}; the cooldown is ${least} ms`,
       ];
     }
     return [];

@@ -1,26 +1,26 @@
-/** Q1: what was acknowledged is delivered until it is settled, and nothing comes out of nowhere. */
+/** Q1: each acknowledged task is delivered until it is settled, and each delivered task was enqueued. */
 import type { TaskInfo } from '../../../src/api/queue.ts';
 import type { AnyCall } from '../history.ts';
 import { type Delivery, type EnqueueAttempt, type Facts, name, type TaskFacts, tokenOf } from './facts.ts';
 
 const SETTLED = new Set(['done', 'dead', 'expired', 'cancelled']);
 
-/** Every delivery is of a task that somebody sent, as it was sent, under the id that its enqueue was answered with. */
+/** Each delivery matches an enqueue in its payload, metadata, message id and task id. */
 export function noPhantomTasks(facts: Facts): readonly string[] {
   return facts.deliveries.flatMap((delivery) => {
-    // Nobody sent those of a schedule; see schedules.ts.
+    // A schedule's tasks have no producer. schedules.ts checks them.
     if (delivery.topic === facts.history.schedule?.topic) return [];
-    const fault = strangeness(facts, delivery);
+    const fault = mismatchOf(facts, delivery);
     return fault === null
       ? []
       : [`Q1 nowhere: ${name(delivery.call)} got ${delivery.task.id} of ${delivery.topic}: ${fault}`];
   });
 }
 
-function strangeness(facts: Facts, delivery: Delivery): string | null {
+function mismatchOf(facts: Facts, delivery: Delivery): string | null {
   const { task } = delivery;
   const token = tokenOf(task.payload);
-  if (token === null) return `a payload that nobody sent: ${JSON.stringify(task.payload)}`;
+  if (token === null) return `a payload that no producer sent: ${JSON.stringify(task.payload)}`;
   const tries = (facts.byToken.get(token) ?? []).filter(
     (attempt) => attempt.topic === delivery.topic && attempt.call.began.at < delivery.call.ended!.at,
   );
@@ -32,12 +32,12 @@ function strangeness(facts: Facts, delivery: Delivery): string | null {
   const { input } = possible[0]!.sent;
   if (JSON.stringify(task.metadata) !== JSON.stringify(input.metadata ?? {})) return 'other metadata than was sent';
   if (task.messageId !== possible[0]!.messageId) return `message id ${task.messageId}`;
-  const facted = facts.task(delivery.topic, task.id);
-  if (facted.reschedules.length === 0 && task.priority !== (input.priority ?? task.priority)) return 'another priority';
+  const known = facts.task(delivery.topic, task.id);
+  if (known.reschedules.length === 0 && task.priority !== (input.priority ?? task.priority)) return 'another priority';
   return null;
 }
 
-/** Whether a try may have made, or changed, the task of this id. */
+/** True if an enqueue attempt may have created or replaced the task with this id. */
 function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
   switch (attempt.outcome) {
     case 'accepted':
@@ -47,13 +47,13 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
     case 'doubtful':
       return true;
     case 'known':
-      // It was due before its call ended, and had its turn before the one that is told of.
+      // The task became due during its own call, so it may have run before the task that the answer names.
       if (
         attempt.call.ended!.clock >=
         attempt.call.began.clock + (attempt.sent.input.delayMs ?? Number.POSITIVE_INFINITY)
       )
         return true;
-      // Replaced what the task held; or it is what an earlier try of the same one, that was in doubt, had made.
+      // The attempt replaced the payload, or an earlier attempt with an unknown outcome created the task.
       return (
         attempt.id === id &&
         (attempt.sent.input.onDuplicate === 'replace' ||
@@ -62,19 +62,21 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
   }
 }
 
-/** Whatever was acknowledged is settled in the end, in a way that somebody asked for. */
+/** Each acknowledged task ends in a settled state that the history explains. */
 export function nothingLost(facts: Facts): readonly string[] {
   const violations: string[] = [];
   for (const task of facts.tasks.values()) {
-    // Who is answered with a task that is known relies on it as well.
+    // A deduplicated enqueue is an acknowledgement too.
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted' || outcome === 'known');
     if (accepted === undefined && task.deliveries.length === 0) continue;
-    // Where nobody was told of it, it may have been found only by whoever looked; from its delivery on it counts.
+    // An unacknowledged task falls under Q1 only from its first delivery on.
     const delivered = Math.min(...task.deliveries.map(({ call }) => call.ended!.at));
     for (const { call, info } of task.seen) {
       if (accepted === undefined && call.began.at < delivered) continue;
       const fault =
-        info === null ? unseen(facts, task, call.began.clock) : unjustified(facts, task, info, call.ended!.at);
+        info === null
+          ? unexplainedAbsence(facts, task, call.began.clock)
+          : unexplainedState(facts, task, info, call.ended!.at);
       if (fault !== null) {
         violations.push(
           `Q1 loss: ${task.id} of ${task.topic} (${accepted === undefined ? 'delivered' : name(accepted.call)}): ${fault}`,
@@ -87,21 +89,16 @@ export function nothingLost(facts: Facts): readonly string[] {
       task.seen.length === 0 &&
       facts.calls('list').some(({ began }) => began.at >= facts.history.quietFrom)
     ) {
-      violations.push(
-        `Q1 loss: ${task.id} of ${task.topic} (${name(accepted.call)}) was nowhere to be seen at the end`,
-      );
+      violations.push(`Q1 loss: ${task.id} of ${task.topic} (${name(accepted.call)}) is missing at the end`);
     }
   }
   return violations;
 }
 
-/**
- * A task that cannot be found any more was completed longer ago than the retention. One that was cancelled or expired
- * while it waited for its time is forgotten with its time slot; nothing else is promised.
- */
-function unseen(facts: Facts, task: TaskFacts, clock: number): string | null {
+/** A task may be missing only if it was cancelled, purged or expired, or if its retention after an ack has passed. */
+function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): string | null {
   const { retentionMs } = facts.settings(task.topic);
-  // If no caller was told that the task is new, a call that got no answer has made it, with its own time to live.
+  // If all answers were duplicates, an unanswered call created the task, possibly with its own time to live.
   const messageId = task.attempts.every(({ outcome }) => outcome === 'known') ? task.attempts[0]?.messageId : undefined;
   const unanswered = facts.attempts.filter(
     (other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId,
@@ -113,11 +110,14 @@ function unseen(facts: Facts, task: TaskFacts, clock: number): string | null {
     [...task.attempts, ...unanswered].some(
       ({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock,
     );
-  return settled ? null : 'it cannot be found, and nothing settled it so long ago';
+  return settled ? null : 'it is missing, although its retention cannot have passed';
 }
 
-/** @param at when it was seen so: a redrive that failed may yet be carried out, and what follows does not count */
-function unjustified(facts: Facts, task: TaskFacts, info: TaskInfo, at: number): string | null {
+/**
+ * Describes why the history cannot explain a task's final state.
+ * @param at the time of the read; later acks are ignored
+ */
+function unexplainedState(facts: Facts, task: TaskFacts, info: TaskInfo, at: number): string | null {
   if (!SETTLED.has(info.state)) return `it is still ${info.state}`;
   const acks = endings(task, 'ack').filter(({ call }) => call.began.at < at);
   const good = acks.filter(({ ok }) => ok === true);
@@ -131,10 +131,10 @@ function unjustified(facts: Facts, task: TaskFacts, info: TaskInfo, at: number):
       const results = (good.length > 0 ? good : acks.filter(({ ok }) => ok !== false)).map(({ result }) =>
         JSON.stringify(result ?? null),
       );
-      if (results.length === 0) return 'it is done, and nobody acknowledged it';
+      if (results.length === 0) return 'it is done without an ack';
       return results.includes(JSON.stringify(info.result))
         ? null
-        : `it has the result ${JSON.stringify(info.result)}, and none of its acks had`;
+        : `it has the result ${JSON.stringify(info.result)}, which no ack sent`;
     }
     case 'dead':
       return info.attempt >= info.maxAttempts || endings(task, 'nack').some(({ dead, ok }) => dead && ok !== false)
@@ -145,7 +145,7 @@ function unjustified(facts: Facts, task: TaskFacts, info: TaskInfo, at: number):
     default:
       return task.cancels.length > 0 || wasPurged(facts, task, info)
         ? null
-        : 'it is cancelled, and nobody cancelled it';
+        : 'it is cancelled without a cancel or a purge';
   }
 }
 
@@ -158,7 +158,7 @@ const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
         (call.answer?.kind === 'ok' ? call.ended!.clock : Number.POSITIVE_INFINITY) >= info.enqueuedAt,
     );
 
-/** No call that began after a purge gets a task that was there before it. */
+/** A lease call that starts after a purge never gets a task that was enqueued before the purge. */
 export function purgedIsGone(facts: Facts): readonly string[] {
   return facts.calls('purge').flatMap((purge) => {
     if (purge.answer?.kind !== 'ok') return [];

@@ -1,13 +1,13 @@
-/** When tasks were certainly there to be leased, for rules on who must have got them, and when. */
+/** Computes when each task was certainly ready. The rules in fairness.ts compare lease calls with these intervals. */
 import type { Delivery, Facts, TaskFacts } from './facts.ts';
 import { inOrder, latestExpiry } from './facts.ts';
 
-/** A stretch of time in which a task could be leased for certain; by the simulation's clock, which all share when calm. */
+/** An interval of simulation time in which a task was certainly ready. */
 export interface ReadyInterval {
   readonly task: TaskFacts;
   readonly priority: number;
   readonly from: number;
-  /** When it was handed out; infinite: never. */
+  /** The time of the next delivery, or infinity. */
   readonly to: number;
   readonly why: string;
 }
@@ -15,12 +15,12 @@ export interface ReadyInterval {
 const CHOSEN_BEFORE_MS = 250;
 const STALLED_BACK_MS = 2_000;
 
-/** Topics whose gate was never anything but open, and whose tasks nobody purged or redrove. */
+/** Returns the topics that never had a limit, a pause, a purge or a redrive. */
 export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
   const open = new Set<string>();
   for (const [topic, settings] of facts.history.settings) {
     const { maxInFlight, minIntervalMs, cooldownMs, rate, paused, blockedUntil, ordered } = settings;
-    // It waits for its first task.
+    // In an ordered topic, a ready task may have to wait for an earlier task.
     if (ordered) continue;
     if (maxInFlight ?? minIntervalMs ?? cooldownMs ?? rate ?? blockedUntil ?? (paused || null)) continue;
     open.add(topic);
@@ -34,16 +34,16 @@ export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
   return open;
 }
 
-/** It shuts nothing: every topic is resumed in the end. */
+/** True for the resume that each topic gets before the final drain. It restricts nothing. */
 const onlyResumes = ({ args }: { readonly args: object }): boolean =>
   'patch' in args && JSON.stringify(args.patch) === '{"paused":false}';
 
-/** Stretches of tasks that nobody meddled with, in topics that were open all the time. Only for calm histories. */
+/** Returns the intervals of undisturbed tasks in unrestricted topics. Valid only for histories without faults. */
 export function readyIntervals(facts: Facts): readonly ReadyInterval[] {
   const open = unrestrictedTopics(facts);
-  const stretches: ReadyInterval[] = [];
+  const intervals: ReadyInterval[] = [];
   for (const task of facts.tasks.values()) {
-    if (!open.has(task.topic) || meddledWith(facts, task)) continue;
+    if (!open.has(task.topic) || isDisturbed(facts, task)) continue;
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
     const { epoch } = facts.history;
     const deliveries = inOrder(facts, task.deliveries);
@@ -54,20 +54,20 @@ export function readyIntervals(facts: Facts): readonly ReadyInterval[] {
     const handedOut = (index: number): number => {
       const delivery = deliveries[index];
       if (delivery === undefined) return Number.POSITIVE_INFINITY;
-      // A call that takes many has chosen them all before it claims the last.
+      // The server may choose a task some time before it records the lease.
       return Math.max(delivery.call.began.at, delivery.claimedAt - epoch - CHOSEN_BEFORE_MS);
     };
-    stretches.push({ task, priority, from: accepted.call.ended!.at + slack, to: handedOut(0), why: 'it was enqueued' });
+    intervals.push({ task, priority, from: accepted.call.ended!.at + slack, to: handedOut(0), why: 'it was enqueued' });
     for (const [index, delivery] of deliveries.entries()) {
-      const back = backBy(facts, delivery, accepted.sent.input.maxAttempts);
-      if (back !== null) stretches.push({ task, priority, ...back, to: handedOut(index + 1) });
+      const back = readyAgain(facts, delivery, accepted.sent.input.maxAttempts);
+      if (back !== null) intervals.push({ task, priority, ...back, to: handedOut(index + 1) });
     }
   }
-  return stretches;
+  return intervals;
 }
 
-/** When a delivered task is certainly back, and why. Null: it need not come back. */
-function backBy(
+/** Returns when and why a delivered task is certainly ready again. Null if it may never be. */
+function readyAgain(
   facts: Facts,
   delivery: Delivery,
   maxAttempts: number | undefined,
@@ -90,8 +90,8 @@ function backBy(
   return { from: at + delayMs + (delayMs > 0 ? facts.history.delayedLateMs : 0), why: 'it was given back' };
 }
 
-/** Whether something other than producers and workers may have changed the task, or time may have ended it. */
-function meddledWith(facts: Facts, task: TaskFacts): boolean {
+/** True if the task was cancelled or rescheduled, has a time to live, or shares its message id. */
+function isDisturbed(facts: Facts, task: TaskFacts): boolean {
   if (task.cancels.length > 0 || task.reschedules.length > 0) return true;
   return task.attempts.some(
     ({ sent, messageId }) =>

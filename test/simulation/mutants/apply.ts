@@ -1,23 +1,24 @@
+/** Applies a mutant's text edits to source files. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Edit, Mutant } from './mutants.ts';
 
-/** Where the words of a snippet stand in a text, whatever stands between them as white space. */
-function places(text: string, find: string): readonly { readonly at: number; readonly length: number }[] {
+/** Finds all occurrences of a snippet, ignoring differences in white space. */
+function occurrences(text: string, find: string): readonly { readonly at: number; readonly length: number }[] {
   const words = find.trim().split(/\s+/);
   const pattern = words.map((word) => word.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')).join('\\s+');
   return [...text.matchAll(new RegExp(pattern, 'g'))].map((match) => ({ at: match.index, length: match[0].length }));
 }
 
-/** @throws where a snippet does not stand exactly once in its file */
+/** Applies one edit. Throws unless the snippet occurs exactly once. */
 function edited(text: string, { file, find, replace }: Edit): string {
-  const found = places(text, find);
-  if (found.length !== 1) throw new Error(`${file} has ${found.length} places like: ${find}`);
+  const found = occurrences(text, find);
+  if (found.length !== 1) throw new Error(`${file} has ${found.length} matches for: ${find}`);
   const { at, length } = found[0]!;
   return text.slice(0, at) + replace + text.slice(at + length);
 }
 
-/** The files of a mutant as they are to be, by their paths; the tree stays as it is. */
+/** Returns the mutated text of each file, by path. Writes nothing. */
 export function mutated(root: string, { name, edits }: Mutant): ReadonlyMap<string, string> {
   const files = new Map<string, string>();
   for (const edit of edits) {
@@ -31,7 +32,7 @@ export function mutated(root: string, { name, edits }: Mutant): ReadonlyMap<stri
   return files;
 }
 
-/** What keeps mutants from being applied to a tree; empty: nothing. */
+/** Returns an error message for each mutant that no longer applies. */
 export function misfits(root: string, mutants: readonly Mutant[]): readonly string[] {
   return mutants.flatMap((mutant) => {
     try {

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { misfits } from './apply.ts';
 import { MUTANTS } from './mutants.ts';
 
-test('every mutant still fits the code', () => {
+test('each mutant still applies to the code', () => {
   expect(misfits(resolve(import.meta.dirname, '../../..'), MUTANTS)).toEqual([]);
 });
 
@@ -11,7 +11,7 @@ test('names are unique', () => {
   expect(new Set(MUTANTS.map(({ name }) => name)).size).toBe(MUTANTS.length);
 });
 
-test('one that fits no more, or in two places, is told of', () => {
+test('a snippet with no match or several matches is reported', () => {
   const root = resolve(import.meta.dirname, '../../..');
   const mutant = (find: string) => ({
     name: 'wrong',
@@ -20,7 +20,7 @@ test('one that fits no more, or in two places, is told of', () => {
     edits: [{ file: 'src/core/names.ts', find, replace: '' }],
   });
   expect(misfits(root, [mutant('no such words')])).toEqual([
-    'wrong: src/core/names.ts has 0 places like: no such words',
+    'wrong: src/core/names.ts has 0 matches for: no such words',
   ]);
-  expect(misfits(root, [mutant('return')])[0]).toMatch(/has \d+ places like/);
+  expect(misfits(root, [mutant('return')])[0]).toMatch(/has \d+ matches for/);
 });

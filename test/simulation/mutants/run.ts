@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** Applies each mutant to a copy of the tree, and looks whether the simulator catches it. */
+/** Applies each mutant to a copy of the code, and checks that the simulator or a test catches it. */
 import { spawn } from 'node:child_process';
 import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -9,21 +9,21 @@ import { build } from 'esbuild';
 import { apply, misfits } from './apply.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
 
-const HELP = `Applies small wrong changes to copies of the code, one each, and runs the simulator until it catches them.
+const HELP = `Puts one small bug at a time into a copy of the code, and checks that the simulator or a test catches it.
 
-  npm run sim:mutants                        all of them
-  npm run sim:mutants -- --only NAME,NAME    these
-  npm run sim:mutants -- --seeds N           with so many seeds each, whatever the mutant says
-  npm run sim:mutants -- --list              what there is
+  npm run sim:mutants                        all mutants
+  npm run sim:mutants -- --only NAME,NAME    only these mutants
+  npm run sim:mutants -- --seeds N           N seeds for each, instead of the mutant's own number
+  npm run sim:mutants -- --list              list the mutants
 
-  --at-once N   so many at the same time (2)
-  --seconds N   none takes longer than so many seconds of real time (240)
-  --verbose     all that was broken, not only by which rules
+  --at-once N   mutants that run in parallel (default: 2)
+  --seconds N   the time limit for each mutant (default: 240)
+  --verbose     print each violation, not only the names of the rules
 
-Ends with 1 where one was not caught, with 2 where one cannot be applied.`;
+Exits with 1 if a mutant survives, and with 2 if a mutant does not apply.`;
 
 const ROOT = resolve(import.meta.dirname, '../../..');
-/** What a copy is made of. */
+/** The paths that each temporary copy contains. */
 const COPIED = ['src', 'test', 'package.json', 'tsconfig.json'];
 
 const { values: opt } = parseArgs({
@@ -48,15 +48,15 @@ interface Verdict {
   readonly mutant: Mutant;
   readonly seeds: number;
   readonly seconds: number;
-  /** Null: no seed has caught it. */
+  /** The first seed that caught the mutant, or null. */
   readonly caught: Broken | null;
-  /** The name of the test that has caught it instead. */
+  /** The test that caught the mutant, if the mutant names a test file. */
   readonly failedTest?: string | undefined;
-  /** Why nothing can be said. */
+  /** The reason why the run gave no verdict, such as a time-out. */
   readonly failure: string | null;
 }
 
-/** Runs something to its end, or to the end of its time. */
+/** Runs a command, and kills it after `seconds`. */
 function run(
   command: string,
   args: readonly string[],
@@ -82,7 +82,7 @@ function run(
   });
 }
 
-/** The first test of a file that fails. A file that cannot even be loaded has none. */
+/** Returns the title of the first failing test. A file that fails to load does not count as a catch. */
 async function firstFailure(file: string, cwd: string, seconds: number): Promise<string | undefined> {
   const flags = ['--reporter=tap-flat', '--bail=1', '--testTimeout=120000', '--hookTimeout=120000'];
   const { out } = await run(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', file, ...flags], cwd, seconds);
@@ -116,16 +116,16 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
     const { code, out, err } = await run(process.execPath, args, scratch, seconds);
     const caught = code === 1 ? ((JSON.parse(out) as { broken: readonly Broken[] }).broken[0] ?? null) : null;
     const failure =
-      code === 0 || code === 1 ? null : code === null ? `not over after ${seconds} s` : `ended with ${code}: ${err}`;
+      code === 0 || code === 1 ? null : code === null ? `timed out after ${seconds} s` : `ended with ${code}: ${err}`;
     return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught, failure };
   } finally {
     rmSync(scratch, { recursive: true });
   }
 }
 
-/** The rules that were broken: what stands before the colon. */
+/** Lists the violated rules. Each violation begins with its rule's name and a colon. */
 const rulesOf = ({ violations }: Broken): string =>
-  [...new Set(violations.map((text) => /^[\w ]+(?=:)/.exec(text)?.[0] ?? 'trouble'))].sort().join(', ');
+  [...new Set(violations.map((text) => /^[\w ]+(?=:)/.exec(text)?.[0] ?? 'unexpected error'))].sort().join(', ');
 
 function row({ mutant, seeds, seconds, caught, failure, failedTest }: Verdict): string {
   const where = caught === null ? '–' : `${caught.seed} (${caught.profile})`;
@@ -143,7 +143,7 @@ function chosen(): readonly Mutant[] {
   if (opt.only === undefined) return MUTANTS;
   return opt.only.split(',').map((name) => {
     const mutant = MUTANTS.find((one) => one.name === name);
-    if (mutant === undefined) throw new Error(`there is no mutant ${name}; --list tells which there are`);
+    if (mutant === undefined) throw new Error(`there is no mutant ${name}; --list shows their names`);
     return mutant;
   });
 }

@@ -1,16 +1,16 @@
-/** Watches the rows that the engine writes, and reports those that must never be there, whatever clients were told. */
+/** Checks the rows of each commit against Q1 to Q4. It finds bugs that no answer to a client reveals. */
 import type { Change } from '../../../src/storage/store.ts';
 import type { CheckpointRow, DelayedRow, TaskRow } from '../../../src/storage/tables.ts';
 import { OrderChecker } from './order-checker.ts';
 import { isLive, nameOf } from './rows.ts';
 
-const MOST = 20;
+const MAX_VIOLATIONS = 20;
 
 export class CommitChecker {
   readonly violations: string[] = [];
-  /** By how much the clocks of two servers may differ. */
+  /** The maximum difference between the clocks of two servers. */
   readonly #clockErrorMs: number;
-  /** Rows of a task that can be leased or settled. */
+  /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
   readonly #done = new Set<string>();
   readonly #order = new OrderChecker((text) => this.report(text));
@@ -39,7 +39,7 @@ export class CommitChecker {
     }
   }
 
-  /** Rows are as they were before these changes. */
+  /** Forgets the changes of a commit that the store has rolled back. */
   rolledBack(changes: readonly Change[]): void {
     this.#order.rolledBack(changes);
     for (const { table, before, after } of changes) {
@@ -50,7 +50,7 @@ export class CommitChecker {
   }
 
   report(text: string): void {
-    if (this.violations.length < MOST) this.violations.push(text);
+    if (this.violations.length < MAX_VIOLATIONS) this.violations.push(text);
   }
 
   #task(before: TaskRow | null, after: TaskRow | null, touched: Set<string>): void {

@@ -1,6 +1,6 @@
 /**
- * Asks a server what it knows, and a fresh one that starts on a copy of its tables. Both have to say the same: else memory
- * and the tables differ, and a crash would show it.
+ * Compares a running server with a fresh server that starts on a copy of its tables. If their answers differ, memory
+ * and tables disagree, and a crash would change what clients see.
  */
 
 import { silentLogger } from '../../../src/api/logger.ts';
@@ -10,7 +10,7 @@ import { EngineQueue } from '../../../src/engine/queue.ts';
 import { MemoryStore, type MemoryTables } from '../../../src/storage/memory.ts';
 import type { ServerProcess } from '../world/server-process.ts';
 
-/** @returns in what they differ, in words; empty: in nothing */
+/** Returns a description of each difference. */
 export async function compareWithRestart(
   queue: EngineQueue,
   { environment }: ServerProcess,
@@ -19,12 +19,12 @@ export async function compareWithRestart(
   topics: readonly string[],
 ): Promise<readonly string[]> {
   const now = environment.now();
-  // Time stands still for it: it says what it finds, and changes nothing.
+  // Freeze the fresh server's clock and timers, so that it changes nothing.
   const frozen = { ...environment, now: () => now, timer: () => () => {}, soon: queueMicrotask };
   const fresh = await EngineQueue.start(new MemoryStore(copy, () => now, segmentSize), frozen, silentLogger);
-  const [said, found] = [await askAll(queue, topics), await askAll(fresh, topics)];
-  return Object.keys(said).flatMap((question) => {
-    const [memory, tables] = [JSON.stringify(said[question]), JSON.stringify(found[question])];
+  const [running, restarted] = [await askAll(queue, topics), await askAll(fresh, topics)];
+  return Object.keys(running).flatMap((question) => {
+    const [memory, tables] = [JSON.stringify(running[question]), JSON.stringify(restarted[question])];
     if (memory === tables) return [];
     const at = Math.max(0, [...memory!].findIndex((letter, index) => letter !== tables![index]) - 60);
     return [
@@ -46,7 +46,7 @@ async function askAll(queue: EngineQueue, topics: readonly string[]): Promise<Re
     await ask('topic', () => queue.topic(topic));
     await ask('cursors', async () => {
       const { priorities } = await queue.cursors(topic);
-      // Segments that were deleted above the completion cursor are not written down.
+      // Ignore the segments: the checkpoint does not record deletions above the completion cursor.
       return priorities.map(({ segments: _, ...cursors }) => cursors);
     });
     for (const [id, task] of await tasksOf(queue, topic)) answers[`task ${id}`] = task;
@@ -54,7 +54,7 @@ async function askAll(queue: EngineQueue, topics: readonly string[]): Promise<Re
   return answers;
 }
 
-/** Another task may own the id of a dead letter by now. */
+/** Turns an error into a comparable answer. A lookup can fail because a newer task has reused a message id. */
 function codeOf(error: unknown): string {
   if (error instanceof QueueError) return error.code;
   throw error;
@@ -62,6 +62,6 @@ function codeOf(error: unknown): string {
 
 async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly [string, TaskInfo | string])[]> {
   const { tasks } = await queue.tasks(topic, { limit: 1_000 }).catch(() => ({ tasks: [] }));
-  // What memory has of it may be newer than what a page reads.
+  // Look up each task by id as well: that call reads the cache, whereas the listing reads the store.
   return Promise.all(tasks.map(async ({ id }) => [id, await queue.task(topic, id).catch(codeOf)] as const));
 }

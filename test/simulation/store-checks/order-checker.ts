@@ -1,7 +1,8 @@
 /**
- * Watches ordered topics: a task is handed out when all before it are settled, or together with them. If it comes back,
- * no later one stays with the worker. Knows the order from the rows alone: a task comes behind all that are there when it
- * gets its place, but a dead letter that is sent back comes before them.
+ * Checks the commits of ordered topics. A task may be leased only after all earlier tasks are settled, or in the same
+ * lease. If a task returns to the queue, the later tasks of its lease must return too.
+ *
+ * The checker derives the order from the rows: a new row goes last, and a redriven dead letter goes first.
  */
 import { DEAD_TIER } from '../../../src/core/bounds.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
@@ -9,20 +10,20 @@ import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow, TopicRow } from '../../../src/storage/tables.ts';
 import { isLive, nameOf } from './rows.ts';
 
-interface Place {
+interface Position {
   readonly index: number;
   row: TaskRow;
 }
 
 export class OrderChecker {
-  readonly #say: (text: string) => void;
-  /** Tasks that are not settled, of each ordered topic. */
-  readonly #topics = new Map<string, Map<string, Place>>();
-  readonly #stops = new Set<string>();
+  readonly #report: (text: string) => void;
+  /** The position and the latest row of each task, for each ordered topic. */
+  readonly #topics = new Map<string, Map<string, Position>>();
+  readonly #stopsAtDead = new Set<string>();
   #count = 0;
 
-  constructor(say: (text: string) => void) {
-    this.#say = say;
+  constructor(report: (text: string) => void) {
+    this.#report = report;
   }
 
   committed(changes: readonly Change[]): void {
@@ -56,33 +57,33 @@ export class OrderChecker {
   #configure({ topic, settings }: TopicRow): void {
     const { ordered, stopAtDead } = JSON.parse(settings) as Partial<TopicSettings>;
     if (ordered && !this.#topics.has(topic)) this.#topics.set(topic, new Map());
-    if (stopAtDead) this.#stops.add(topic);
-    else this.#stops.delete(topic);
+    if (stopAtDead) this.#stopsAtDead.add(topic);
+    else this.#stopsAtDead.delete(topic);
   }
 
-  /** @param nth null: the task keeps its place */
+  /** @param index the new position; null keeps the current position */
   #put(row: TaskRow, index: number | null): void {
-    const places = this.#topics.get(row.topic);
-    const known = places?.get(nameOf(row));
+    const positions = this.#topics.get(row.topic);
+    const known = positions?.get(nameOf(row));
     if (known !== undefined && index === null) known.row = row;
-    else places?.set(nameOf(row), { index: index ?? 0, row });
+    else positions?.set(nameOf(row), { index: index ?? 0, row });
   }
 
-  /** @param fresh places that were taken with the same commit, perhaps after the task was handed out */
+  /** @param fresh the rows that this commit created, possibly after the lease */
   #check(before: TaskRow | null, after: TaskRow, fresh: ReadonlySet<string>): void {
-    const places = this.#topics.get(after.topic);
-    const index = places?.get(nameOf(after))?.index;
+    const positions = this.#topics.get(after.topic);
+    const index = positions?.get(nameOf(after))?.index;
     if (index === undefined) return;
-    const isHandedOut = after.status === 'leased' && before?.leaseId !== after.leaseId;
+    const isLeased = after.status === 'leased' && before?.leaseId !== after.leaseId;
     const isBack = before?.status === 'leased' && after.status === 'ready';
-    for (const [name, { index: other, row }] of places!) {
+    for (const [name, { index: other, row }] of positions!) {
       if (!isLive(row)) continue;
-      const isBefore = row.tier === DEAD_TIER ? this.#stops.has(row.topic) : other < index;
-      const isWithIt = row.status === 'leased' && row.leaseId === after.leaseId;
-      if (isHandedOut && isBefore && !isWithIt && !fresh.has(name))
-        this.#say(`order: ${nameOf(after)} was handed out, and ${name} before it is ${row.status}`);
+      const isBefore = row.tier === DEAD_TIER ? this.#stopsAtDead.has(row.topic) : other < index;
+      const isInSameLease = row.status === 'leased' && row.leaseId === after.leaseId;
+      if (isLeased && isBefore && !isInSameLease && !fresh.has(name))
+        this.#report(`order: ${nameOf(after)} was leased while the earlier ${name} is ${row.status}`);
       if (isBack && !isBefore && row.status === 'leased' && row.leaseId === before.leaseId && other !== index)
-        this.#say(`order: ${nameOf(after)} came back, and ${name} of the same lease did not`);
+        this.#report(`order: ${nameOf(after)} returned to the queue, but ${name} of the same lease did not`);
     }
   }
 }

@@ -1,4 +1,7 @@
-/** The servers of a simulation on one store, and the way to them. */
+/**
+ * The cluster starts simulated servers, replaces crashed ones, and carries the clients' calls. It records each call for
+ * the history checker.
+ */
 
 import type { QueueLogger } from '../../../src/api/logger.ts';
 import type { Queue } from '../../../src/api/queue.ts';
@@ -11,26 +14,26 @@ import type { Faults, Trace } from './faults.ts';
 import { type ClockFault, EPOCH, ServerProcess } from './server-process.ts';
 
 export interface ClusterOptions {
-  /** How long until a server that is gone is replaced, in milliseconds. */
+  /** The mean time until a crashed server is replaced. */
   readonly restartMs: number;
   readonly clock: (random: Random) => ClockFault;
-  /** Starts a server of the simulated engine in a process. */
+  /** Starts the engine in a simulated process. */
   readonly boot: Boot;
 }
 
 /**
- * @param log where the server writes its log
- * @param check told of what the server throws at others: it must be something that it throws on purpose
+ * @param log the server's logger
+ * @param check reports an error as a violation, unless the API documents it
  */
 export type Boot = (process: ServerProcess, log: QueueLogger, check: (error: unknown) => void) => Promise<Queue>;
 
-/** Calls that end when their client goes away. */
+/** The calls that the server aborts when the client disconnects. */
 const ABORTABLE: ReadonlySet<CallKind> = new Set(['lease', 'drained']);
 
 interface Running {
   readonly process: ServerProcess;
   readonly queue: Queue;
-  /** Which of the servers it is, whichever process that is just now. */
+  /** The server's position in the cluster. A replacement inherits it. */
   readonly slot: number;
 }
 
@@ -41,14 +44,14 @@ export class Cluster {
   readonly #options: ClusterOptions;
   readonly #trace: Trace;
   readonly calls: AnyCall[] = [];
-  /** What must not happen, whatever goes wrong: an error that nobody throws on purpose, say. */
+  /** Errors that no fault can excuse, such as internal errors. Each one fails the seed. */
   readonly unexpectedErrors: string[] = [];
-  /** The servers that clients reach. */
+  /** The servers that accept calls, by slot. */
   readonly #running = new Map<number, Running>();
   readonly #all: ServerProcess[] = [];
   readonly #slots = new Map<ServerProcess, number>();
   restarts = 0;
-  /** When a server was last gone. */
+  /** The simulation time at which a server last crashed or was presumed dead. */
   lastReplacedAt = Number.NEGATIVE_INFINITY;
 
   constructor(loop: EventLoop, random: Random, faults: Faults, options: ClusterOptions, trace: Trace) {
@@ -59,23 +62,23 @@ export class Cluster {
     this.#trace = trace;
   }
 
-  /** One of the servers that can be reached. Null: there is none just now. */
+  /** Picks a running server, or returns null if none is running. */
   pick(random: Random): Running | null {
     const running = [...this.#running.values()];
     return running.length === 0 ? null : random.pick(running);
   }
 
-  /** Starts a server, and another one whenever one is gone. */
+  /** Starts the first server. Replacements start automatically. */
   startAll(): void {
     this.#start(0);
   }
 
-  /** Whether no server that lives is at a call, of a client or of another server. */
+  /** True if no live server is processing a call. */
   get idle(): boolean {
     return this.#all.every(({ alive, calls }) => !alive || calls === 0);
   }
 
-  /** Resolves once all servers that run have come to their end as they do when they are asked to. */
+  /** Stops all running servers gracefully. */
   async stopAll(): Promise<void> {
     await Promise.all([...this.#running.values()].map(({ queue }) => queue.stop()));
   }
@@ -89,7 +92,7 @@ export class Cluster {
     );
     this.#all.push(process);
     process.onCrash(() => {
-      this.#trace(() => `server ${process.id}: gone`);
+      this.#trace(() => `server ${process.id}: crashed`);
       this.replace(process);
     });
     this.#slots.set(process, slot);
@@ -98,19 +101,19 @@ export class Cluster {
       .boot(process, this.#logger(process), (error) => this.#codeOf(error))
       .then(
         (queue) => {
-          // It can crash in the very step in which it is ready.
+          // The process can crash in the same step in which it becomes ready.
           if (!process.alive) return;
           this.#running.set(slot, { process, queue, slot });
           this.#trace(() => `server ${process.id}: started`);
         },
         (error: unknown) => {
-          if (!(error instanceof StoreUnavailableError) && !(error instanceof QueueError)) this.#trouble(error);
+          if (!(error instanceof StoreUnavailableError) && !(error instanceof QueueError)) this.#unexpected(error);
           process.crash();
         },
       );
   }
 
-  /** Another server takes the place of this one, which may live on. */
+  /** Disconnects a process from its clients, and starts a replacement. The old process may keep running. */
   replace(process: ServerProcess): void {
     const slot = this.#slots.get(process);
     if (slot === undefined) return;
@@ -128,40 +131,40 @@ export class Cluster {
       this.#trace(() => `server ${process.id}: ${message} ${error instanceof Error ? error.message : ''}`);
       if (error === undefined || error instanceof StoreUnavailableError) return;
       if (error instanceof QueueError && error.code !== 'internal') return;
-      this.#trouble(error);
+      this.#unexpected(error);
     };
     return { info: note, warn: note, error: note };
   }
 
-  #trouble(error: unknown): void {
+  #unexpected(error: unknown): void {
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.#trace(() => `trouble: ${text}`);
+    this.#trace(() => `unexpected error: ${text}`);
     this.unexpectedErrors.push(text);
   }
 
-  /** Whether what a server throws at its callers is something that it throws on purpose. */
+  /** Returns the error's code, and records the error if it is unexpected. */
   #codeOf(error: unknown): string {
     if (error instanceof QueueError) {
-      if (error.code === 'internal') this.#trouble(error);
+      if (error.code === 'internal') this.#unexpected(error);
       return error.code;
     }
     if (error instanceof StoreUnavailableError) return 'store-unavailable';
-    this.#trouble(error);
+    this.#unexpected(error);
     return 'internal';
   }
 
   /**
-   * Calls the server that is there; null where there is none. The connection may break on the way: then the answer is
-   * `lost`, and the call may go on.
+   * Calls a running server, or returns null if none is running. If the connection breaks, the answer is `lost`, and the
+   * server may still carry out the call.
    *
-   * @param breaksAfterMs the client goes away after so many milliseconds
+   * @param disconnectAfterMs the time after which the client disconnects
    */
   async call<K extends CallKind>(
     actor: string,
     kind: K,
     args: Calls[K]['args'],
     invoke: (queue: Queue, signal: AbortSignal | undefined) => Promise<Calls[K]['value']>,
-    breaksAfterMs = Number.POSITIVE_INFINITY,
+    disconnectAfterMs = Number.POSITIVE_INFINITY,
   ): Promise<Answer<Calls[K]['value']> | null> {
     await this.#loop.sleep(this.#random.exponential(0.3));
     const server = this.pick(this.#random);
@@ -173,20 +176,21 @@ export class Cluster {
     this.calls.push(call as AnyCall);
     this.#trace(() => `${actor} #${n} ${kind} ${JSON.stringify(args)}`);
     return new Promise((resolve) => {
-      // An abort signal costs more than all the rest of most calls.
-      const controller = ABORTABLE.has(kind) && breaksAfterMs < Number.POSITIVE_INFINITY ? new AbortController() : null;
+      // Create an AbortController only if needed: it costs more than the rest of most calls.
+      const controller =
+        ABORTABLE.has(kind) && disconnectAfterMs < Number.POSITIVE_INFINITY ? new AbortController() : null;
       const end = (answer: Answer<Calls[K]['value']>): void => {
         if (call.answer !== null) return;
-        connected();
+        unsubscribe();
         call.answer = answer;
         call.ended = now();
         this.#trace(() => `${actor} #${n} ${kind} → ${JSON.stringify(answer)}`);
         resolve(answer);
       };
       const lose = (): void => end({ kind: 'lost' });
-      const connected = process.onCut(lose);
-      if (breaksAfterMs < Number.POSITIVE_INFINITY) {
-        this.#loop.after(breaksAfterMs, () => {
+      const unsubscribe = process.onCut(lose);
+      if (disconnectAfterMs < Number.POSITIVE_INFINITY) {
+        this.#loop.after(disconnectAfterMs, () => {
           if (call.answer !== null) return;
           this.#faults.counts.disconnect++;
           process.receive(() => controller?.abort());
@@ -209,7 +213,7 @@ export class Cluster {
     });
   }
 
-  /** The clock of the database. */
+  /** The true wall-clock time. The clocks of servers may differ from it. */
   get clock(): number {
     return EPOCH + this.#loop.now;
   }

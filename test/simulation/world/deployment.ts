@@ -1,4 +1,7 @@
-/** The store and the servers of a simulation: one server at a time, which takes over from the one before. */
+/**
+ * A deployment is the system under test: one database, and one engine at a time on it. It boots the engine, and runs
+ * the checks that need access to the tables.
+ */
 import { DEAD_TIER } from '../../../src/core/bounds.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
 import { MemoryStore } from '../../../src/storage/memory.ts';
@@ -13,7 +16,7 @@ import type { Faults, Trace } from './faults.ts';
 import type { ServerProcess } from './server-process.ts';
 import { Database, SimulatedStore } from './store.ts';
 
-/** Of all topics of a simulation. */
+/** The retention of all topics in the simulator. */
 const RETENTION_MS = 300_000;
 
 interface Running {
@@ -32,9 +35,9 @@ export class Deployment {
   readonly #checker: CommitChecker;
   readonly #database: Database;
   #running: Running | null = null;
-  /** Commits that servers are putting together. */
+  /** The number of commits that are scheduled but not yet sent. */
   #soon = 0;
-  /** How often the answers of a server were compared with those of a fresh one. */
+  /** The number of comparisons with a restarted server. */
   compared = 0;
 
   constructor(loop: EventLoop, faults: Faults, scenario: Scenario, clockErrorMs: number, trace: Trace) {
@@ -60,13 +63,13 @@ export class Deployment {
         return;
       }
       this.#soon++;
-      // What arrives before the event loop has turned finds a commit that is being put together.
+      // Delay the commit by up to a millisecond, so that calls which arrive meanwhile join it.
       this.#loop.after(this.#faults.random.next(), () => {
         this.#soon--;
         process.receive(call);
       });
     };
-    // With little memory, rows are read again and again.
+    // Small caches force the engine to evict and reload rows.
     const cacheBytes = this.#faults.random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]);
     const restingTopics = this.#faults.random.pick([0, 1, 10_000]);
     const queue = await EngineQueue.start(store, { ...process.environment, soon, cacheBytes, restingTopics }, log);
@@ -82,13 +85,13 @@ export class Deployment {
     return [...(await this.auditTables()), ...(await this.#compare())];
   }
 
-  /** The tables say what memory says, whenever nothing is on its way from one to the other. */
+  /** Compares memory with the tables. Skips the check while a commit or a read is in flight. */
   async #compare(): Promise<readonly string[]> {
     const running = this.#running;
     if (running === null || this.#soon > 0 || !running.store.isIdle) return [];
     const { process, queue, store } = running;
     if (!process.alive || process.paused) return [];
-    // A fresh server would finish a purge before it answers.
+    // Skip the check during a purge, because a fresh server would finish the purge first.
     const rows = this.#database.tables.page('topic', null, Number.POSITIVE_INFINITY) as readonly TopicRow[];
     if (rows.some(({ purging }) => purging === 1)) return [];
     this.compared++;
@@ -101,17 +104,18 @@ export class Deployment {
     }
   }
 
+  /** Waits out the retention, and checks that no task remains in memory or in the tables. */
   async checkCleanup(): Promise<readonly string[]> {
     if (this.#running === null) return ['memory: no server runs at the end'];
-    // Dead letters stay for longer.
+    // Purge the dead letters, which outlive the retention.
     for (const topic of this.#topics) await this.#running.queue.purge(topic);
-    // What the store refuses meanwhile has to be deleted later.
+    // Refuse some commits, to check that the engine retries its deletions.
     const { rates } = this.#faults;
     this.#faults.rates = { ...rates, unavailable: 0.05 };
     await this.#loop.sleep(RETENTION_MS * 1.2);
     this.#faults.rates = rates;
     await this.#loop.sleep(RETENTION_MS * 2.5);
-    // A crash that was on its way may have put another server in the place of the first one.
+    // Read `#running` again: a pending crash may have replaced the server.
     const { activeTopics, ready, delayed, leased, dead } = this.#running.queue.status();
     const { tables } = this.#database;
     const left = {

@@ -1,19 +1,18 @@
 import { VirtualTime } from '../../../src/testing/virtual-time.ts';
 
-/** Steps handed to Node's event loop at once; between any two of them it runs the microtasks out. */
+/** The number of steps queued with `setImmediate` at a time. Node drains the microtask queue after each. */
 const STEPS_AT_ONCE = 64;
 
 /**
- * The virtual event loop. Time jumps to the next step when nothing is left to run. Two steps never run at the same time,
- * and all promises that one of them resolved are carried out before the next: the order of everything follows from the
- * steps' times. Times count from the start of the simulation, and are no whole numbers.
+ * An event loop in virtual time. It runs one step and all of its promise callbacks, then jumps to the next step. So the
+ * times of the steps determine the order of all events. Times are fractional milliseconds since the start.
  */
 export class EventLoop extends VirtualTime {
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) => this.after(ms, resolve));
   }
 
-  /** Runs until `done`, or nothing is left to run. @returns false where it stopped after `maxSteps` */
+  /** Runs until `done` returns true or no step is left. Returns false if it reached `maxSteps`. */
   run(done: () => boolean, maxSteps: number): Promise<boolean> {
     return new Promise((resolve, reject) => {
       let left = 0;

@@ -1,26 +1,26 @@
-/** What goes wrong between a server and its store, drawn from the seed. */
+/** Draws the faults of store calls from the seed: delays, refusals, unknown outcomes, outages and crashes. */
 
 import type { Random } from '../random.ts';
 import type { EventLoop } from './event-loop.ts';
 
-/** How likely each fault is at a call of the store, and how slow the store is. */
+/** The probability of each fault for one store call, and the store's latency. */
 export interface FaultRates {
-  /** Mean time to the tables, and back, in milliseconds. */
+  /** The mean one-way latency between server and store. */
   readonly delayMs: number;
-  /** A call now and then takes so much longer. */
+  /** The mean latency of a slow call. */
   readonly slowMs: number;
   readonly slow: number;
   readonly unavailable: number;
   readonly unknownBefore: number;
   readonly unknownAfter: number;
-  /** Unknown, and applied only later. */
+  /** The probability that a write times out and is applied later. */
   readonly unknownLater: number;
   readonly laterMs: number;
   readonly crashBefore: number;
   readonly crashAfter: number;
-  /** Crashes at the most. */
+  /** The maximum number of crashes in one seed. */
   readonly crashes: number;
-  /** The store is away for a while: every call fails. */
+  /** The probability that an outage begins. All calls fail during an outage. */
   readonly outage: number;
   readonly outageMs: number;
 }
@@ -62,7 +62,7 @@ type Fault =
   | 'unknown-after'
   | 'unknown-later';
 
-/** Takes a line for people to read; it is made only where somebody reads. */
+/** Records a line for `--trace`. The argument is a function, so that untraced runs do not format lines. */
 export type Trace = (line: () => string) => void;
 
 const SLOWEST_MS = 6_000;
@@ -83,10 +83,10 @@ export class Faults {
     outage: 0,
     disconnect: 0,
   };
-  #awayUntil = 0;
-  /** When the last of the calls that were sent so far is answered, however slow it is. */
+  #outageUntil = 0;
+  /** The simulation time by which all commits that have arrived are answered. */
   inFlightUntil = 0;
-  /** Writes sent whose sender has given up on them, and that will still be applied. */
+  /** The number of timed-out writes that will still be applied. */
   late = 0;
 
   constructor(loop: EventLoop, random: Random, rates: FaultRates) {
@@ -96,16 +96,16 @@ export class Faults {
   }
 
   /**
-   * What goes wrong with a call.
-   * @param isWrite only a write may come out unknown
-   * @param factor how much more often something goes wrong with it than with others
+   * Draws the fault of one store call.
+   * @param isWrite only writes can have an unknown outcome
+   * @param factor multiplies the probability of each fault
    */
   draw(isWrite: boolean, random = this.random, factor = 1): Fault {
     const { rates } = this;
-    if (this.#loop.now < this.#awayUntil) return 'unavailable';
+    if (this.#loop.now < this.#outageUntil) return 'unavailable';
     if (rates.outage > 0 && random.chance(rates.outage)) {
       this.counts.outage++;
-      this.#awayUntil = this.#loop.now + random.exponential(rates.outageMs);
+      this.#outageUntil = this.#loop.now + random.exponential(rates.outageMs);
     }
     let at = random.next() / factor;
     const falls = (probability: number): boolean => {
@@ -123,11 +123,11 @@ export class Faults {
     return 'none';
   }
 
-  /** How long a call takes to the store, or back. */
+  /** Draws the one-way latency of a store call. */
   delay(random = this.random): number {
     if (this.rates.slow > 0 && random.chance(this.rates.slow)) {
       this.counts.slow++;
-      // The driver gives a request up in the end.
+      // A real driver times out, so the latency has an upper bound.
       return Math.min(SLOWEST_MS, random.exponential(this.rates.slowMs));
     }
     return random.exponential(this.rates.delayMs);

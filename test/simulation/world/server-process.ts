@@ -3,20 +3,20 @@ import { type Environment, steadyClock } from '../../../src/api/environment.ts';
 import type { Random } from '../random.ts';
 import type { EventLoop } from './event-loop.ts';
 
-/** When a simulation begins by the database's clock. */
+/** The wall-clock time at which each simulation starts. */
 export const EPOCH = 1_700_000_000_000;
 
-/** How a process's clock differs from the database's. */
+/** The error of a process's clock. */
 export interface ClockFault {
-  /** Milliseconds it is ahead at the start. */
+  /** The initial offset, in milliseconds. */
   readonly ahead: number;
-  /** Seconds it gains in a second. */
+  /** The seconds that the clock gains in each second. */
   readonly drift: number;
 }
 
 /**
- * A process of a server: it can be paused and crash. What runs in it runs between two steps of the loop; a crash lets
- * nothing of it go on at the next step, but cannot call back what was sent already.
+ * A simulated operating system process, with its own clock, timers and randomness. A pause defers its callbacks, and a
+ * crash drops them. Messages that it has already sent still arrive.
  */
 export class ServerProcess {
   readonly id: number;
@@ -28,7 +28,7 @@ export class ServerProcess {
   #pausedSteps: (() => void)[] | null = null;
   readonly #onCrash: (() => void)[] = [];
   readonly #onCut = new Set<() => void>();
-  /** Calls that it has not come to the end of, whether or not somebody still waits for the answer. */
+  /** The number of calls in progress, including those whose client has disconnected. */
   calls = 0;
 
   constructor(id: number, loop: EventLoop, random: Random, clock: ClockFault) {
@@ -62,7 +62,7 @@ export class ServerProcess {
     return this.#loop.now * (1 + this.#clock.drift);
   }
 
-  /** Something that happens in this process: not once it is gone, and late while it is paused. */
+  /** Sets a timer in this process. Returns a function that cancels it. */
   after(ms: number, run: () => void): () => void {
     let cancelled = false;
     const cancel = this.#loop.after(ms, () => {
@@ -83,7 +83,7 @@ export class ServerProcess {
       });
   }
 
-  /** Carries out a call. */
+  /** Runs a call, and counts it while it is in progress. */
   serve<T>(call: () => Promise<T>): Promise<T> {
     this.calls++;
     return call().finally(() => this.calls--);
@@ -111,23 +111,23 @@ export class ServerProcess {
     if (!this.#alive) return;
     this.#alive = false;
     this.cut();
-    for (const tell of this.#onCrash.splice(0)) tell();
+    for (const listener of this.#onCrash.splice(0)) listener();
   }
 
-  onCrash(tell: () => void): void {
-    this.#onCrash.push(tell);
+  onCrash(listener: () => void): void {
+    this.#onCrash.push(listener);
   }
 
-  /** Breaks all connections to it. */
+  /** Breaks all client connections. */
   cut(): void {
-    const told = [...this.#onCut];
+    const listeners = [...this.#onCut];
     this.#onCut.clear();
-    for (const tell of told) tell();
+    for (const listener of listeners) listener();
   }
 
-  /** Calls back when the connections break; the returned function calls it off. */
-  onCut(tell: () => void): () => void {
-    this.#onCut.add(tell);
-    return () => this.#onCut.delete(tell);
+  /** Registers a listener for `cut()`. Returns a function that removes it. */
+  onCut(listener: () => void): () => void {
+    this.#onCut.add(listener);
+    return () => this.#onCut.delete(listener);
   }
 }

@@ -1,9 +1,8 @@
 /**
- * The store of the simulator, on which things go wrong. Rows stand in tables in memory as soon as a commit was sent, so
- * reads see them. What was not durable when a server died, or when the store refused a commit, is taken back.
+ * The simulated store keeps its tables in memory and injects faults. It applies a commit as soon as the server sends
+ * it, so later reads see it. It rolls back commits that are not durable when the server dies or a commit is refused.
  *
- *     sent ──arrives──▶ durable ──▶ answered
- *       └── refused, with all that was sent after it: rows as before ──▶ answered
+ * A commit is sent, arrives, becomes durable, and is answered. A refused commit takes all later commits with it.
  */
 import { MemoryTables } from '../../../src/storage/memory.ts';
 import {
@@ -21,12 +20,12 @@ import type { EventLoop } from './event-loop.ts';
 import type { Faults, Trace } from './faults.ts';
 import type { ServerProcess } from './server-process.ts';
 
-/** The engine calls its store seldom, so each call goes wrong so many times as often. */
-const TROUBLE = 4;
-/** Between two times at which the database drops rows whose time is over, in commits. */
+/** Multiplies the fault rates, because the engine makes few store calls. */
+const FAULT_FACTOR = 4;
+/** The number of commits between two sweeps for expired rows. */
 const SWEEP_EVERY = 20;
 
-/** One in so many decisions with new tasks writes ahead. */
+/** On average, one of this many decisions with new rows is treated as a large write. */
 const AHEAD_EVERY = 20;
 
 interface Commit {
@@ -37,18 +36,18 @@ interface Commit {
   reject(error: Error): void;
 }
 
-/** What outlives the servers. */
+/** The data that survives the crash of a server. */
 export class Database {
   readonly tables = new MemoryTables();
   readonly checker: CommitChecker;
-  /** The last server that opened it; commits of others are refused. */
+  /** The store that opened the database last. All earlier stores are fenced. */
   owner: SimulatedStore | null = null;
 
   constructor(checker: CommitChecker) {
     this.checker = checker;
   }
 
-  /** A copy, on which another server can be started. */
+  /** Copies the tables, so that a second server can start on them. */
   copy(topics: readonly string[]): MemoryTables {
     const copy = new MemoryTables();
     const rows = (
@@ -70,7 +69,7 @@ export class SimulatedStore implements Store {
   readonly description = 'simulated';
   readonly shards = 1;
   readonly file = null;
-  /** Few, so that what is deleted goes in several steps. */
+  /** A small number, so that trimming takes several steps. */
   readonly trimRows = 7;
   readonly largeBytes = 20;
   readonly segmentSize: number;
@@ -79,16 +78,16 @@ export class SimulatedStore implements Store {
   readonly #database: Database;
   readonly #faults: Faults;
   readonly #trace: Trace;
-  /** Commits that were not answered yet, the first one first. */
+  /** Unanswered commits, oldest first. */
   readonly #sent: Commit[] = [];
-  /** Those of them that are still on their way. */
-  readonly #onTheWay: Commit[] = [];
+  /** Commits that have not reached the database yet. */
+  readonly #inFlight: Commit[] = [];
   #arrivesAt = 0;
   #reads = 0;
   #commits = 0;
-  /** A commit was refused, and the server has not heard of it: what it sends meanwhile is refused as well. */
+  /** True from a refusal until the server learns of it. Commits that arrive meanwhile are refused too. */
   #isRefusing = false;
-  /** Answers at once, and nothing goes wrong: the server is asked what it knows. */
+  /** Turns off delays and faults, while a check queries the server. */
   isInstant = false;
 
   constructor(
@@ -102,7 +101,7 @@ export class SimulatedStore implements Store {
     this.#faults = options.faults;
     this.#trace = options.trace;
     this.segmentSize = options.segmentSize;
-    if (database.owner !== null) database.owner.#undo();
+    if (database.owner !== null) database.owner.#rollBack();
     database.owner = this;
   }
 
@@ -155,10 +154,10 @@ export class SimulatedStore implements Store {
       if (!process.alive) return;
       const faults = this.#faults;
       faults.calls++;
-      const fault = faults.draw(false, undefined, TROUBLE);
-      const [there, back] = [faults.delay(), faults.delay()];
+      const fault = faults.draw(false, undefined, FAULT_FACTOR);
+      const [requestMs, back] = [faults.delay(), faults.delay()];
       if (fault === 'crash-before' || fault === 'crash-after') {
-        this.#crashAfter(fault === 'crash-before' ? 0 : there * 2, what);
+        this.#crashAfter(fault === 'crash-before' ? 0 : requestMs * 2, what);
         if (!process.alive) return;
       }
       this.#reads++;
@@ -173,9 +172,9 @@ export class SimulatedStore implements Store {
         answer(() => reject(new StoreUnavailableError('simulated')));
         return;
       }
-      this.#loop.after(there, () => {
-        // The rows of the server that has taken over would not fit to what this one remembers.
-        if (!this.#isHolder) {
+      this.#loop.after(requestMs, () => {
+        // A fenced server must not read the new owner's rows, which would contradict its cache.
+        if (!this.#isOwner) {
           answer(() => reject(new FencedError('simulated')));
           return;
         }
@@ -185,7 +184,7 @@ export class SimulatedStore implements Store {
     });
   }
 
-  /** Now and then, a new row counts as large. Its decision is undone, and made again after a call of the store. */
+  /** Randomly treats a new row as large. The engine then rolls the decision back, and repeats it after a store call. */
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null => {
     const isNew = ({ table, before }: Change): boolean =>
       before === null && ['task', 'delayed', 'content'].includes(table);
@@ -198,49 +197,50 @@ export class SimulatedStore implements Store {
       const process = this.#process;
       if (!process.alive) return;
       const faults = this.#faults;
-      const isCalm = this.isInstant;
+      const { isInstant } = this;
       faults.calls++;
-      const fault = isCalm ? 'none' : faults.draw(true, undefined, TROUBLE);
+      const fault = isInstant ? 'none' : faults.draw(true, undefined, FAULT_FACTOR);
       if (fault === 'crash-before') this.#crashAfter(0, 'commit');
       if (!process.alive) return;
-      const commit: Commit = this.#isHolder
-        ? { ...this.#apply(changes, trimmed), isDurable: isCalm, resolve, reject }
+      const commit: Commit = this.#isOwner
+        ? { ...this.#apply(changes, trimmed), isDurable: isInstant, resolve, reject }
         : { changes: [], trimmed: [], isDurable: false, resolve, reject };
       this.#trace(
-        () => `server ${process.id}: commit ${changes.map(shown).join(', ')} ${trimmed.length} trimmed — ${fault}`,
+        () =>
+          `server ${process.id}: commit ${changes.map(describeChange).join(', ')} ${trimmed.length} trimmed — ${fault}`,
       );
       this.#sent.push(commit);
-      if (isCalm) {
+      if (isInstant) {
         this.#answer(commit);
         return;
       }
-      this.#onTheWay.push(commit);
-      let there = faults.delay();
-      if (fault === 'crash-after') this.#crashAfter(faults.random.between(0, there * 2), 'a commit that was sent');
-      // The driver tries to find out what has become of it, and does not answer before.
+      this.#inFlight.push(commit);
+      let requestMs = faults.delay();
+      if (fault === 'crash-after') this.#crashAfter(faults.random.between(0, requestMs * 2), 'a commit that was sent');
+      // A real driver retries until it knows the outcome, so an unknown outcome only delays the answer.
       if (fault === 'unknown-after' || fault === 'unknown-later') {
         faults.counts.unknown++;
-        there += Math.min(MOST_DOUBT_MS, faults.random.exponential(faults.rates.laterMs));
+        requestMs += Math.min(MAX_UNKNOWN_MS, faults.random.exponential(faults.rates.laterMs));
       }
       const isRefused = fault === 'unavailable' || fault === 'unknown-before';
       if (isRefused) faults.counts.unavailable++;
-      this.#arrivesAt = Math.max(this.#arrivesAt, this.#loop.now + there);
+      this.#arrivesAt = Math.max(this.#arrivesAt, this.#loop.now + requestMs);
       this.#loop.after(this.#arrivesAt - this.#loop.now, () => this.#arrive(isRefused));
     });
   }
 
-  get #isHolder(): boolean {
+  get #isOwner(): boolean {
     return this.#database.owner === this;
   }
 
-  /** The next commit on the way has come to the database. */
+  /** Handles the arrival of the oldest commit in flight. */
   #arrive(isRefused: boolean): void {
-    const commit = this.#onTheWay.shift()!;
-    // It was refused, or will be with the one before.
+    const commit = this.#inFlight.shift()!;
+    // The commit is already rejected, or will be rejected with an earlier commit.
     if (this.#isRefusing || !this.#sent.includes(commit)) return;
     const back = this.#faults.delay();
     this.#faults.inFlightUntil = Math.max(this.#faults.inFlightUntil, this.#loop.now + back);
-    if (isRefused || !this.#isHolder) {
+    if (isRefused || !this.#isOwner) {
       this.#isRefusing = true;
       this.#process.after(back, () => this.#refuse());
       return;
@@ -249,24 +249,24 @@ export class SimulatedStore implements Store {
     this.#process.after(back, () => this.#answer(commit));
   }
 
-  /** Answers all commits up to this one. */
+  /** Resolves this commit and all earlier ones. */
   #answer(commit: Commit): void {
     const index = this.#sent.indexOf(commit);
     for (const { resolve } of this.#sent.splice(0, index + 1)) resolve();
   }
 
-  /** Tells the server that commits were refused: the first one that is not durable, and all that followed. */
+  /** Rejects the first commit that is not durable, and all later ones. */
   #refuse(): void {
-    const isHolder = this.#isHolder;
-    if (isHolder) this.#undo();
+    const isOwner = this.#isOwner;
+    if (isOwner) this.#rollBack();
     this.#isRefusing = false;
     for (const { isDurable, resolve, reject } of this.#sent.splice(0)) {
       if (isDurable) resolve();
-      else reject(isHolder ? new StoreUnavailableError('simulated') : new FencedError('simulated'));
+      else reject(isOwner ? new StoreUnavailableError('simulated') : new FencedError('simulated'));
     }
   }
 
-  #undo(): void {
+  #rollBack(): void {
     const { tables, checker } = this.#database;
     for (const { isDurable, changes, trimmed } of this.#sent.toReversed()) {
       if (isDurable) break;
@@ -291,7 +291,7 @@ export class SimulatedStore implements Store {
     try {
       tables.apply(found);
     } catch (error) {
-      checker.report(`the store has other rows than the engine: ${(error as Error).message}`);
+      checker.report(`the engine's rows differ from the store's: ${(error as Error).message}`);
       return { changes: [], trimmed: [] };
     }
     const trimmed = ranges.flatMap(({ topic, tier, from, to }) => {
@@ -303,7 +303,7 @@ export class SimulatedStore implements Store {
     return { changes: found, trimmed };
   }
 
-  /** Drops message ids whose time is over. */
+  /** Deletes expired message rows, as Cassandra's time to live does. */
   #sweep(now: number): void {
     const { tables } = this.#database;
     const rows = tables.page('message', null, Number.POSITIVE_INFINITY) as readonly MessageRow[];
@@ -323,9 +323,9 @@ export class SimulatedStore implements Store {
   }
 }
 
-const MOST_DOUBT_MS = 10_000;
+const MAX_UNKNOWN_MS = 10_000;
 
-const shown = ({ table, before, after }: Change): string => {
+const describeChange = ({ table, before, after }: Change): string => {
   const row = (after ?? before)! as Partial<TaskRow> & { readonly key?: string };
   const what = [row.topic, row.tier, row.id ?? row.key ?? row.dueAt].filter((part) => part !== undefined).join('/');
   return `${table} ${what} ${before === null ? 'new ' : ''}${after === null ? 'deleted' : (row.status ?? '')}`.trim();

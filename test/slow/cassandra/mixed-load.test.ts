@@ -13,7 +13,7 @@ import { testDatabase } from '../../support/cassandra/database.ts';
 import { firedFor, seconds } from '../../support/firings.ts';
 import {
   kill,
-  LOOK_MS,
+  POLL_MS,
   type ServerProcess,
   startAgain,
   startServer,
@@ -65,7 +65,7 @@ class Load {
 
   /** Calls the servers in turn. It repeats the call only after errors that a client may repeat. */
   async call<T>(act: (queue: HttpQueue) => Promise<T>): Promise<T> {
-    for (const deadline = Date.now() + SOON_MS; ; await wait(LOOK_MS)) {
+    for (const deadline = Date.now() + SOON_MS; ; await wait(POLL_MS)) {
       try {
         return await act(this.#servers[this.#turn++ % this.#servers.length]!.queue);
       } catch (error) {
@@ -102,7 +102,7 @@ class Load {
       return;
     }
     // Long enough for leases to overlap.
-    if (topic === 'work/limited') await wait(LOOK_MS);
+    if (topic === 'work/limited') await wait(POLL_MS);
     const to = Math.min(Date.now(), task.leaseUntil);
     const { ack } = await this.call((q) => q.settle({ ack: [{ leaseId }] }));
     if (ack[0]!.ok) this.completions.push({ task, from, to });

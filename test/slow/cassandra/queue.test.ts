@@ -8,7 +8,7 @@ import { run } from '../../cli/support/run.ts';
 import { keyspaceOf, type TestDatabase, testDatabase } from '../../support/cassandra/database.ts';
 import {
   kill,
-  LOOK_MS,
+  POLL_MS,
   type ServerProcess,
   startServer,
   until,
@@ -117,7 +117,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       const unlessWritten = <T>(call: () => Promise<T>): Promise<T> =>
         call().catch((error: { code?: string }) => {
           if (error.code !== 'store-unavailable') throw error;
-          return new Promise<T>((resolve) => setTimeout(() => resolve(unlessWritten(call)), LOOK_MS));
+          return new Promise<T>((resolve) => setTimeout(() => resolve(unlessWritten(call)), POLL_MS));
         });
       const put = (task: TaskInput) => unlessWritten(() => server.queue.enqueue('t', [task]));
       const all = Promise.all([

@@ -1,6 +1,6 @@
 /**
- * Faults on real processes, with clients that record their history: `npm run faults -- --help` tells more. Ends with the
- * table of docs/reliability.md, and with 1 where a promise was not kept.
+ * `npm run faults`: injects faults into real processes under load, and checks the history of the clients. It prints a
+ * table, and exits with 1 if a promise was broken.
  */
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
@@ -19,18 +19,17 @@ const listOf = (scenarios: readonly Scenario[]): string =>
 
 const HELP = `Usage: npm run faults -- [options]
 
-Runs servers, workers and the database as processes, loads them from clients that write down what they send and are told,
-lets something go wrong, and checks what the clients saw: nothing lost, no phantom, nothing settled twice, and no error but
-those after which the API says to try again. Without options, a short round of all.
+Runs servers, workers and the database as processes, and injects faults under load. Clients record their calls. The check
+fails for a lost task, a phantom task, a task that was settled twice, or an error that is not retryable.
 
   --short, --long    a round of minutes (the default), or of one to two hours: 20 kills, pauses of 40 s
-  --store NAME       sqlite or cassandra; both when absent
+  --store NAME       sqlite or cassandra; default: both
   --only NAME        one of the names below; several with commas
-  --rate N           tasks put in per second
+  --rate N           tasks to enqueue each second
   --phase N          tasks acknowledged before, during and after each fault
   --pause S          how long a node or a server is paused, in seconds
   --kills N          how often a server or a worker is killed
-  --limit S          begin nothing more after so many seconds (${LIMIT_S.short}, or ${LIMIT_S.long} with --long)
+  --limit S          start no scenario after S seconds (${LIMIT_S.short}, or ${LIMIT_S.long} with --long)
   --json             print JSON instead of a table
 
 On SQLite:
@@ -61,8 +60,8 @@ function refuse(text: string): never {
   process.exit(2);
 }
 
-function positive(name: 'rate' | 'phase' | 'pause' | 'kills' | 'limit', otherwise: number): number {
-  if (values[name] === undefined) return otherwise;
+function positive(name: 'rate' | 'phase' | 'pause' | 'kills' | 'limit', fallback: number): number {
+  if (values[name] === undefined) return fallback;
   const value = Number(values[name]);
   if (Number.isFinite(value) && value > 0) return value;
   return refuse(`--${name}: ${JSON.stringify(values[name])} is not a positive number; for example: 60`);
@@ -78,7 +77,7 @@ function measureOf(): Measure {
   };
 }
 
-/** Whether a scenario was asked for. */
+/** Returns a filter for the scenarios that the options select. */
 function wanted(store: 'sqlite' | 'cassandra'): (scenario: Scenario) => boolean {
   const { only } = values;
   if (values.store !== undefined && !['sqlite', 'cassandra'].includes(values.store))
@@ -92,7 +91,7 @@ function wanted(store: 'sqlite' | 'cassandra'): (scenario: Scenario) => boolean 
 
 interface Outcome {
   readonly results: Result[];
-  /** Scenarios that did not come to an end, and why. */
+  /** The error of each scenario that did not finish. */
   readonly failures: string[];
 }
 
@@ -108,7 +107,7 @@ async function attempt(outcome: Outcome, { about }: Scenario, run: () => Promise
   }
 }
 
-/** Scenarios that need the same nodes and servers, one after the other on the same. */
+/** Groups the scenarios by their numbers of nodes and servers, so that each group can share one cluster. */
 function bySetup(scenarios: readonly CassandraScenario[]): readonly (readonly CassandraScenario[])[] {
   const groups = new Map<string, CassandraScenario[]>();
   for (const scenario of scenarios) {
@@ -121,18 +120,19 @@ function bySetup(scenarios: readonly CassandraScenario[]): readonly (readonly Ca
 async function runAll(measure: Measure): Promise<Outcome> {
   const outcome: Outcome = { results: [], failures: [] };
   const deadline = performance.now() + positive('limit', values.long ? LIMIT_S.long : LIMIT_S.short) * 1_000;
-  const isTime = (): boolean => performance.now() < deadline;
+  const hasTimeLeft = (): boolean => performance.now() < deadline;
   for (const scenario of SQLITE_SCENARIOS.filter(wanted('sqlite'))) {
-    if (isTime()) await attempt(outcome, scenario, () => scenario.run(measure));
+    if (hasTimeLeft()) await attempt(outcome, scenario, () => scenario.run(measure));
   }
   const onCassandra = CASSANDRA_SCENARIOS.filter(wanted('cassandra'));
   const fault = onCassandra.length === 0 ? null : await jarsFault();
-  if (fault !== null) console.error(`Nodes are started from Maven's jars, with Java 17 and Maven: ${fault}. Left out.`);
+  if (fault !== null) console.error(`skipping Cassandra, which needs Java 17 and Maven: ${fault}`);
   for (const group of fault === null ? bySetup(onCassandra) : []) {
-    if (!isTime()) break;
+    if (!hasTimeLeft()) break;
     const rig = await Rig.start(group[0]!);
     try {
-      for (const scenario of group) if (isTime()) await attempt(outcome, scenario, () => scenario.run(rig, measure));
+      for (const scenario of group)
+        if (hasTimeLeft()) await attempt(outcome, scenario, () => scenario.run(rig, measure));
     } finally {
       await rig.stop();
     }
@@ -146,6 +146,6 @@ if (values.help) {
   const { results, failures } = await runAll(measureOf());
   console.log(values.json ? JSON.stringify(results, null, 2) : `${cpus().length} cores\n\n${asTable(results)}`);
   const bad = [...failures, ...faultsIn(results)];
-  for (const one of bad) console.error(`NOT KEPT: ${one}`);
+  for (const one of bad) console.error(`FAILED: ${one}`);
   process.exit(bad.length > 0 || results.length === 0 ? 1 : 0);
 }

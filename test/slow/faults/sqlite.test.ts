@@ -1,7 +1,4 @@
-/**
- * Faults on real processes: a short round of those on SQLite. `npm run faults` runs them longer, and those on Cassandra,
- * and prints the table of docs/reliability.md.
- */
+/** Runs a short round of the fault scenarios on SQLite. `npm run faults` runs longer rounds, also on Cassandra. */
 import { describe, expect, it } from 'vitest';
 import { asTable } from './support/report.ts';
 import { faultOf, type Measure } from './support/scenario.ts';
@@ -9,7 +6,7 @@ import { SQLITE_SCENARIOS } from './support/sqlite-scenarios.ts';
 
 const MEASURE: Measure = { tasksPerSecond: 120, tasksPerPhase: 80, pauseMs: 0, kills: 2 };
 
-// At the same time: most of it is waiting for leases that lapse, and for processes that start.
+// The scenarios run concurrently, because they mostly wait for leases to expire and processes to start.
 describe.concurrent('on SQLite', () => {
   it.each(SQLITE_SCENARIOS.map((scenario) => [scenario.about, scenario] as const))('%s', async (_about, scenario) => {
     const result = await scenario.run(MEASURE);

@@ -1,4 +1,4 @@
-/** What goes wrong on Cassandra, under constant load: each scenario ends with a verdict on what the clients saw. */
+/** The fault scenarios on Cassandra. Each one kills, pauses or slows a node or a server under constant load. */
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -22,7 +22,7 @@ import {
 } from './servers.ts';
 import { TcpProxy } from './tcp-proxy.ts';
 
-/** What a scenario runs on; those that need the same share it. */
+/** The size of a scenario's cluster. Scenarios of the same size share one cluster. */
 export interface Setup {
   readonly nodes: number;
   readonly servers: number;
@@ -37,21 +37,21 @@ export const setupOf = ({ nodes, servers }: Setup): string => `${nodes} nodes, $
 const CLIENTS = 2;
 const TOPICS = 40;
 const HEAP_MB = 512;
-/** What is promised of a server that dies, and time for a machine that is busy with something else. */
+/** The deadline for a failover. It is generous, because the test machine may be busy. */
 const SERVE_MS = 60_000;
 const AWAY_MS = 60_000;
 const SLOW_DATABASE_MS = 150;
 
-/** Nodes, and servers on a keyspace with as many copies as there are nodes. */
+/** A test cluster: Cassandra nodes, and servers on a keyspace that has a replica on each node. */
 export class Rig {
   readonly #directory: string;
   readonly #options: readonly NodeOptions[];
   readonly #nodes: CassandraNode[];
   readonly #address: string;
   readonly servers: ServerProcess[] = [];
-  /** The one node as the servers see it, where there is one. */
+  /** The proxy between the servers and the node. Null if there are several nodes. */
   readonly proxy: TcpProxy | null;
-  /** What each server had counted when the scenario began. */
+  /** A counter that makes topic names unique across scenarios. */
   #rounds = 0;
 
   private constructor(
@@ -75,13 +75,13 @@ export class Rig {
       throw error;
     });
     const hosts = options.map((one) => `${one.address}:${one.cqlPort}`);
-    // The driver learns of the other nodes by their own addresses, so that only a single one can be behind a proxy.
+    // A proxy works only for a single node, because the driver connects to further nodes by their own addresses.
     const proxy = setup.nodes === 1 ? new TcpProxy(hosts[0]!) : null;
     const reached = proxy === null ? hosts.join(',') : `127.0.0.1:${await proxy.listen()}`;
     const address = databaseAt(reached).newAddress(`replication=${setup.nodes}`);
     const rig = new Rig(directory, nodes, options, address, proxy);
     try {
-      // The first one makes the keyspace.
+      // Start the servers one by one, because the first creates the keyspace.
       for (let index = 0; index < setup.servers; index++) {
         rig.servers.push(await startServer(address));
         await untilReady(rig.servers[index]!, PHASE_MS);
@@ -93,13 +93,13 @@ export class Rig {
     }
   }
 
-  /** Ends a node at once; resolves when it has ended. */
+  /** Kills a node with SIGKILL, and waits for its exit. */
   async killNode(at: number): Promise<void> {
     this.#nodes[at]!.kill('SIGKILL');
     await this.#nodes[at]!.ended;
   }
 
-  /** Starts a node again, on what it had on its disk. */
+  /** Restarts a node with its existing data. */
   async restartNode(at: number): Promise<void> {
     this.#nodes[at] = await startNode(this.#options[at]!);
   }
@@ -110,19 +110,19 @@ export class Rig {
     this.#nodes[at]!.kill('SIGCONT');
   }
 
-  /** Starts a server again that has ended, at the same address. */
+  /** Restarts a stopped server on its old port, and waits until the shards are balanced. */
   async restartServer(at: number): Promise<void> {
     this.servers[at] = await startAgain(this.servers[at]!, this.#address);
     await untilReady(this.servers[at]!, PHASE_MS);
     await untilEven(this.servers, PHASE_MS);
   }
 
-  /** A topic in each shard of a server, of names that no other round uses. */
+  /** Returns a new probe topic in each shard that this server owns. */
   probes(at: number): Probes {
     return new Probes(`probe-${this.#rounds++}-`, shardsOf(this.servers[at]!));
   }
 
-  /** Resolves when all servers are ready, or when none is. */
+  /** Waits until each server's readiness equals `ready`. */
   async untilServers(ready: boolean): Promise<void> {
     for (const server of this.servers) {
       await until(PHASE_MS, async () => {
@@ -139,7 +139,7 @@ export class Rig {
     await rm(this.#directory, { recursive: true, force: true });
   }
 
-  /** Runs clients on all servers, over many topics, and what is to happen meanwhile. */
+  /** Runs `faults` while clients load all servers. */
   async under(
     scenario: CassandraScenario,
     measure: Measure,
@@ -162,7 +162,7 @@ export class Rig {
     return result;
   }
 
-  /** What the servers have said so far, for whoever has to find out why something went wrong. */
+  /** Saves the servers' logs for debugging, and returns the directory. */
   #keepLogs(name: string): string {
     const folder = mkdtempSync(join(tmpdir(), `ebbmark-${name}-`));
     for (const [at, server] of this.servers.entries()) writeFileSync(join(folder, `server-${at}.log`), server.out());
@@ -171,13 +171,13 @@ export class Rig {
 }
 
 interface TakeOver {
-  /** Until others say that they hand out the last of the shards. */
+  /** The time until another server logs that it serves the last shard. */
   readonly handedMs: number;
-  /** Until a client had a task of each: as many conditional writes, and so longer where the machine is busy. */
+  /** The time until a client has leased a task from each shard. */
   readonly leasedMs: number;
 }
 
-/** Puts a task into each shard of a server, takes it away, and measures until others hand out the last of them. */
+/** Enqueues a task into each shard of a server, applies `take` to the server, and measures the failover. */
 async function takenOver(rig: Rig, at: number, take: (server: ServerProcess) => Promise<void>): Promise<TakeOver> {
   const probes = rig.probes(at);
   const others = rig.servers.filter((_, index) => index !== at);
@@ -213,7 +213,7 @@ const serverKilled = (servers: number): CassandraScenario => ({
 
 const serverPaused = (servers: number): CassandraScenario => ({
   name: servers === 2 ? 'server-paused' : 'one-of-three-paused',
-  about: `one of ${servers} servers paused until it is presumed dead, and on`,
+  about: `one of ${servers} servers paused until it is presumed dead, then resumed`,
   nodes: 3,
   servers,
   run(rig, measure) {
@@ -230,7 +230,7 @@ const serverPaused = (servers: number): CassandraScenario => ({
       }
       const again = await untilEven(rig.servers, PHASE_MS);
       note(`paused for ${Math.round((performance.now() - at) / 1_000)} s; ${shownTakeOvers([one])}`);
-      note(`shares even ${shownMs([again.tookMs])} after it went on`);
+      note(`shares even ${shownMs([again.tookMs])} after the resume`);
     });
   },
 });
@@ -258,7 +258,7 @@ const serversRestarted = (servers: number): CassandraScenario => ({
 
 const nodeKilled: CassandraScenario = {
   name: 'node-killed',
-  about: 'one of three nodes killed (-9), and back',
+  about: 'one of three nodes killed (-9), then restarted',
   nodes: 3,
   servers: 2,
   run(rig, measure) {
@@ -270,10 +270,10 @@ const nodeKilled: CassandraScenario = {
   },
 };
 
-/** It answers nothing, and its connections stand. */
+/** A paused node keeps its connections open, but does not answer. */
 const nodePaused: CassandraScenario = {
   name: 'node-paused',
-  about: 'one of three nodes paused, and on',
+  about: 'one of three nodes paused, then resumed',
   nodes: 3,
   servers: 2,
   run(rig, measure) {
@@ -286,10 +286,10 @@ const nodePaused: CassandraScenario = {
   },
 };
 
-/** There is no quorum, so nothing may be acknowledged, until they are back. */
+/** Without a quorum, the servers must acknowledge nothing until the nodes return. */
 const twoNodesKilled: CassandraScenario = {
   name: 'two-nodes-killed',
-  about: 'two of three nodes killed (-9), and back',
+  about: 'two of three nodes killed (-9), then restarted',
   nodes: 3,
   servers: 2,
   run(rig, measure) {
@@ -310,10 +310,10 @@ const twoNodesKilled: CassandraScenario = {
   },
 };
 
-/** It has the one copy of all; its commit log is synced before it answers. */
+/** The only replica dies. No task is lost, because the node syncs its commit log before it answers. */
 const onlyNodeKilled: CassandraScenario = {
   name: 'only-node-killed',
-  about: 'the only node killed (-9), and back',
+  about: 'the only node killed (-9), then restarted',
   nodes: 1,
   servers: 2,
   run(rig, measure) {
@@ -327,7 +327,7 @@ const onlyNodeKilled: CassandraScenario = {
 
 const databaseAway: CassandraScenario = {
   name: 'database-away',
-  about: `the only node paused for ${AWAY_MS / 1_000} s, and on`,
+  about: `the only node paused for ${AWAY_MS / 1_000} s, then resumed`,
   nodes: 1,
   servers: 2,
   run(rig, measure) {

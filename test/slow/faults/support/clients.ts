@@ -1,23 +1,23 @@
-/** Clients as processes of their own, under constant load; their histories in one. */
+/** Runs load clients as child processes, and merges their events into one history. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { type Event, History } from './history.ts';
 import type { LoadOptions } from './load.ts';
-import { LOOK_MS } from './servers.ts';
+import { POLL_MS } from './servers.ts';
 
 const LOAD = fileURLToPath(new URL('load.ts', import.meta.url));
 
-/** One client, as others may kill or pause it. */
+/** A client process, which a scenario can kill or pause. */
 export interface Client {
   readonly name: string;
   readonly child: ChildProcess;
-  /** Ends it at once; what it had leased comes again when its leases lapse. */
+  /** Kills the client with SIGKILL. Its tasks return when their leases expire. */
   kill(): Promise<void>;
 }
 
-/** Of so many tasks it is told what the servers say of them. */
+/** The number of unsettled tasks that a failure report describes. */
 const ABOUT_TASKS = 3;
 const ASK_MS = 10_000;
 
@@ -33,10 +33,13 @@ export class Clients {
   readonly #prefix: string;
   readonly #clients = new Map<string, Client>();
   readonly #listeners = new Set<Listener>();
-  readonly #looks = new Set<() => void>();
+  readonly #waiters = new Set<() => void>();
   #failure: Error | null = null;
 
-  /** @param urls of the servers, each of which all clients use; @param prefix of the topics */
+  /**
+   * @param prefix the prefix of all topic names
+   * @param urls the servers, which each client calls round robin
+   */
   constructor(prefix: string, urls: readonly string[]) {
     this.#prefix = prefix;
     this.#urls = urls;
@@ -58,7 +61,7 @@ export class Clients {
     createInterface({ input: child.stdout! }).on('line', (line) => this.#read(line));
     child.once('exit', (code) => {
       if (code !== 0 && this.#clients.has(name)) this.#failure = new Error(`client ${name} ended with ${code}`);
-      this.#looked();
+      this.#notifyWaiters();
     });
     return client;
   }
@@ -68,27 +71,27 @@ export class Clients {
     try {
       event = JSON.parse(line) as Event;
     } catch {
-      // Of a client that was killed in the middle of it.
+      // A killed client may leave half a line.
       return;
     }
     this.history.add(event);
     for (const listener of this.#listeners) listener(event);
-    this.#looked();
+    this.#notifyWaiters();
   }
 
-  #looked(): void {
-    for (const look of this.#looks) look();
+  #notifyWaiters(): void {
+    for (const check of this.#waiters) check();
   }
 
-  /** Resolves once the history fits. @throws after `timeoutMs`, saying what was waited for */
+  /** Waits until the history satisfies `fits`. After `timeoutMs`, rejects with an error that names `what`. */
   until(what: string, timeoutMs: number, fits: (history: History) => boolean): Promise<void> {
     return new Promise((resolve, reject) => {
       const end = (act: () => void): void => {
-        this.#looks.delete(look);
+        this.#waiters.delete(check);
         clearTimeout(timer);
         act();
       };
-      const look = (): void => {
+      const check = (): void => {
         try {
           if (this.#failure !== null) throw this.#failure;
           if (fits(this.history)) end(resolve);
@@ -99,34 +102,34 @@ export class Clients {
       const timer = setTimeout(() => {
         end(() => reject(new Error(`${what}: not within ${timeoutMs / 1_000} s; ${this.#summary()}`)));
       }, timeoutMs);
-      this.#looks.add(look);
-      look();
+      this.#waiters.add(check);
+      check();
     });
   }
 
-  /** Resolves once so many more tasks are acknowledged than now. */
+  /** Waits until `count` more tasks are acknowledged. */
   acknowledge(count: number, timeoutMs: number): Promise<void> {
     const target = this.history.acknowledged + count;
     return this.until(`${count} acknowledgements`, timeoutMs, ({ acknowledged }) => acknowledged >= target);
   }
 
-  /** Tells of all that clients tell from now on; returns what ends it. */
+  /** Passes each new event to the listener. Returns a function that removes it. */
   listen(listener: Listener): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  /** Puts in no more, and works off what is there: resolves once all that was acknowledged is settled, or never will be. */
+  /** Stops the producers, and waits until all acknowledged tasks are settled or `timeoutMs` has passed. */
   async drain(timeoutMs: number): Promise<void> {
     for (const { child } of this.#clients.values()) child.kill('SIGUSR1');
     await this.until('acknowledgement of the rest', timeoutMs, ({ finished }) => finished >= this.#clients.size);
     const deadline = performance.now() + timeoutMs;
     const isDrained = (history: History) => history.open().every(({ isSettling }) => isSettling);
     await this.until('settlement', timeoutMs, isDrained).catch(() => {});
-    // A worker that was killed may have settled what nobody was told of; another one may be at it.
+    // A killed worker may have settled tasks without reporting it, so ask the server for their state.
     while (this.history.open().length > 0 && performance.now() < deadline) {
       await this.#askForRest();
-      await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }
 
@@ -137,7 +140,7 @@ export class Clients {
     }
   }
 
-  /** What every server says of some tasks that were not worked off, for whoever has to find out why. */
+  /** Describes a few unsettled tasks as each server sees them, for debugging. */
   async aboutOpen(): Promise<readonly string[]> {
     const lines: string[] = [];
     for (const { id, taskId } of this.history.open().slice(0, ABOUT_TASKS)) {
@@ -152,7 +155,7 @@ export class Clients {
     return lines;
   }
 
-  /** @returns null where the server has no answer */
+  /** Sends a GET request. Returns null if it fails. */
   async #ask(path: string, url = this.#urls[0]!): Promise<unknown> {
     const answer = await fetch(url + path, { signal: AbortSignal.timeout(ASK_MS) }).catch(() => null);
     return answer?.ok ? answer.json() : null;

@@ -1,4 +1,6 @@
-/** An HTTP proxy that delivers each request twice, at the same time, and answers with one of the two answers in turn. */
+/**
+ * An HTTP proxy that forwards each request twice, concurrently. It returns the first or the second response in turn.
+ */
 import { once } from 'node:events';
 import http from 'node:http';
 import type net from 'node:net';
@@ -7,7 +9,7 @@ export class DoublingProxy {
   readonly #target: URL;
   readonly #server: http.Server;
   readonly #agent = new http.Agent({ keepAlive: true });
-  /** Requests that came, each of which went on twice. */
+  /** The number of requests from clients. */
   requests = 0;
 
   /** @param target the server's address */
@@ -18,7 +20,7 @@ export class DoublingProxy {
     });
   }
 
-  /** @returns its address */
+  /** Starts the proxy, and returns its URL. */
   async listen(): Promise<string> {
     this.#server.listen(0, '127.0.0.1');
     await once(this.#server, 'listening');
@@ -36,7 +38,7 @@ export class DoublingProxy {
     const index = this.requests++;
     const body = await bytesOf(request);
     const answers = [this.#send(request, body), this.#send(request, body)] as const;
-    // What is answered to the other one reaches nobody.
+    // Discard the other response.
     answers[(index + 1) % 2]!.catch(() => {});
     const { status, headers, bytes } = await answers[index % 2]!;
     response.writeHead(status, headers).end(bytes);

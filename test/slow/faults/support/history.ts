@@ -1,14 +1,14 @@
-/** What clients saw of a queue, and whether the queue kept its word: no code of the queue is used here. */
+/** Collects the events of all load clients, and counts broken promises. It shares no code with the queue. */
 
 export type Call = 'enqueue' | 'lease' | 'settle';
 
-/** What happened, in the order in which one client learned of it. Ids are the payloads, which name each task. */
+/** An event that a client reports. `id` is the task's payload, which is unique. */
 export type Event =
-  /** Before the first try. */
+  /** The client is about to enqueue these tasks. */
   | { readonly kind: 'sent'; readonly ids: readonly string[] }
   /**
-   * Answered with the queue's own ids. Of the tries before, `doubts` had an unknown outcome; `known` of the ids turned
-   * out to be there.
+   * The server accepted the tasks. `doubts` counts earlier tries with an unknown outcome, and `known` the tasks that
+   * the server deduplicated.
    */
   | {
       readonly kind: 'acknowledged';
@@ -24,39 +24,39 @@ export type Event =
       readonly attempt: number;
       readonly by: string;
     }
-  /** Before the first try: whoever dies now may have settled it, and told nobody. */
+  /** The client is about to ack. If it dies now, the ack may be stored without a `settled` event. */
   | { readonly kind: 'settling'; readonly id: string; readonly lease: string }
-  /** Answered: whether the settlement counted. */
+  /** The server accepted or refused the ack. */
   | { readonly kind: 'settled'; readonly id: string; readonly lease: string; readonly ok: boolean }
-  /** What the queue says at the end of a task that nobody was told the settlement of. */
+  /** The final state of a task that has no `settled` event, as the server reports it. */
   | { readonly kind: 'found'; readonly id: string; readonly state: string }
   /**
-   * A call that was not carried out. `isRetried`: 503 with a time to come back, or no answer at all, after which the API
-   * says to try again. Everything else is an error that nobody should get.
+   * A call failed. `isRetried` is true if the API allows a retry: after no response, or after 503 with Retry-After. Any
+   * other failure is a violation.
    */
   | { readonly kind: 'refused'; readonly call: Call; readonly code: string; readonly isRetried: boolean }
-  /** All that was sent is acknowledged; no more will be. */
+  /** The client has stopped producing, and all of its tasks are acknowledged. */
   | { readonly kind: 'finished' };
 
 export interface Verdict {
-  /** Tasks that a client tried to put in. */
+  /** Tasks that a client tried to enqueue. */
   readonly enqueued: number;
   readonly acknowledged: number;
   readonly delivered: number;
   readonly settled: number;
-  /** Acknowledged, and never settled. */
+  /** Tasks that were acknowledged but never settled. */
   readonly lost: number;
-  /** Delivered, and never sent. */
+  /** Tasks that were delivered but never sent. */
   readonly phantom: number;
-  /** Settled with success under more than one lease. */
+  /** Tasks that were acked successfully under more than one lease. */
   readonly twice: number;
-  /** Answers that no client should get, by call and code. */
+  /** Errors that are not retryable, by call and code. */
   readonly errors: Readonly<Record<string, number>>;
-  /** Calls that were tried again, by code. */
+  /** Retryable errors, by code. */
   readonly retried: Readonly<Record<string, number>>;
-  /** Enqueues of which a try had an unknown outcome: their tasks, by what the retry found. */
+  /** Tasks of enqueues with an unknown outcome, by whether the retry found them stored. */
   readonly doubtful: { readonly wereThere: number; readonly wereNot: number };
-  /** Settlements that came too late, and were refused. */
+  /** Acks that the server refused because the lease had ended. */
   readonly late: number;
 }
 
@@ -94,7 +94,7 @@ export class History {
         else this.#late++;
         break;
       case 'found':
-        // One that nobody tried to settle was not settled by a worker, whatever the queue says.
+        // The state `done` counts only if a worker tried to ack the task.
         if (event.state === 'done' && this.#settling.has(event.id)) this.#foundSettled.add(event.id);
         break;
       case 'refused':
@@ -121,12 +121,12 @@ export class History {
     return this.#acknowledged.size;
   }
 
-  /** Clients that put in no more. */
+  /** The number of clients that have stopped producing. */
   get finished(): number {
     return this.#finished;
   }
 
-  /** Calls that were tried again for this code. */
+  /** Returns the number of retries after this error code. */
   retried(code: string): number {
     return this.#retried.get(code) ?? 0;
   }
@@ -135,7 +135,7 @@ export class History {
     return this.#settledUnder.has(id) || this.#foundSettled.has(id);
   }
 
-  /** Acknowledged, and not settled so far; with the queue's ids. */
+  /** Returns the tasks that are acknowledged but not yet settled. */
   open(): readonly { readonly id: string; readonly taskId: string; readonly isSettling: boolean }[] {
     const open: { id: string; taskId: string; isSettling: boolean }[] = [];
     for (const id of this.#acknowledged) {

@@ -1,62 +1,56 @@
 /**
- * One client under load: puts tasks in, works them off, and writes down all it knows, so that a checker can tell later
- * whether the queue kept its word.
+ * A load client: a process that enqueues, leases and acks tasks over plain HTTP. Its argument is `LoadOptions` as JSON.
  *
- *     load.ts OPTIONS        (LoadOptions as JSON)
- *
- * It puts in until it is sent SIGUSR1, then only works off, until SIGTERM. Each line of its standard output is an Event
- * (history.ts), written before the client goes on: what it has done when it is killed is known but for the last call.
- *
- * It speaks plain HTTP, and tries again as the API says and in no other case: where nothing was answered, and after 503
- * with Retry-After, once that time is over, at the next server.
+ * It prints each `Event` as a line before it continues, so a kill leaves only the current calls unknown. SIGUSR1 stops
+ * its producers, and SIGTERM stops its workers too. A failed call is reported, and retried at the next server.
  */
 import { setTimeout as wait } from 'node:timers/promises';
 import type { Call, Event } from './history.ts';
 
 export interface LoadOptions {
-  /** Names the client; its tasks and its leases bear it. */
+  /** The client's name. It appears in its payloads and leases. */
   readonly name: string;
-  /** Beginning of the topics' names. */
+  /** The prefix of all topic names. */
   readonly prefix: string;
   /** How many topics the tasks are spread over. */
   readonly topics: number;
-  /** 0: it puts in nothing. */
+  /** 0 disables the producers. */
   readonly tasksPerSecond: number;
-  /** Tasks of one call. */
+  /** The number of tasks in one enqueue call. */
   readonly batch: number;
-  /** Loops that lease and settle; 0: it works off nothing. */
+  /** The number of concurrent loops that lease and ack. */
   readonly workers: number;
   readonly leaseMs: number;
-  /** How long it works on what it has leased. */
+  /** The time between a lease and its ack. */
   readonly workMs: number;
   /** Bytes that are added to each payload. */
   readonly padBytes: number;
-  /** Every second call has an Idempotency-Key, and its tasks no message ids. */
+  /** Makes every second enqueue use an Idempotency-Key instead of message ids. */
   readonly keys: boolean;
   readonly urls: readonly string[];
 }
 
-const PUTTERS = 4;
+const PRODUCERS = 4;
 const LEASE_MAX = 20;
 const WAIT_MS = 1_000;
-/** A server that is paused takes a call, and never answers it. */
+/** Calls need a time-out, because a paused server accepts connections but never answers. */
 const CALL_MS = 15_000;
-/** Before the next try where nothing was answered, so that no time to come back was given. */
+/** The delay before a retry if the server sent no Retry-After. */
 const PAUSE_MS = 250;
-/** So that nothing ends as a dead letter because its workers die. */
+/** High enough that killed workers never turn a task into a dead letter. */
 const MAX_ATTEMPTS = 1_000;
-/** Answers after which it is not known whether something was written. */
-const DOUBTFUL: readonly string[] = ['outcome-unknown', 'unreachable', 'internal'];
+/** Error codes that leave the outcome of a call unknown. */
+const UNKNOWN_OUTCOME: readonly string[] = ['outcome-unknown', 'unreachable', 'internal'];
 
 const options = JSON.parse(process.argv[2]!) as LoadOptions;
 const { name, urls } = options;
 const pad = 'x'.repeat(options.padBytes);
-let isPutting = options.tasksPerSecond > 0;
+let isProducing = options.tasksPerSecond > 0;
 let isRunning = true;
 let turn = 0;
 let batches = 0;
 
-const tell = (event: Event): boolean => process.stdout.write(`${JSON.stringify(event)}\n`);
+const report = (event: Event): boolean => process.stdout.write(`${JSON.stringify(event)}\n`);
 
 class Refusal extends Error {
   readonly code: string;
@@ -99,8 +93,8 @@ function codeIn(problem: string): string | null {
   }
 }
 
-/** Tries, at one server after the other, until it succeeds or the client is stopped (null). */
-async function insist<T>(
+/** Retries a call on the servers round robin. Returns null if the client is stopped first. */
+async function withRetries<T>(
   call: Call,
   act: (url: string) => Promise<T>,
 ): Promise<{ readonly value: T; readonly doubts: number } | null> {
@@ -110,8 +104,8 @@ async function insist<T>(
     } catch (error) {
       if (!(error instanceof Refusal)) throw error;
       const { code, isRetried, pauseMs } = error;
-      tell({ kind: 'refused', call, code, isRetried });
-      if (DOUBTFUL.includes(code)) doubts++;
+      report({ kind: 'refused', call, code, isRetried });
+      if (UNKNOWN_OUTCOME.includes(code)) doubts++;
       await wait(pauseMs);
     }
   }
@@ -143,27 +137,27 @@ interface EnqueueAnswer {
   readonly tasks: readonly { readonly id: string | null; readonly deduplicated: boolean; readonly code?: string }[];
 }
 
-async function put(): Promise<void> {
-  const everyMs = (1_000 * options.batch * PUTTERS) / options.tasksPerSecond;
-  while (isPutting) {
+async function produce(): Promise<void> {
+  const everyMs = (1_000 * options.batch * PRODUCERS) / options.tasksPerSecond;
+  while (isProducing) {
     const began = performance.now();
     const { topic, ids, tasks, headers } = nextBatch();
-    tell({ kind: 'sent', ids });
+    report({ kind: 'sent', ids });
     const path = `/v1/topics/${topic}/tasks`;
-    const done = await insist('enqueue', (url) => post(url, path, { tasks }, headers) as Promise<EnqueueAnswer>);
+    const done = await withRetries('enqueue', (url) => post(url, path, { tasks }, headers) as Promise<EnqueueAnswer>);
     if (done === null) return;
-    tellOf(ids, done.value, done.doubts);
+    reportEnqueue(ids, done.value, done.doubts);
     await wait(Math.max(0, everyMs - (performance.now() - began)));
   }
 }
 
-/** A task that was refused by itself is an error: all are alike. */
-function tellOf(ids: readonly string[], { tasks }: EnqueueAnswer, doubts: number): void {
+/** Reports the result of an enqueue. All tasks are valid, so the refusal of a single task is a violation. */
+function reportEnqueue(ids: readonly string[], { tasks }: EnqueueAnswer, doubts: number): void {
   for (const { id, code = 'no id' } of tasks) {
-    if (id === null) tell({ kind: 'refused', call: 'enqueue', code, isRetried: false });
+    if (id === null) report({ kind: 'refused', call: 'enqueue', code, isRetried: false });
   }
   const taken = ids.flatMap((id, at) => (tasks[at]!.id === null ? [] : [{ id, task: tasks[at]! }]));
-  tell({
+  report({
     kind: 'acknowledged',
     ids: taken.map(({ id }) => id),
     taskIds: taken.map(({ task }) => task.id!),
@@ -186,13 +180,13 @@ async function work(): Promise<void> {
     worker: name,
   };
   while (isRunning) {
-    const leased = await insist('lease', (url) => post(url, '/v1/leases', request));
+    const leased = await withRetries('lease', (url) => post(url, '/v1/leases', request));
     const { tasks } = (leased?.value ?? { tasks: [] }) as {
       readonly tasks: readonly { readonly payload: string; readonly leaseId: string; readonly attempt: number }[];
     };
     const all = tasks.map(({ payload, leaseId, attempt }): Leased => {
       const id = payload.slice(0, payload.length - options.padBytes);
-      tell({ kind: 'delivered', id, lease: leaseId, attempt, by: name });
+      report({ kind: 'delivered', id, lease: leaseId, attempt, by: name });
       return { id, leaseId };
     });
     if (options.workMs > 0) await wait(options.workMs);
@@ -201,23 +195,23 @@ async function work(): Promise<void> {
 }
 
 async function settle(all: readonly Leased[]): Promise<void> {
-  for (const { id, leaseId } of all) tell({ kind: 'settling', id, lease: leaseId });
+  for (const { id, leaseId } of all) report({ kind: 'settling', id, lease: leaseId });
   const ack = all.map(({ leaseId }) => ({ leaseId }));
-  const done = await insist('settle', (url) => post(url, '/v1/leases/settle', { ack }));
+  const done = await withRetries('settle', (url) => post(url, '/v1/leases/settle', { ack }));
   const answers = (done?.value as { readonly ack: readonly { readonly ok: boolean }[] } | undefined)?.ack ?? [];
   for (const [at, { ok }] of answers.entries()) {
-    tell({ kind: 'settled', id: all[at]!.id, lease: all[at]!.leaseId, ok });
+    report({ kind: 'settled', id: all[at]!.id, lease: all[at]!.leaseId, ok });
   }
 }
 
 process.on('SIGUSR1', () => {
-  isPutting = false;
+  isProducing = false;
 });
 process.on('SIGTERM', () => {
-  isPutting = isRunning = false;
+  isProducing = isRunning = false;
 });
-const putting = isPutting ? Promise.all(Array.from({ length: PUTTERS }, put)) : Promise.resolve();
+const producing = isProducing ? Promise.all(Array.from({ length: PRODUCERS }, produce)) : Promise.resolve();
 const working = Array.from({ length: options.workers }, work);
-await putting;
-if (isRunning || options.tasksPerSecond > 0) tell({ kind: 'finished' });
+await producing;
+if (isRunning || options.tasksPerSecond > 0) report({ kind: 'finished' });
 await Promise.all(working);

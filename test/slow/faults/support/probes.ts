@@ -1,20 +1,20 @@
-/** Tells when the last shard serves: a topic in each, with a task in it, leased by name. */
+/** A probe is a topic with one task in a chosen shard. Leasing all probes shows when each shard is served again. */
 import type { QueueCalls } from '../../../../src/client/http-queue.ts';
 import { shardOf } from '../../../../src/core/message.ts';
 import { until } from './servers.ts';
 
-/** As keyspaces are made. */
+/** The default number of shards in a keyspace. */
 const SHARDS = 32;
 const everyNth = (step: number) => Array.from({ length: SHARDS / step }, (_, index) => index * step);
 const LEASE_MS = 300_000;
 const WAIT_MS = 1_000;
-/** Topics that one call puts something into at a time: each is a conditional write of its own. */
+/** The maximum number of concurrent enqueue calls. */
 const AT_ONCE = 32;
 
 type Leasing = Pick<QueueCalls, 'enqueue' | 'lease' | 'settle'>;
 
 export interface Served {
-  /** From the start of the wait until a task of the first and of the last shard was there, in milliseconds. */
+  /** The time until the first probe was leased. `lastMs` is the time until the last one. */
   readonly firstMs: number;
   readonly lastMs: number;
   readonly leaseIds: readonly string[];
@@ -23,7 +23,10 @@ export interface Served {
 export class Probes {
   readonly topics: readonly string[];
 
-  /** @param prefix of the topics' names; @param shards which have one, or how many, evenly spread */
+  /**
+   * @param prefix the prefix of the topic names
+   * @param shards the shards to probe, or a number of evenly spaced shards
+   */
   constructor(prefix: string, shards: number | readonly number[] = SHARDS) {
     const step = typeof shards === 'number' ? SHARDS / shards : 1;
     const missing = new Set(typeof shards === 'number' ? everyNth(step) : shards);
@@ -35,7 +38,7 @@ export class Probes {
     this.topics = topics;
   }
 
-  /** Puts a task into each. */
+  /** Enqueues a task into each probe topic. */
   async put(queue: Leasing): Promise<void> {
     for (let at = 0; at < this.topics.length; at += AT_ONCE) {
       const some = this.topics.slice(at, at + AT_ONCE);
@@ -43,7 +46,7 @@ export class Probes {
     }
   }
 
-  /** Leases the task of each, and tells how long that took from now. @throws after `timeoutMs`, naming some left */
+  /** Leases each probe's task, and measures the time. Throws after `timeoutMs`. */
   async lease(queue: Leasing, timeoutMs: number): Promise<Served> {
     const began = performance.now();
     const left = new Set(this.topics);
@@ -66,7 +69,7 @@ export class Probes {
     return { firstMs, lastMs, leaseIds };
   }
 
-  /** The same, and settles them. @returns how many settlements counted */
+  /** Leases and acks each probe's task. `settled` counts the accepted acks. */
   async serve(queue: Leasing, timeoutMs: number): Promise<Served & { readonly settled: number }> {
     const served = await this.lease(queue, timeoutMs);
     const { value } = await until(timeoutMs, () =>

@@ -1,4 +1,4 @@
-/** What came of the scenarios, as an aligned table. */
+/** Formats the results of fault scenarios. */
 import { faultOf, type Result } from './scenario.ts';
 
 const COUNTS = ['enqueued', 'acknowledged', 'delivered', 'settled', 'lost', 'phantom', 'twice'] as const;
@@ -25,7 +25,7 @@ const cellsOf = (result: Result): string[] => {
   ];
 };
 
-/** Columns are aligned, and the whole is a table in Markdown too. */
+/** Returns a Markdown table with aligned columns. */
 export function asTable(results: readonly Result[]): string {
   const rows = [HEADS, ...results.map(cellsOf)];
   const widths = HEADS.map((_, at) => Math.max(...rows.map((cells) => cells[at]!.length)));
@@ -38,7 +38,7 @@ export function asTable(results: readonly Result[]): string {
   return [draw(HEADS), rule, ...rows.slice(1).map(draw)].join('\n');
 }
 
-/** Names what was not kept, a line a scenario. */
+/** Returns one line for each scenario that broke a promise. */
 export const faultsIn = (results: readonly Result[]): readonly string[] =>
   results.flatMap((result) => {
     const fault = faultOf(result);

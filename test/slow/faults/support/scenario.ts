@@ -1,13 +1,16 @@
-/** A fault under constant load, from start to verdict. */
+/**
+ * A fault scenario injects one kind of fault while clients keep up a constant load. This file has the parts that all
+ * scenarios share.
+ */
 import type { Clients } from './clients.ts';
 import type { Verdict } from './history.ts';
 
 export interface Measure {
-  /** Tasks put in per second, by all clients together. */
+  /** The enqueue rate of all clients together. */
   readonly tasksPerSecond: number;
-  /** Acknowledgements before, during and after each fault. */
+  /** The number of tasks to enqueue before, during and after each fault. */
   readonly tasksPerPhase: number;
-  /** How long something is paused that is paused for long: a node, or a server beyond its shard leases. */
+  /** The length of a pause of a node or a server. */
   readonly pauseMs: number;
   /** How often a server or a worker is killed. */
   readonly kills: number;
@@ -16,22 +19,22 @@ export interface Measure {
 export interface Result extends Verdict {
   readonly scenario: string;
   readonly seconds: number;
-  /** What else was measured. */
+  /** Further measurements, as text. */
   readonly notes: readonly string[];
 }
 
 export interface Scenario {
-  /** For `--only`. */
+  /** The name that `--only` accepts. */
   readonly name: string;
-  /** What happens, in a few words. */
+  /** A short description of the fault. */
   readonly about: string;
 }
 
-/** A phase that takes longer has failed: with two of three nodes on a busy machine a second brings some 20 tasks. */
+/** The deadline for each phase. With a node down, a busy machine enqueues only about 20 tasks a second. */
 export const PHASE_MS = 120_000;
 export const DRAIN_MS = 120_000;
 
-/** Lets clients run, and what is to happen meanwhile; then works off what is left, and gives the verdict. */
+/** Runs `faults` between two phases of normal load, drains the queue, and returns the verdict. */
 export async function underLoad(
   scenario: Scenario,
   measure: Measure,
@@ -53,14 +56,14 @@ export async function underLoad(
   return { scenario: scenario.about, seconds, notes, ...clients.history.verdict() };
 }
 
-/** What a result has to be, whatever happened; null where it is. */
+/** Describes the broken promises of a result. Returns null if all promises held. */
 export function faultOf({ lost, phantom, twice, errors, acknowledged, enqueued }: Result): string | null {
   const faults = Object.entries({ lost, phantom, 'settled twice': twice, ...errors }).filter(([, count]) => count > 0);
   if (acknowledged < enqueued) faults.push(['never acknowledged', enqueued - acknowledged]);
   return faults.length === 0 ? null : faults.map(([what, count]) => `${what}: ${count}`).join(', ');
 }
 
-/** Milliseconds as a short text: of several the least, the middle and the most. */
+/** Formats durations in seconds. For several, gives the range and the median. */
 export function shownMs(all: readonly number[]): string {
   const sorted = [...all].sort((a, b) => a - b);
   const seconds = (ms: number): string => (ms / 1_000).toFixed(ms < 10_000 ? 2 : 1);

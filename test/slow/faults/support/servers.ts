@@ -1,22 +1,22 @@
-/** Servers as processes of their own. */
+/** Starts, stops and observes `ebbmark serve` as a child process. */
 import { HttpQueue } from '../../../../src/client/http-queue.ts';
 import { type Running, type RunOptions, start } from '../../../cli/support/run.ts';
 
 export interface ServerProcess extends Running {
   readonly url: string;
   readonly queue: HttpQueue;
-  /** What /readyz says. */
+  /** Returns the body of /readyz. */
   readiness(): Promise<{ readonly ready: boolean; readonly reasons: readonly string[] }>;
 }
 
 export interface ServerOptions extends RunOptions {
   readonly args?: readonly string[];
-  /** 0 takes a free one. */
+  /** 0 picks a free port. */
   readonly port?: number;
 }
 
-/** How soon something is looked at again that tells nobody when it changes, in milliseconds. */
-export const LOOK_MS = 100;
+/** The polling interval for conditions that have no event. */
+export const POLL_MS = 100;
 
 /** Starts `ebbmark serve`; resolves once it listens. */
 export async function startServer(
@@ -30,21 +30,23 @@ export async function startServer(
   return { ...running, url: url!, queue: new HttpQueue(url!), readiness };
 }
 
-/** Starts it again where it was, so that its clients find it. */
+/** Starts a new server on the port of an old one, so that the old server's clients reach it. */
 export const startAgain = (
   { url }: ServerProcess,
   store: string,
   options: ServerOptions = {},
 ): Promise<ServerProcess> => startServer(store, { ...options, port: Number(new URL(url).port) });
 
-/** Ends a server at once, whatever state it is in. */
+/** Kills a server with SIGKILL, even if it is paused. */
 export async function kill({ child, ended }: Running): Promise<void> {
   child.kill('SIGCONT');
   child.kill('SIGKILL');
   await ended;
 }
 
-/** Tries until it works, and tells how long that took, in milliseconds. @throws the last error after `timeoutMs` */
+/**
+ * Retries `act` until it succeeds, and returns its value and the elapsed time. Throws the last error after `timeoutMs`.
+ */
 export async function until<T>(timeoutMs: number, act: () => Promise<T>): Promise<{ value: T; tookMs: number }> {
   const at = performance.now();
   for (;;) {
@@ -53,7 +55,7 @@ export async function until<T>(timeoutMs: number, act: () => Promise<T>): Promis
     } catch (error) {
       if (performance.now() - at > timeoutMs) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
@@ -64,7 +66,7 @@ export const untilReady = (server: ServerProcess, timeoutMs = 60_000) =>
     if (!ready) throw new Error(`not ready: ${reasons.join('; ')}`);
   });
 
-/** Resolves once the servers have even shares of all shards, and know of each other. */
+/** Waits until the servers know each other, and own equal shares of the shards. */
 export const untilEven = (servers: readonly (ServerProcess | Pick<ServerProcess, 'queue'>)[], timeoutMs = 60_000) =>
   until(timeoutMs, async () => {
     const all = await Promise.all(servers.map(async ({ queue }) => (await queue.status()).queue));
@@ -79,29 +81,30 @@ export const untilEven = (servers: readonly (ServerProcess | Pick<ServerProcess,
     );
   });
 
-/** When a server took shards and gave them away, as its log tells. */
-function* shardEvents(server: ServerProcess): Generator<{ at: number; shard: number; hands: boolean }> {
-  // The last line may be half there.
+/** Parses the server's log for the times at which it gained or lost shards. */
+function* shardEvents(server: ServerProcess): Generator<{ at: number; shard: number; isServing: boolean }> {
+  // The last line may be incomplete.
   for (const line of server.out().split('\n').slice(0, -1)) {
     if (!line.includes('"shards":[')) continue;
     const { time, shards, msg } = JSON.parse(line) as { time: string; shards: readonly number[]; msg: string };
-    for (const shard of shards) yield { at: new Date(time).getTime(), shard, hands: msg.startsWith('serving') };
+    for (const shard of shards) yield { at: new Date(time).getTime(), shard, isServing: msg.startsWith('serving') };
   }
 }
 
-/** The shards that a server hands out tasks of. */
+/** Returns the shards that the server serves now. */
 export function shardsOf(server: ServerProcess): readonly number[] {
   const held = new Set<number>();
-  for (const { shard, hands } of shardEvents(server)) {
-    if (hands) held.add(shard);
+  for (const { shard, isServing } of shardEvents(server)) {
+    if (isServing) held.add(shard);
     else held.delete(shard);
   }
   return [...held];
 }
 
-/** When the last shard was handed out by others that was another server's until `since`, by the time of day. */
+/** Returns the wall-clock time at which a server last began to serve a shard, or `since` if that is later. */
 export function lastHandedOutAt(servers: readonly ServerProcess[], since: number): number {
   let last = since;
-  for (const server of servers) for (const { at, hands } of shardEvents(server)) if (hands && at > last) last = at;
+  for (const server of servers)
+    for (const { at, isServing } of shardEvents(server)) if (isServing && at > last) last = at;
   return last;
 }

@@ -1,6 +1,6 @@
 /**
- * Sets the clock of a process wrong, as somebody does who sets the machine's: preloaded into a server, it shifts the time
- * of day with each SIGUSR2 by the next of the numbers in TEST_CLOCK_SHIFTS_MS. The monotonic clock goes on as it did.
+ * Preload this file into a server to simulate a wrong system clock. Each SIGUSR2 sets the offset of `Date.now` to the
+ * next number in TEST_CLOCK_SHIFTS_MS. The monotonic clock is not affected.
  */
 const shifts = (process.env.TEST_CLOCK_SHIFTS_MS ?? '').split(',').map(Number);
 const systemNow = Date.now;

@@ -1,6 +1,6 @@
 /**
- * A disk that becomes full, and gets more space later: a small tmpfs where this may be mounted (by root, on Linux), else
- * a limit on the size of the files that one process may write (prlimit).
+ * Simulates a disk that fills up and later grows. As root on Linux, it mounts a small tmpfs. Otherwise it limits the
+ * file size of one process with prlimit.
  */
 import { execFile } from 'node:child_process';
 import { mkdir } from 'node:fs/promises';
@@ -10,16 +10,16 @@ const run = promisify(execFile);
 
 export interface SmallDisk {
   readonly kind: 'tmpfs' | 'file size limit';
-  /** Applies to a process that writes there; before it writes much. */
+  /** Applies the size limit to a process. Call it before the process writes much. */
   limit(pid: number): Promise<void>;
-  /** Makes room. */
+  /** Raises the size to `grownMib`. */
   grow(pid: number): Promise<void>;
   remove(): Promise<void>;
 }
 
 const mib = (count: number): number => count * 1024 * 1024;
 
-/** Makes the directory of a disk of so many mebibytes; `null` where neither way works here. */
+/** Creates a small disk at `directory`. Returns null if neither mount nor prlimit works. */
 export async function makeSmallDisk(directory: string, sizeMib: number, grownMib: number): Promise<SmallDisk | null> {
   await mkdir(directory, { recursive: true });
   const mount = (options: string) => run('mount', ['-t', 'tmpfs', '-o', options, 'tmpfs', directory]);

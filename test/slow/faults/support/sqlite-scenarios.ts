@@ -1,4 +1,6 @@
-/** What goes wrong around a server on SQLite, under constant load; each scenario ends with what the clients saw. */
+/**
+ * The fault scenarios on SQLite. Each one disturbs the server, a worker, the network, the disk or the clock under load.
+ */
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -18,14 +20,14 @@ export interface SqliteScenario extends Scenario {
 
 const SHIFTED_CLOCK = fileURLToPath(new URL('shifted-clock.ts', import.meta.url));
 const HOUR_MS = 3_600_000;
-/** Leases of workers that are killed or paused, so that others get their tasks soon. */
+/** A short lease, so that the tasks of a killed or paused worker return soon. */
 const SHORT_LEASE_MS = 2_000;
-/** Longer than a server takes to start again; what it leased to nobody as it died comes again after so long. */
+/** A lease that outlasts a restart of the server. */
 const MEDIUM_LEASE_MS = 6_000;
 const SERVE_MS = 60_000;
 
-/** A server and its file, in a directory of its own. */
-class Place {
+/** A server with its SQLite file in a temporary directory. */
+class SqliteServer {
   readonly #directory: string;
   readonly #store: string;
   readonly #options: ServerOptions;
@@ -38,11 +40,11 @@ class Place {
     this.server = server;
   }
 
-  static async make(options: ServerOptions = {}, inDirectory?: string): Promise<Place> {
+  static async make(options: ServerOptions = {}, inDirectory?: string): Promise<SqliteServer> {
     const directory = await mkdtemp(join(tmpdir(), 'ebbmark-faults-'));
     const store = `sqlite:${join(inDirectory ?? directory, 'queue.db')}`;
     const server = await startServer(store, options);
-    return new Place(directory, store, options, server);
+    return new SqliteServer(directory, store, options, server);
   }
 
   async restart(): Promise<void> {
@@ -56,7 +58,7 @@ class Place {
   }
 }
 
-/** Two that put in and work off, at the server or at what stands before it. */
+/** Starts two clients that both produce and work. */
 function twoClients(measure: Measure, url: string, options: Partial<LoadOptions> = {}): Clients {
   const clients = new Clients('load-', [url]);
   for (const name of ['one', 'two']) {
@@ -65,7 +67,7 @@ function twoClients(measure: Measure, url: string, options: Partial<LoadOptions>
   return clients;
 }
 
-/** Resolves with the first event from now on that fits. */
+/** Resolves with the next event that satisfies `fits`. */
 function next(clients: Clients, fits: (event: Event) => boolean): Promise<Event> {
   return new Promise((resolve) => {
     const end = clients.listen((event) => {
@@ -80,24 +82,24 @@ const serverKilled: SqliteScenario = {
   name: 'server-killed',
   about: 'server killed (-9) amid batches, started again',
   async run(measure) {
-    const place = await Place.make();
+    const sqlite = await SqliteServer.make();
     try {
-      const clients = twoClients(measure, place.server.url, { batch: 25, keys: true, leaseMs: MEDIUM_LEASE_MS });
+      const clients = twoClients(measure, sqlite.server.url, { batch: 25, keys: true, leaseMs: MEDIUM_LEASE_MS });
       return await underLoad(this, measure, clients, async (note) => {
         const tookMs: number[] = [];
         for (let index = 0; index < measure.kills; index++) {
           await clients.acknowledge(measure.tasksPerPhase, PHASE_MS);
-          // A batch is on its way now.
+          // Kill the server while an enqueue is in flight.
           await next(clients, ({ kind }) => kind === 'sent');
-          await kill(place.server);
+          await kill(sqlite.server);
           const at = performance.now();
-          await place.restart();
+          await sqlite.restart();
           tookMs.push(performance.now() - at);
         }
         note(`${measure.kills} kills; ready again ${shownMs(tookMs)}`);
       });
     } finally {
-      await place.remove();
+      await sqlite.remove();
     }
   },
 };
@@ -106,10 +108,10 @@ const workerKilled: SqliteScenario = {
   name: 'worker-killed',
   about: 'worker killed (-9) with leased tasks',
   async run(measure) {
-    const place = await Place.make();
+    const sqlite = await SqliteServer.make();
     try {
       const options = { leaseMs: SHORT_LEASE_MS };
-      const clients = twoClients(measure, place.server.url, options);
+      const clients = twoClients(measure, sqlite.server.url, options);
       return await underLoad(this, measure, clients, async (note) => {
         let held = 0;
         for (let index = 0; index < measure.kills; index++) {
@@ -118,19 +120,19 @@ const workerKilled: SqliteScenario = {
           const had = await leasedBy(clients, name);
           await worker.kill();
           held += had.size;
-          await clients.until('what it held', PHASE_MS, (history) =>
+          await clients.until('settlement of the worker’s tasks', PHASE_MS, (history) =>
             [...had.values()].every((id) => history.isSettled(id)),
           );
         }
         note(`${measure.kills} kills; ${held} tasks held at the time were settled by others`);
       });
     } finally {
-      await place.remove();
+      await sqlite.remove();
     }
   },
 };
 
-/** Waits until a worker holds something. @returns the leases, and the tasks */
+/** Waits until the worker has leased tasks. Returns their ids by lease id. */
 async function leasedBy(clients: Clients, name: string): Promise<Map<string, string>> {
   const held = new Map<string, string>();
   const end = clients.listen((event) => {
@@ -146,10 +148,10 @@ const workerPaused: SqliteScenario = {
   name: 'worker-paused',
   about: 'worker paused (SIGSTOP) beyond its leases, then its late ack',
   async run(measure) {
-    const place = await Place.make();
+    const sqlite = await SqliteServer.make();
     try {
       const options = { leaseMs: SHORT_LEASE_MS };
-      const clients = twoClients(measure, place.server.url, options);
+      const clients = twoClients(measure, sqlite.server.url, options);
       const worker = clients.start('paused', { ...options, workMs: 500 });
       return await underLoad(this, measure, clients, async (note) => {
         let [held, refused] = [0, 0];
@@ -162,12 +164,12 @@ const workerPaused: SqliteScenario = {
         note(`${held} late acks, ${refused} refused`);
       });
     } finally {
-      await place.remove();
+      await sqlite.remove();
     }
   },
 };
 
-/** @returns how many leases it had when it was paused, and how many of its acks were refused afterwards */
+/** Pauses a worker until others have settled its tasks. Returns the number of its leases, and of its refused acks. */
 async function pausedBeyondItsLeases(clients: Clients, worker: Client): Promise<readonly [number, number]> {
   const held = await leasedBy(clients, worker.name);
   worker.child.kill('SIGSTOP');
@@ -175,9 +177,11 @@ async function pausedBeyondItsLeases(clients: Clients, worker: Client): Promise<
   const end = clients.listen((event) => {
     if (event.kind === 'settled' && held.has(event.lease)) answers.set(event.lease, event.ok);
   });
-  await clients.until('what it held', PHASE_MS, (history) => [...held.values()].every((id) => history.isSettled(id)));
+  await clients.until('settlement of the worker’s tasks', PHASE_MS, (history) =>
+    [...held.values()].every((id) => history.isSettled(id)),
+  );
   worker.child.kill('SIGCONT');
-  await clients.until('its late acks', PHASE_MS, () => [...held.keys()].every((lease) => answers.has(lease)));
+  await clients.until('the worker’s late acks', PHASE_MS, () => [...held.keys()].every((lease) => answers.has(lease)));
   end();
   return [held.size, [...answers.values()].filter((ok) => !ok).length];
 }
@@ -186,10 +190,10 @@ const doubled: SqliteScenario = {
   name: 'doubled',
   about: 'every HTTP request delivered twice',
   async run(measure) {
-    const place = await Place.make();
-    const proxy = new DoublingProxy(place.server.url);
+    const sqlite = await SqliteServer.make();
+    const proxy = new DoublingProxy(sqlite.server.url);
     try {
-      // Of each lease call one answer reaches nobody: what it gave comes again when that lease is over.
+      // The proxy discards one response of each lease call, so those tasks return only when their leases expire.
       const options = { keys: true, leaseMs: SHORT_LEASE_MS };
       const clients = twoClients(measure, await proxy.listen(), options);
       return await underLoad(this, measure, clients, async (note) => {
@@ -198,14 +202,14 @@ const doubled: SqliteScenario = {
       });
     } finally {
       await proxy.close();
-      await place.remove();
+      await sqlite.remove();
     }
   },
 };
 
 const DISK_MIB = 12;
 const GROWN_MIB = 256;
-/** A fraction of the disk each, so that it is soon full. */
+/** Large payloads fill the disk quickly. */
 const LARGE_BYTES = 20_000;
 const REFUSALS = 10;
 
@@ -216,11 +220,11 @@ const fullDisk: SqliteScenario = {
     const directory = await mkdtemp(join(tmpdir(), 'ebbmark-disk-'));
     const disk = await makeSmallDisk(directory, DISK_MIB, GROWN_MIB);
     if (disk === null) throw new Error('neither mount nor prlimit can be used here');
-    const place = await Place.make({}, directory);
-    const pid = place.server.child.pid!;
+    const sqlite = await SqliteServer.make({}, directory);
+    const pid = sqlite.server.child.pid!;
     try {
       await disk.limit(pid);
-      const clients = twoClients(measure, place.server.url, { padBytes: LARGE_BYTES, batch: 20 });
+      const clients = twoClients(measure, sqlite.server.url, { padBytes: LARGE_BYTES, batch: 20 });
       return await underLoad(this, measure, clients, async (note) => {
         const isFull = (history: History) => history.retried('store-unavailable') >= REFUSALS;
         await clients.until(`${REFUSALS} refusals`, PHASE_MS, isFull);
@@ -230,10 +234,10 @@ const fullDisk: SqliteScenario = {
         await clients.acknowledge(1, PHASE_MS);
         const tookMs = performance.now() - at;
         note(`${disk.kind} of ${DISK_MIB} MiB, full after ${acknowledged} tasks`);
-        note(`went on ${shownMs([tookMs])} after it had space`);
+        note(`resumed ${shownMs([tookMs])} after it had space`);
       });
     } finally {
-      await place.remove();
+      await sqlite.remove();
       await disk.remove();
       await rm(directory, { recursive: true, force: true });
     }
@@ -244,14 +248,14 @@ const wrongClock: SqliteScenario = {
   name: 'wrong-clock',
   about: 'server’s clock an hour ahead, then right again',
   async run(measure) {
-    const place = await Place.make({ preload: SHIFTED_CLOCK, env: { TEST_CLOCK_SHIFTS_MS: `${HOUR_MS},0` } });
-    const { server } = place;
+    const sqlite = await SqliteServer.make({ preload: SHIFTED_CLOCK, env: { TEST_CLOCK_SHIFTS_MS: `${HOUR_MS},0` } });
+    const { server } = sqlite;
     try {
       const clients = twoClients(measure, server.url);
       return await underLoad(this, measure, clients, async (note) => {
         const began = await clockOf(server);
         server.child.kill('SIGUSR2');
-        // A jump is believed once it has lasted.
+        // The server follows a clock jump only after the jump has lasted for a while.
         await until(SERVE_MS, async () => mustBe((await clockOf(server)) - began > HOUR_MS / 2));
         await clients.acknowledge(measure.tasksPerPhase, PHASE_MS);
         server.child.kill('SIGUSR2');
@@ -259,14 +263,14 @@ const wrongClock: SqliteScenario = {
           const before = await clockOf(server);
           const realMs = await longPoll(server);
           const speed = ((await clockOf(server)) - before) / realMs;
-          // Half speed. The calls that read the clock add to it.
+          // Reads the server's clock from the `enqueuedAt` of a new task.
           mustBe(speed > 0.49 && speed < 0.9);
         });
         note(`went an hour ahead, then ran at half speed`);
         note(`a long poll of 1 s took ${shownMs([await longPoll(server)])} meanwhile`);
       });
     } finally {
-      await place.remove();
+      await sqlite.remove();
     }
   },
 };
@@ -281,7 +285,7 @@ function mustBe(is: boolean): void {
   if (!is) throw new Error('not yet');
 }
 
-/** How long a lease call waits that gets nothing. */
+/** Measures the real duration of an empty long poll of one second. */
 async function longPoll({ queue }: ServerProcess): Promise<number> {
   const at = performance.now();
   await queue.lease({ topics: ['nothing-there'], waitMs: 1_000 });
@@ -292,23 +296,23 @@ const restarted: SqliteScenario = {
   name: 'server-restarted',
   about: 'server stopped (SIGTERM) and started again',
   async run(measure) {
-    const place = await Place.make();
+    const sqlite = await SqliteServer.make();
     try {
-      const clients = twoClients(measure, place.server.url, { keys: true, leaseMs: MEDIUM_LEASE_MS });
+      const clients = twoClients(measure, sqlite.server.url, { keys: true, leaseMs: MEDIUM_LEASE_MS });
       return await underLoad(this, measure, clients, async (note) => {
         const tookMs: number[] = [];
         for (let index = 0; index < measure.kills; index++) {
           await clients.acknowledge(measure.tasksPerPhase, PHASE_MS);
           const at = performance.now();
-          place.server.child.kill('SIGTERM');
-          await once(place.server.child, 'close');
-          await place.restart();
+          sqlite.server.child.kill('SIGTERM');
+          await once(sqlite.server.child, 'close');
+          await sqlite.restart();
           tookMs.push(performance.now() - at);
         }
         note(`${measure.kills} restarts; ready again ${shownMs(tookMs)} after the signal`);
       });
     } finally {
-      await place.remove();
+      await sqlite.remove();
     }
   },
 };

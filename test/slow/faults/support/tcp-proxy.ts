@@ -1,21 +1,21 @@
-/** A TCP proxy before a node, which can delay answers, hold them back, lose them, or be gone: what a network does to a client. */
+/** A TCP proxy that simulates a bad network: it can delay responses, hold them back, or break connections. */
 import { once } from 'node:events';
 import net from 'node:net';
 
 export class TcpProxy {
-  /** `host:port` of the node. New connections go there. */
+  /** The `host:port` to which new connections are forwarded. */
   target: string;
   readonly #pairs = new Set<{ readonly client: net.Socket; readonly node: net.Socket }>();
   #server: net.Server | null = null;
   #holding = false;
-  /** How much later answers come, in milliseconds; in their order. */
+  /** The delay of responses. Their order is preserved. */
   delayMs = 0;
 
   constructor(target: string) {
     this.target = target;
   }
 
-  /** @param port 0 takes a free one. @returns the port */
+  /** Starts the proxy, and returns its port. Port 0 picks a free one. */
   async listen(port = 0): Promise<number> {
     const server = net.createServer((client) => this.#connect(client)).listen(port, '127.0.0.1');
     await once(server, 'listening');
@@ -23,13 +23,13 @@ export class TcpProxy {
     return (server.address() as net.AddressInfo).port;
   }
 
-  /** Requests go through from now on, answers don't. */
+  /** Holds back responses, while requests still pass. */
   hold(): void {
     this.#holding = true;
     for (const { node } of this.#pairs) node.pause();
   }
 
-  /** Answers that were held back go out, late. */
+  /** Sends the responses that were held back. */
   release(): void {
     this.#holding = false;
     for (const { node } of this.#pairs) node.resume();
