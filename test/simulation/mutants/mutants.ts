@@ -1,26 +1,26 @@
 /**
- * Small wrong changes to production code, each of which the simulator or a test has to catch. README.md, in this folder, says how
- * to write one, and what to do where the code they name has changed.
+ * A mutant is a small deliberate bug in the production code, which the simulator or a test must catch. README.md
+ * explains how to write one, and how to update one after the code has changed.
  */
 import type { Profile } from '../scenario.ts';
 
-/** A change of one place. */
+/** Replaces one snippet of a source file. */
 export interface Edit {
   readonly file: string;
-  /** Stands exactly once in the file, however it is broken into lines. */
+  /** Must occur exactly once in the file. Differences in white space are ignored. */
   readonly find: string;
   readonly replace: string;
 }
 
 export interface Mutant {
   readonly name: string;
-  /** What is wrong with it. */
+  /** Describes the bug. */
   readonly note: string;
-  /** It is caught by one of the seeds 1 to this. */
+  /** The simulator must catch the mutant within this many seeds. */
   readonly seeds: number;
-  /** Only in simulations of this kind, where it takes that trouble to be caught. */
+  /** Restricts the seeds to one profile, if the bug needs that kind of fault. */
   readonly profile?: Profile;
-  /** A test file that has to fail instead, if simulations never or seldom get to the mistake. */
+  /** A test file that must fail instead, if the simulator rarely or never reaches the bug. */
   readonly test?: string;
   readonly edits: readonly Edit[];
 }
@@ -60,7 +60,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'reads-do-not-wait',
-    'an answer that changes nothing does not wait for the commits that it rests on',
+    'a read-only call does not wait for the commits that it has seen',
     ENGINE,
     'batch.changes = this.state.take();',
     'batch.changes = this.state.take(); if (batch.changes.length === 0 && this.#trimmed.length === 0) return batch.durable.resolve();',
@@ -68,28 +68,28 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'half-a-decision',
-    'a decision that throws leaves what it has changed so far',
+    'a command that throws is not rolled back',
     STATE,
     'for (const { held, before } of this.#steps.reverse()) this.#set(held, before, true);',
     '',
   ),
   one(
     'refusal-not-undone',
-    'memory keeps what the store has refused',
+    'a refused commit is not rolled back in the cache',
     ENGINE,
     'this.state.rollBack(refused.map(({ changes }) => changes).reverse(), this.owns);',
     '',
   ),
   one(
     'undone-in-wrong-order',
-    'commits that were refused are taken back first one first',
+    'refused commits are rolled back oldest first',
     ENGINE,
     'this.state.rollBack(refused.map(({ changes }) => changes).reverse(), this.owns);',
     'this.state.rollBack(refused.map(({ changes }) => changes), this.owns);',
   ),
   one(
     'logs-not-restored',
-    'counts and times of a log stay as they were with the refused commits',
+    'a rollback does not restore the counts and times of a log',
     STATE,
     'counts.restore();',
     '',
@@ -97,37 +97,37 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'next-survives-refusal',
-    'a call is answered though it rests on a commit that was refused while the next one was put together',
+    'a call succeeds although the preceding commit was refused',
     ENGINE,
     'if (this.#next !== null) refused.push(this.#next); this.#next = null;',
     '',
     { profile: 'unavailable', seeds: 600 },
   ),
-  // ── what memory holds ─────────────────────────────────────────────────────────────────────────────────────────
+  // ── the cache ─────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'read-replaces-memory',
-    'a row that was read takes the place of a newer one in memory',
+    'a row from a slow read overwrites a newer row in the cache',
     STATE,
     'if (this.#find(table, key) === undefined) this.#hold(table, key, row);',
     'this.#hold(table, key, row);',
   ),
   one(
     'dropped-while-read',
-    'a settled row is forgotten while an older one is being read',
+    'a settled row is evicted while a read of its older version is in flight',
     STATE,
     'if (this.#reads.size === 0 && (isOver',
     'if ((isOver',
   ),
   one(
     'forgotten-while-read',
-    'a row that has changed is forgotten while an older one is being read',
+    'a changed row is evicted while a read of its older version is in flight',
     STATE,
     '!held.isChanged && held.changedNth < since',
     '!held.isChanged',
   ),
   one(
     'topic-forgotten-early',
-    'a topic is forgotten while commits of it are on their way',
+    'a topic is evicted while its commits are in flight',
     STATE,
     'this.#resting.size <= mostResting || restingNth > this.#taken - underWay',
     'this.#resting.size <= mostResting',
@@ -135,14 +135,14 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'topics-never-forgotten',
-    'a topic in which there is nothing to do stays in memory',
+    'an idle topic is never evicted',
     STATE,
     'if (topic.isIdle) this.#resting.set(topic, this.#taken + 1);',
     '',
   ),
   one(
     'trimmed-topic-stays',
-    'a topic whose last tasks were deleted stays in memory',
+    'a topic is not evicted after its last tasks are deleted',
     'src/engine/services/log-trimmer.ts',
     'state.updateTopicSize(topic);',
     '',
@@ -150,21 +150,21 @@ export const MUTANTS: readonly Mutant[] = [
   // ── leases ────────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'loaded-tier-first',
-    'a lease takes from a lower tier while the front of the highest one is not in memory',
+    'a lease takes from a lower tier because the highest tier is not cached',
     LEASE,
     'if (retry === undefined || row === undefined) return undefined;',
     'if (retry === undefined || row === undefined) { call.requests.length = 0; return null; }',
   ),
   one(
     'loading-topic-loses-turn',
-    'a topic that would have to be loaded is passed by',
+    'a lease skips a topic that is not cached',
     LEASE,
     'if (requests.length > 0) throw new CacheMiss(requests);',
     '',
   ),
   one(
     'purged-is-leased',
-    'a task that was purged, and not cancelled yet, is handed out',
+    'a purged task is leased before the purge has cancelled it',
     LEASE,
     'row.era < era ||',
     'row.era < 0 ||',
@@ -172,35 +172,35 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'gate-ignored',
-    'a lease does not ask whether the limits of a topic allow it',
+    'a lease ignores the limits of its topic',
     LEASE,
     'Math.min(most, topic.allowance(env).allowed)',
     'Math.min(most, topic.allowance(env).allowed > 0 ? 1e9 : 0)',
   ),
   one(
     'more-than-asked',
-    'a lease takes more of a topic than it was asked for',
+    'a lease takes more tasks from a topic than the worker requested',
     LEASE,
     'Math.min(most, topic.allowance',
     'Math.min(1e9, topic.allowance',
   ),
   one(
     'leases-not-counted',
-    'the interval and the rate of a topic do not know of leases',
+    'leases do not count towards the interval and the rate of their topic',
     LEASE,
     'topic.countLeases(count, env);',
     '',
   ),
   one(
     'settlements-not-counted',
-    'the cooldown of a topic does not know of settlements',
+    'a settlement does not start the cooldown of its topic',
     SETTLE,
     'topic.countSettlement(env);',
     '',
   ),
   one(
     'limits-begin-anew',
-    'after a start nobody knows when a topic was last served',
+    'a restart loses the time of the last lease of a topic',
     TOPICS,
     'const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));',
     'const lastLeaseAt = last([]);',
@@ -208,7 +208,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'nobody-is-woken',
-    'a lease call that waits is not told of new tasks',
+    'a new task does not wake a waiting lease call',
     WAITERS,
     'left -= Math.min(waiter.request.max, waiter.request.maxPerTopic); this.wake(waiter, topic);',
     'left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);',
@@ -217,21 +217,21 @@ export const MUTANTS: readonly Mutant[] = [
   // ── settlements ───────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'any-lease-settles',
-    'who has lost a lease can settle the task',
+    'a worker can settle a task with a stale lease',
     SETTLE,
     "if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');",
     "if (row === null) return refused(input.leaseId, 'lease-lost');",
   ),
   one(
     'contradiction-accepted',
-    'a lease that ended in one way can be ended in another',
+    'an ended lease accepts a different settlement',
     SETTLE,
     'return isSame ?',
     'return isSame || !isSame ?',
   ),
   one(
     'released-attempt-counts',
-    'a task that was given back unworked has lost an attempt',
+    'a release uses up an attempt',
     SETTLE,
     '{ attempt: row.attempt - 1, ...ended',
     '{ attempt: row.attempt, ...ended',
@@ -239,21 +239,21 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'one-attempt-more',
-    'a task is tried once more than it may be',
+    'a task gets one attempt more than maxAttempts',
     SETTLE,
     'isDead || row.attempt >= (row',
     'isDead || row.attempt > (row',
   ),
   one(
     'retry-at-once',
-    'a task that was to wait for its next attempt is handed out at once',
+    'a retry ignores its delay',
     SETTLE,
     'const dueAt = waitMs > 0 ?',
     'const dueAt = waitMs > 1e9 ?',
   ),
   one(
     'lease-ends-early',
-    'a task is handed out again before its lease is over',
+    'a task is leased again before its lease expires',
     FOLLOW,
     'return row.leaseUntil! + GRACE_MS;',
     'return row.leaseUntil! - GRACE_MS;',
@@ -261,67 +261,63 @@ export const MUTANTS: readonly Mutant[] = [
   // ── message ids and schedules ─────────────────────────────────────────────────────────────────────────────────
   one(
     'id-free-at-once',
-    'a message id is given away as soon as its task is settled',
+    'a message id can be reused before its dedup window has passed',
     ENQUEUE,
     'if (settledAt === null) return true;',
     'if (settledAt === null) return true; if (settledAt > 0) return false;',
   ),
   one(
     'moved-without-a-trace',
-    'the row of a message id does not follow its task',
+    'the message row is not updated when its task moves',
     TASKS,
     "state.put('message', pointer, changed(pointer, { place: placeOf(placed) }));",
     "state.put('message', pointer, changed(pointer, {}));",
   ),
-  one('left-and-stayed', 'a task that moves stays where it was as well', TASKS, "status: 'moved',", "status: 'ready',"),
+  one('left-and-stayed', 'a moved task also stays live in its old row', TASKS, "status: 'moved',", "status: 'ready',"),
   one(
     'firing-id-forgotten',
-    'the id of a firing can be given away before its schedule has gone on',
+    'the message id of a firing expires before its schedule records the firing',
     'src/core/message.ts',
     'dedupWindowMs === null || !(isFiringId(messageId)',
     'dedupWindowMs === null || !(isFiringId(messageId.slice(1))',
     { profile: 'schedules', seeds: 600 },
   ),
-  one(
-    'firing-without-id',
-    'a firing that is enqueued again is another task',
-    SCHEDULES,
-    'messageId: firingId(row, at),',
-    '',
-    { profile: 'schedules', seeds: 600 },
-  ),
-  // ── what falls due ────────────────────────────────────────────────────────────────────────────────────────────
+  one('firing-without-id', 'a repeated firing creates a second task', SCHEDULES, 'messageId: firingId(row, at),', '', {
+    profile: 'schedules',
+    seeds: 600,
+  }),
+  // ── timers ────────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'delayed-too-early',
-    'a delayed task is handed out before its time',
+    'a delayed task is leased before it is due',
     'src/engine/services/delayed-promoter.ts',
     'const due = left.filter(({ dueAt }) => dueAt <= now);',
     'const due = left.filter(({ dueAt }) => dueAt <= now + 300);',
   ),
   one(
     'delayed-asleep',
-    'after a start nobody wakes for delayed tasks',
+    'a restart sets no timer for delayed tasks',
     FOLLOW,
     'if (log.tier === DELAYED_TIER) this.#armDelayed(log); } this.setTimers(topic);',
     '} this.setTimers(topic);',
   ),
   one(
     'leases-asleep',
-    'after a start nobody sees that a lease runs out',
+    'a restart sets no timer for leases',
     FOLLOW,
     '} this.setTimers(topic); this.offer(topic); }',
     '} this.offer(topic); }',
   ),
   one(
     'retries-lost',
-    'after a start nobody knows of tasks that came back before',
+    'a restart loses the tasks that wait for a retry',
     ENGINE,
     "(row.status === 'leased' || row.status === 'ready')",
     "row.status === 'leased'",
   ),
   one(
     'purge-given-up',
-    'a purge during which the store fails is never finished',
+    'a purge is not resumed after a store error',
     QUEUE,
     'catch(() => this.#services.purgeFinisher.add([name]));',
     'catch(() => {});',
@@ -330,28 +326,28 @@ export const MUTANTS: readonly Mutant[] = [
   // ── cursors and trimming ──────────────────────────────────────────────────────────────────────────────────────
   one(
     'completion-passes-leases',
-    'the completion cursor passes tasks that workers have',
+    'the completion cursor passes leased tasks',
     FOLLOW,
     'while (log.completionCursor < log.scanCursor && !log.open?.has(log.completionCursor)) log.completionCursor++;',
     'log.completionCursor = log.scanCursor;',
   ),
   one(
     'scan-passes-tasks',
-    'the scan cursor passes a task that was never handed out',
+    'the scan cursor passes a task that was never leased',
     FOLLOW,
     'if (row === undefined || (row !== null && isUntouched(row))) break;',
     "if (row === undefined || (row !== null && isUntouched(row) && row.messageId !== 'm1')) break;",
   ),
   one(
     'trimmed-too-early',
-    'settled tasks are deleted before their retention is over',
+    'settled tasks are deleted before their retention has passed',
     TRIMMING,
     'log.marks[0]!.at + windowOf(log) + log.topic.settings.retentionMs <= now;',
     'log.marks[0]!.at + windowOf(log) <= now;',
   ),
   one(
     'trimmed-with-the-others',
-    'a task that takes long is deleted with the segment that it stands in',
+    'a long-running task is deleted with its segment',
     TRIMMING,
     'closableSegments(log.completionCursor, log.scanCursor, log.open ?? [], size)',
     'closableSegments(log.completionCursor, log.scanCursor, [], size)',
@@ -359,7 +355,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'trim-given-up',
-    'tasks whose deletion was refused are never deleted',
+    'a refused deletion is never retried',
     FOLLOW,
     'this.#moved = []; this.retention.restore(log, this.#env.now());',
     'this.#moved = [];',
@@ -367,21 +363,21 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'out-of-order',
-    'an ordered topic gives its next task while a worker has the one before',
+    'an ordered topic leases a task while the previous task is still leased',
     ORDER,
     "if (places.some(({ leased }) => leased > 0)) return 'worker';",
     '',
   ),
   one(
     'overtaken-retry',
-    'an ordered topic goes on while a failed task waits for its next attempt',
+    'an ordered topic continues while a failed task waits for its retry',
     ORDER,
     "if (places.some(({ delayed }) => delayed > 0)) return 'attempt';",
     '',
   ),
   one(
     'later-ones-stay',
-    'a task of an ordered topic comes back, and the worker keeps the later ones of its lease',
+    'a failed task of an ordered topic does not recall the later tasks of its lease',
     SETTLE,
     'if (ordered) giveBackLater(state, topic, row, patch.leaseId !== null, now);',
     '',
@@ -391,7 +387,7 @@ export const MUTANTS: readonly Mutant[] = [
   // ── caught by tests ───────────────────────────────────────────────────────────────────────────────────────────
   one(
     'forgotten-once-sent',
-    'memory forgets a row that was sent to the store after a read began',
+    'the cache evicts a row that was committed after a read began',
     STATE,
     'held.changedNth = this.#changes;',
     '',
@@ -399,7 +395,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'job-runs-twice',
-    'a background job starts again for a key that still waits for rows',
+    'a background job starts again for a key whose first run is still loading rows',
     'src/engine/services/background-job.ts',
     'if (this.#running.has(key)) this.#running.set(key, true); else',
     '',
@@ -407,7 +403,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'all-in-one-step',
-    'a redrive changes all its tasks in one decision, and leases wait',
+    'a redrive changes all of its tasks in one step, which blocks leases',
     TASKS,
     'const STEP = 200;',
     'const STEP = 1e9;',
@@ -415,7 +411,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'few-buckets',
-    'the message ids of a topic lie in too few partitions',
+    'the message ids of a topic are spread over too few partitions',
     'src/storage/cassandra/layout.ts',
     'const BUCKETS = 64;',
     'const BUCKETS = 16;',
@@ -423,7 +419,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'journal-not-read',
-    'an audit or a new holder reads the tables without the rows of the journal',
+    'an audit or a new owner reads the tables but not the journal',
     'src/storage/cassandra/shard-table.ts',
     'await tables.writeAll(writes);',
     '',
@@ -431,7 +427,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'one-partition-stops-all',
-    'a partition that cannot be written holds up the others',
+    'an unavailable partition blocks the writes to other partitions',
     'src/storage/cassandra/row-buffer.ts',
     'if (!this.#writing.has(partition)) yield',
     'if (this.#writing.size === 0) yield',
@@ -439,7 +435,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'woken-and-forgotten',
-    'a refused commit leaves a woken worker without a commit',
+    'after a refused commit, no new commit serves a worker that was already woken',
     ENGINE,
     'if (this.scheduler.waiters.hasWoken) void this.#joinCommit();',
     '',
@@ -447,7 +443,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'limits-set-back',
-    'a change that is taken back makes the last lease look older',
+    'a rollback makes the last lease of a topic look older',
     FOLLOW,
     '!isRollback && before?.status !== after?.status',
     'before?.status !== after?.status',
@@ -455,7 +451,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'reported-lease-runs-out',
-    'a lease runs out while its large result is being written',
+    'a lease expires while its large result is being written',
     'src/engine/services/lease-reaper.ts',
     "if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);",
     '',
@@ -471,7 +467,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'record-deleted-early',
-    'SQLite deletes a record of the journal before the tables have its rows',
+    'SQLite deletes a journal record before the tables have its rows',
     JOURNAL,
     'this.#deleteBefore.run(needed ?? this.#nth);',
     'this.#deleteBefore.run(this.#nth);',
@@ -479,7 +475,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'trim-sees-old-reference',
-    'a trim deletes the large payload of a task whose move waits in the journal',
+    'a trim deletes the large payload of a task whose move is still in the journal',
     JOURNAL,
     '|| isApart(before as string) ',
     '',
@@ -487,7 +483,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'written-row-forgotten',
-    'memory forgets a written row that a running read may have missed',
+    'the cache evicts a written row that a read in flight may have missed',
     'src/storage/cassandra/row-buffer.ts',
     ' || entry.missedBy >= oldest',
     '',
@@ -495,7 +491,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'undone-topic-forgotten',
-    'memory forgets a topic at rest while an undone decision has left its logs to write',
+    'an idle topic is evicted although a rollback has left its checkpoints unwritten',
     STATE,
     'if (counts instanceof Log && !this.isActive(counts.topic)) this.updateTopicSize(counts.topic);',
     '',
