@@ -16,6 +16,7 @@ import { basename, dirname, join, relative } from 'node:path/posix';
 import type { Plugin } from 'rolldown';
 import manifest from '../package.json' with { type: 'json' };
 import { describeSetting, SETTINGS } from '../src/core/settings.ts';
+import { documentedTypes } from './documented-types.ts';
 
 const root = dirname(import.meta.dirname);
 const SOURCES = ['src', 'scripts', 'package.json', 'tsconfig.json'];
@@ -38,6 +39,7 @@ export async function build(): Promise<void> {
   const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');
   execFileSync(process.execPath, [tsc, '-p', 'scripts/tsconfig.build.json'], { cwd: root, stdio: 'inherit' });
   documentSettings();
+  writeFileSync(join(root, 'dist/api/types.d.ts'), documentedTypes());
   await buildCommonJs();
   await buildDashboard();
   writeFileSync(STAMP, hash);

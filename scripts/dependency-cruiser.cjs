@@ -55,6 +55,13 @@ module.exports = {
       to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: ['^src/(api|core|telemetry)/', PORT] },
     },
     {
+      name: 'the-table-is-pure',
+      comment: 'The client loads the table of operations and its schemas, so they load nothing but core.',
+      severity: 'error',
+      from: { path: '^src/api/(operations|schemas)/' },
+      to: { pathNot: '^src/(core|api/(operations|schemas))/', dependencyTypesNot: ['type-only'] },
+    },
+    {
       name: 'engine-is-above-api',
       comment: 'The engine knows the port of the store, and no driver.',
       severity: 'error',
@@ -111,12 +118,12 @@ module.exports = {
     {
       name: 'client-reaches-http-only',
       comment:
-        'A client works over the network, or with a queue that it is given. Of the server it shares types and core, which is pure.',
+        'A client works over the network, or with a queue that it is given. Of the server it shares types, core, and the table of operations with its schemas.',
       severity: 'error',
       from: { path: '^src/client/' },
       to: {
         path: '^(src|crawler-example|examples)/',
-        pathNot: '^src/(client|core|telemetry)/',
+        pathNot: '^src/(client|core|telemetry|api/(operations|schemas))/',
         dependencyTypesNot: ['type-only'],
       },
     },

@@ -27,7 +27,6 @@ let stopServer: () => Promise<void>;
 async function open(store: string, port: number): Promise<void> {
   const { createServer } = await built<typeof import('../../src/http/server.ts')>('http/server.js');
   const contract = await built<typeof import('../../src/api/schemas/tasks.ts')>('api/schemas/tasks.js');
-  const { TopicParams } = await built<typeof import('../../src/api/schemas/topics.ts')>('api/schemas/topics.js');
   const { openLocalQueue } = await built<typeof import('../../src/open.ts')>('open.js');
   const opened = await openLocalQueue({ store });
   queue = opened;
@@ -37,7 +36,6 @@ async function open(store: string, port: number): Promise<void> {
     '/empty/:topic/tasks',
     {
       schema: {
-        params: TopicParams,
         headers: contract.EnqueueHeaders,
         body: contract.EnqueueBody,
         response: { 201: contract.EnqueueAnswer },
@@ -48,7 +46,10 @@ async function open(store: string, port: number): Promise<void> {
       reply.code(201);
       // The response has the same size as that of a real enqueue.
       return {
-        tasks: request.body.tasks.map(() => ({ id: '01ARZ3NDEKTSV4RRFFQ69G5FAV-5-1000000', deduplicated: false })),
+        tasks: (request.body as { tasks: object[] }).tasks.map(() => ({
+          id: '01ARZ3NDEKTSV4RRFFQ69G5FAV-5-1000000',
+          deduplicated: false,
+        })),
       };
     },
   );

@@ -138,7 +138,8 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     cancel,
     context,
     async ({ queue }, options: QueueOptions & { reason?: string }, topic: string, id: string) => {
-      const info = await queue.cancel(topic, await wholeId(queue, topic, id), options.reason);
+      const { reason } = options;
+      const info = await queue.cancel(topic, await wholeId(queue, topic, id), reason === undefined ? {} : { reason });
       print(options, info, () => `${shortId(info.id)} is ${info.state}.`);
     },
   );

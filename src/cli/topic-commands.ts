@@ -65,7 +65,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .argument('<topic>', TOPIC, topicName)
     .argument('[task]', 'Id of a task.');
   withQueue(why, context, async ({ queue }, options: QueueOptions, name: string, task: string | undefined) => {
-    const answer = await queue.why(name, task === undefined ? undefined : await wholeId(queue, name, task));
+    const answer = await queue.why(name, task === undefined ? {} : { task: await wholeId(queue, name, task) });
     print(options, answer, () => whyText(answer));
   });
   examples(why, 'ebbmark why mail/welcome', 'ebbmark why mail/welcome 01JC3V5H8N6N3Q0QAZ0S9QF6YD');

@@ -1,56 +1,49 @@
-import type { KeyCalls, KeyInput, KeyList, NewKey } from '../api/keys.ts';
+/** The queue of a remote server. Its methods derive from the table of operations, so it has one for each route. */
+import {
+  type Args,
+  classWith,
+  HTTP_OPERATIONS,
+  type HttpOperation,
+  type NamesWith,
+  OPERATIONS,
+  type Output,
+} from '../api/operations/index.ts';
+import { takesOptions } from '../api/operations/operation.ts';
 import type {
   Backup,
   EnqueueOptions,
   EnqueueResult,
-  Explanation,
   LeasedTask,
   LeaseRequest,
   Queue,
-  ScheduleInfo,
-  ScheduleInput,
-  SchedulePage,
+  QueueMethods,
   SettleRequest,
   SettleResult,
+  TaskFlow,
   TaskInfo,
   TaskInput,
-  TaskPage,
-  TopicCursors,
-  TopicInfo,
-  TopicPage,
 } from '../api/queue.ts';
-import type { ApiKey } from '../core/api-key.ts';
+import { bytesConverter } from '../api/schemas/bytes.ts';
+import { traitsOf } from '../api/schemas/schema.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import type { TlsSource } from '../core/tls.ts';
-import { fromWire, settlementsWith, toWire } from '../core/wire.ts';
+import { fromWire, toWire } from '../core/wire.ts';
 import type { Status } from '../http/observability/status-page.ts';
 import { ConnectionError } from './errors.ts';
 import { type HttpAnswer, type HttpCall, HttpTransport } from './http-transport.ts';
 
-/** The calls that a queue in this process and a server have in common. */
-export type QueueCalls = Omit<
-  Queue,
-  | 'enqueue'
-  | 'drained'
-  | 'topTopics'
-  | 'deadLetterSummary'
-  | 'workers'
-  | 'endLeases'
-  | 'endLeasesOfKeys'
-  | 'status'
-  | 'servers'
-  | 'busiest'
-  | 'measures'
-  | 'readiness'
-  | 'stop'
-> & {
-  enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
-};
+/** The calls that a queue in this process and a remote queue have in common. */
+export type QueueCalls = TaskFlow & Pick<Queue, (HttpOperation & keyof QueueMethods) | 'taskByMessageId' | 'backup'>;
 
-/** After so long a worker connects anew. */
+type Derived = Exclude<HttpOperation, NamesWith<{ route: 'custom' }> | 'presence'>;
+type Methods = { readonly [N in Derived]: (...args: Args<N>) => Promise<Output<N>> };
+const DERIVED = HTTP_OPERATIONS.filter(
+  (name) => OPERATIONS[name].route !== 'custom' && name !== 'presence',
+) as Derived[];
+
+/** The time-out of a presence call. The worker then connects again. */
 const PRESENCE_MS = 86_400_000;
 
-type Query = Readonly<Record<string, string | number | undefined>>;
 type CallOptions = Pick<HttpCall, 'headers' | 'signal'> & { readonly waitMs?: number | undefined };
 
 export interface HttpQueueOptions {
@@ -62,16 +55,14 @@ export interface HttpQueueOptions {
   readonly tls?: TlsSource | undefined;
 }
 
-/**
- * The queue of a server. Its calls reject with the QueueError that the server sent, or with a ConnectionError if no server
- * answers.
- */
-export class HttpQueue implements QueueCalls, KeyCalls {
+/** A call rejects with the QueueError that the server sent, or with a ConnectionError if no server answers. */
+export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements QueueCalls {
   readonly #transport: HttpTransport;
   readonly #timeoutMs: number;
 
   /** @throws QueueError `invalid-input` if the address or a certificate is invalid */
   constructor(url: string | URL, { requestTimeoutMs = 300_000, key = null, tls }: HttpQueueOptions = {}) {
+    super((name, args) => this.#call(name, args));
     this.#transport = new HttpTransport(url, key, tls);
     this.#timeoutMs = requestTimeoutMs;
   }
@@ -83,14 +74,7 @@ export class HttpQueue implements QueueCalls, KeyCalls {
   ): Promise<readonly EnqueueResult[]> {
     const headers = options.idempotencyKey === undefined ? {} : { 'idempotency-key': options.idempotencyKey };
     try {
-      const answer = await this.#call(
-        'POST',
-        `${topicPath(topic)}/tasks`,
-        { tasks: tasks.map((task) => toWire(task)) },
-        {},
-        { headers },
-      );
-      return (answer as { tasks: readonly EnqueueResult[] }).tasks;
+      return (await this.#call('enqueue', [topic, { tasks }], { headers })).tasks as readonly EnqueueResult[];
     } catch (error) {
       const results = error instanceof QueueError ? refusals(error.issues) : [];
       if (results.length !== tasks.length) throw error;
@@ -98,21 +82,16 @@ export class HttpQueue implements QueueCalls, KeyCalls {
     }
   }
 
+  /** If the signal aborts, the call still returns the tasks that the server has already leased. */
   async lease({ signal, ...request }: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
-    const answer = await this.#transport.send({
-      method: 'POST',
-      path: '/v1/leases',
-      body: JSON.stringify(request),
-      timeoutMs: this.#timeoutMs + (request.waitMs ?? 0),
-      signal,
-      onAbort: 'ask',
-    });
-    if (answer === null) return [];
-    return (this.#read(answer) as { tasks: readonly object[] }).tasks.map((task) => fromWire<LeasedTask>(task));
+    const route = ROUTES.lease;
+    const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
+    const answer = await this.#transport.send({ ...route.encode([request]), timeoutMs, signal, onAbort: 'ask' });
+    return answer === null ? [] : (route.decode(this.#read(answer)) as Output<'lease'>).tasks;
   }
 
-  async settle(request: SettleRequest): Promise<SettleResult> {
-    return (await this.#call('POST', '/v1/leases/settle', settlementsWith(toWire, request))) as SettleResult;
+  settle(request: SettleRequest): Promise<SettleResult> {
+    return this.#call('settle', [request]) as Promise<SettleResult>;
   }
 
   /**
@@ -120,97 +99,13 @@ export class HttpQueue implements QueueCalls, KeyCalls {
    * @throws the signal's reason
    */
   async presence(worker: string, returnAfterMs: number, signal: AbortSignal): Promise<void> {
-    const [body, waitMs] = [{ worker, returnAfterMs }, PRESENCE_MS];
-    await this.#call('POST', '/v1/leases/presence', body, {}, { signal, waitMs });
-  }
-
-  async task(topic: string, id: string, { waitMs, signal }: Parameters<Queue['task']>[2] = {}): Promise<TaskInfo> {
-    return fromWire(
-      (await this.#call('GET', taskPath(topic, id), undefined, { waitMs }, { waitMs, signal })) as TaskInfo,
-    );
+    await this.#call('presence', [{ worker, returnAfterMs }], { signal, waitMs: PRESENCE_MS });
   }
 
   async taskByMessageId(topic: string, messageId: string): Promise<TaskInfo> {
-    const { tasks } = (await this.#call('GET', `${topicPath(topic)}/tasks`, undefined, { messageId })) as TaskPage;
-    if (tasks[0] === undefined) throw new QueueError('task-not-found');
-    return fromWire(tasks[0]);
-  }
-
-  async tasks(topic: string, { state, after, limit }: Parameters<Queue['tasks']>[1] = {}): Promise<TaskPage> {
-    const page = (await this.#call('GET', `${topicPath(topic)}/tasks`, undefined, { state, after, limit })) as TaskPage;
-    return { ...page, tasks: page.tasks.map((task) => fromWire<TaskInfo>(task)) };
-  }
-
-  async cancel(topic: string, id: string, reason?: string): Promise<TaskInfo> {
-    return fromWire((await this.#call('DELETE', taskPath(topic, id), undefined, { reason })) as TaskInfo);
-  }
-
-  async reschedule(topic: string, id: string, change: Parameters<Queue['reschedule']>[2]): Promise<TaskInfo> {
-    return fromWire((await this.#call('PATCH', taskPath(topic, id), change)) as TaskInfo);
-  }
-
-  async topic(topic: string): Promise<TopicInfo> {
-    return (await this.#call('GET', topicPath(topic))) as TopicInfo;
-  }
-
-  async configure(topic: string, patch: Parameters<Queue['configure']>[1]): Promise<TopicInfo> {
-    return (await this.#call('PUT', topicPath(topic), patch)) as TopicInfo;
-  }
-
-  async pause(topic: string): Promise<TopicInfo> {
-    return (await this.#call('POST', adminPath(topic, 'pause'))) as TopicInfo;
-  }
-
-  async resume(topic: string): Promise<TopicInfo> {
-    return (await this.#call('POST', adminPath(topic, 'resume'))) as TopicInfo;
-  }
-
-  async purge(topic: string, { forget }: Parameters<Queue['purge']>[1] = {}): Promise<void> {
-    await this.#call('DELETE', topicPath(topic), undefined, { forget: forget ? 'true' : undefined });
-  }
-
-  async redrive(topic: string, request: Parameters<Queue['redrive']>[1] = {}): ReturnType<Queue['redrive']> {
-    return (await this.#call('POST', adminPath(topic, 'redrive'), request)) as Awaited<ReturnType<Queue['redrive']>>;
-  }
-
-  async topics(request: Parameters<Queue['topics']>[0] = {}): Promise<TopicPage> {
-    return (await this.#call('GET', '/v1/topics', undefined, request)) as TopicPage;
-  }
-
-  async cursors(topic: string): Promise<TopicCursors> {
-    return (await this.#call('GET', adminPath(topic, 'cursors'))) as TopicCursors;
-  }
-
-  async why(topic: string, id?: string): Promise<Explanation> {
-    return (await this.#call('GET', adminPath(topic, 'why'), undefined, { task: id })) as Explanation;
-  }
-
-  async setSchedule(name: string, schedule: ScheduleInput): Promise<ScheduleInfo> {
-    return fromWire((await this.#call('PUT', schedulePath(name), toWire(schedule))) as ScheduleInfo);
-  }
-
-  async schedule(name: string): Promise<ScheduleInfo> {
-    return fromWire((await this.#call('GET', schedulePath(name))) as ScheduleInfo);
-  }
-
-  async schedules(request: Parameters<Queue['schedules']>[0] = {}): Promise<SchedulePage> {
-    return (await this.#call('GET', '/v1/schedules', undefined, request)) as SchedulePage;
-  }
-
-  async deleteSchedule(name: string): Promise<void> {
-    await this.#call('DELETE', schedulePath(name));
-  }
-
-  async createKey(input: KeyInput): Promise<NewKey> {
-    return (await this.#call('POST', '/v1/admin/keys', input)) as NewKey;
-  }
-
-  async listKeys(request: Parameters<KeyCalls['listKeys']>[0] = {}): Promise<KeyList> {
-    return (await this.#call('GET', '/v1/admin/keys', undefined, request)) as KeyList;
-  }
-
-  async revokeKey(id: string): Promise<ApiKey> {
-    return (await this.#call('DELETE', `/v1/admin/keys/${encodeURIComponent(id)}`)) as ApiKey;
+    const [task] = (await this.#call('tasks', [topic, { messageId }])).tasks;
+    if (task === undefined) throw new QueueError('task-not-found');
+    return task;
   }
 
   async backup(): Promise<Backup> {
@@ -241,7 +136,8 @@ export class HttpQueue implements QueueCalls, KeyCalls {
   }
 
   async status(): Promise<Status> {
-    return (await this.#call('GET', '/status')) as Status;
+    const answer = await this.#transport.send({ method: 'GET', path: '/status', timeoutMs: this.#timeoutMs });
+    return this.#read(answer) as Status;
   }
 
   /** Cancels all calls, and closes the connections. */
@@ -249,23 +145,15 @@ export class HttpQueue implements QueueCalls, KeyCalls {
     this.#transport.close();
   }
 
-  async #call(
-    method: HttpCall['method'],
-    path: string,
-    body?: unknown,
-    query: Query = {},
-    { waitMs = 0, ...options }: CallOptions = {},
-  ): Promise<unknown> {
-    const search = new URLSearchParams();
-    for (const [name, value] of Object.entries(query)) if (value !== undefined) search.set(name, String(value));
+  async #call<N extends HttpOperation>(name: N, args: readonly unknown[], given: CallOptions = {}): Promise<Output<N>> {
+    const route = ROUTES[name];
+    const { waitMs = 0, ...options } = { ...given, ...route.waitOf(args) };
     const answer = await this.#transport.send({
-      method,
-      path: search.size === 0 ? path : `${path}?${search}`,
-      ...(body === undefined ? {} : { body: JSON.stringify(body) }),
+      ...route.encode(args),
       timeoutMs: this.#timeoutMs + waitMs,
       ...options,
     });
-    return this.#read(answer);
+    return route.decode(this.#read(answer)) as Output<N>;
   }
 
   /** @throws QueueError from the server; ConnectionError if the answer does not come from Ebbmark */
@@ -280,10 +168,45 @@ export class HttpQueue implements QueueCalls, KeyCalls {
   }
 }
 
-const schedulePath = (name: string): string => `/v1/schedules/${encodeURIComponent(name)}`;
-const topicPath = (topic: string): string => `/v1/topics/${encodeURIComponent(topic)}`;
-const taskPath = (topic: string, id: string): string => `${topicPath(topic)}/tasks/${encodeURIComponent(id)}`;
-const adminPath = (topic: string, what: string): string => `/v1/admin/topics/${encodeURIComponent(topic)}/${what}`;
+/** Translates between an operation's method and its HTTP route. */
+function routeOf(name: HttpOperation) {
+  const operation = OPERATIONS[name];
+  const { params = [], query = {}, body, output, waits } = operation;
+  const [method, template] = operation.http!.split(' ') as [HttpCall['method'], string];
+  const inQuery = traitsOf(query).fields ?? {};
+  const encodeBytes = bytesConverter(body, toWire) ?? ((value: unknown) => value);
+  const hasOptions = takesOptions(operation);
+  const optionsOf = (args: readonly unknown[]) =>
+    ((hasOptions && args[params.length]) || {}) as Record<string, unknown>;
+  return {
+    encode(args: readonly unknown[]): Pick<HttpCall, 'method' | 'path' | 'body'> {
+      let index = 0;
+      const path = template.replace(/:\w+/g, () => encodeURIComponent(args[index++] as string));
+      const search = new URLSearchParams();
+      const inBody: Record<string, unknown> = {};
+      // Unknown options are sent too, so that the server refuses a misspelt one.
+      for (const [field, value] of Object.entries(optionsOf(args))) {
+        if (value === undefined || (field === 'signal' && waits !== undefined)) continue;
+        if (body === undefined || Object.hasOwn(inQuery, field)) search.set(field, String(value));
+        else inBody[field] = value;
+      }
+      return {
+        method,
+        path: search.size === 0 ? path : `${path}?${search}`,
+        ...(body && { body: JSON.stringify(encodeBytes(inBody)) }),
+      };
+    },
+    decode: bytesConverter(output, fromWire) ?? ((value: unknown) => value),
+    waitOf(args: readonly unknown[]): CallOptions {
+      const options = optionsOf(args);
+      return waits === undefined ? {} : ({ waitMs: options[waits], signal: options.signal } as CallOptions);
+    },
+  };
+}
+
+const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(name)])) as Readonly<
+  Record<HttpOperation, ReturnType<typeof routeOf>>
+>;
 
 /** @returns undefined if the text is not JSON */
 function parseJson(text: string): unknown {

@@ -9,7 +9,7 @@
 import { type Environment, pause, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
-import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
+import { ANSWER_BYTES, LEASE_TASKS, TIERS } from '../core/bounds.ts';
 import { PATIENCE_MS } from './peer-client.ts';
 import { retryMs } from './retry.ts';
 
@@ -56,6 +56,8 @@ interface Round {
   readonly errors: Map<string, unknown>;
   /** When the call must answer, by the monotonic clock. Null: it has no tasks yet. */
   answerBy: number | null;
+  /** The size of `tasks`. */
+  bytes: number;
 }
 
 /** Calls that wait at one server for the same topics and priorities. They share one question. */
@@ -90,7 +92,7 @@ export class Leasing {
     const deadline = this.#env.monotonic() + waitMs;
     for (;;) {
       const { isHere, others } = this.#sourcesOf(request.topics);
-      const round: Round = { tasks: [], errors: new Map(), answerBy: null };
+      const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
       if (others.length > 0) await this.#take(round, { isHere, others }, atOnce);
       const { tasks: found, errors } = round;
       if (found.length > 0 || signal?.aborted || isStopped()) return found;
@@ -142,7 +144,11 @@ export class Leasing {
   async #takeFrom(round: Round, source: Source, request: LeaseRequest): Promise<boolean> {
     const env = this.#env;
     const { max = 1 } = request;
-    const leasing = source.lease({ ...request, max: max - round.tasks.length }).catch((error: unknown) => {
+    const had = round.tasks.length;
+    // Assumes that further tasks have the average size so far, so that few need to be released.
+    const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
+    if (room <= 0) return true;
+    const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {
       round.errors.set(source.name, error);
       return [];
     });
@@ -154,7 +160,19 @@ export class Leasing {
       return true;
     }
     if (tasks.length === 0) return false;
-    round.tasks.push(...tasks);
+    // One server's answer is within ANSWER_BYTES already. If it fills the call, measuring it would only cost time.
+    if (had === 0 && tasks.length >= max) {
+      round.tasks.push(...tasks);
+      return true;
+    }
+    for (const [index, task] of tasks.entries()) {
+      round.bytes += bytesOf(task);
+      if (had > 0 && round.bytes > ANSWER_BYTES) {
+        this.#here.release(tasks.slice(index).map(({ leaseId }) => leaseId));
+        return true;
+      }
+      round.tasks.push(task);
+    }
     const leaseMs = Math.min(...tasks.map(({ leaseUntil }) => leaseUntil)) - env.now();
     const answerBy = env.monotonic() + Math.min(PATIENCE_MS, leaseMs * ASKING_SHARE);
     round.answerBy = Math.min(round.answerBy ?? answerBy, answerBy);
@@ -227,4 +245,11 @@ export class Leasing {
       }
     }
   }
+}
+
+/** The size of a task in an answer. Bytes count without their encoding, as they do in the engine. */
+function bytesOf({ payload, progress, ...rest }: LeasedTask): number {
+  const sizeOf = (value: unknown): number =>
+    value instanceof Uint8Array ? value.length : Buffer.byteLength(JSON.stringify(value));
+  return sizeOf(payload) + sizeOf(progress) + sizeOf(rest);
 }

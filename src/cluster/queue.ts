@@ -1,12 +1,14 @@
 /**
- * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its owner. This file says
- * which owners answer each call. `router.ts` reaches them, and `join.ts` puts their answers together.
+ * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its owner. The column `route`
+ * in the table of operations says which owners answer a call, and `router.ts` reaches them.
  */
 
 import type { Environment } from '../api/environment.ts';
 import { Keyring } from '../api/keys.ts';
 import type { QueueLogger } from '../api/logger.ts';
 import { Measures } from '../api/measures.ts';
+import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
+import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
   EnqueueOptions,
   EnqueueResult,
@@ -14,15 +16,11 @@ import type {
   LeaseRequest,
   Queue,
   QueueStatus,
-  RedriveRequest,
-  RedriveResult,
   ServerInfo,
   SettleItem,
   SettleRequest,
   SettleResult,
   TaskInput,
-  TopicInfo,
-  TopicPage,
 } from '../api/queue.ts';
 import { traceLease } from '../api/spans.ts';
 import { WAIT_MS } from '../core/bounds.ts';
@@ -33,34 +31,36 @@ import { isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import type { PeerAnswers } from '../core/wire.ts';
+import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
 import { Counters } from '../engine/counters.ts';
 import type { EngineOptions } from '../engine/engine.ts';
-import { joinLetters } from '../engine/queries/dead-letters.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { Leasing } from './lease-fan-out.ts';
 import { Membership } from './membership.ts';
-import { joinRedrives, joinSurveys, joinWorkers, sumOf } from './merge-answers.ts';
+import { PeerHandler } from './peer-handler.ts';
+import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import { Router } from './router.ts';
 import { sharedKeys } from './shared-keys.ts';
 
-type PurgeOptions = NonNullable<Parameters<Queue['purge']>[1]>;
-type DrainedOptions = NonNullable<Parameters<Queue['drained']>[1]>;
-
-export class ClusterQueue implements Queue {
+export class ClusterQueue extends QueueBase implements Queue {
   readonly keys: Keyring;
   /** Answers calls of other servers. */
   readonly peers: PeerAnswers;
   readonly #self: Membership;
   readonly #router: Router;
+  readonly #prefixCalls: PrefixCalls;
   readonly #leasing: Leasing;
   readonly #startedAt: number;
   #closeListener = (): void => {};
   #stopped: Promise<void> | null = null;
 
   private constructor(env: Environment, log: QueueLogger, tls: TlsSource) {
+    super((name, args) => this.#dispatch(name, args));
     this.#self = new Membership(env, log, tls, this, () => this.#leasing.changed());
-    this.peers = this.#router = new Router(this.#self, () => this.status(), this.#release);
+    this.#router = new Router(this.#self);
+    this.#prefixCalls = prefixCalls(this.#router);
+    this.peers = new PeerHandler(this.#self, this.#router, () => this.status(), this.#release);
     this.#startedAt = env.now();
     const here = {
       lease: (request: LeaseRequest, interrupt?: AbortSignal) =>
@@ -84,7 +84,51 @@ export class ClusterQueue implements Queue {
     return queue;
   }
 
-  // ── tasks ───────────────────────────────────────────────────────────────────────────────────────────────────────
+  async #dispatch(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
+    if (name === 'drained') return this.#waitForDrain(args[0] as string, args[1] as object);
+    if (name === 'endLeases' && (await this.#isConnectedElsewhere(args[0] as string))) return;
+    return this.#route(name, args);
+  }
+
+  async #route(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
+    const { route } = OPERATIONS[name];
+    if (route === 'meta') return this.#router.of(null, name, args as never);
+    if (route === 'all') {
+      const answers = await this.#router.each(name, args as never);
+      return invoke(MERGES, name as keyof typeof MERGES, [answers, ...args]);
+    }
+    const topic = args[0] as string;
+    if (route === 'topic-or-prefix' && isPrefix(topic))
+      return invoke(this.#prefixCalls, name as keyof PrefixCalls, args);
+    return this.#router.of(String(topic), name, args as never);
+  }
+
+  /** A call to a peer has a time-out, so a long wait consists of several calls. */
+  async #waitForDrain(
+    topic: string,
+    { timeoutMs, signal }: { timeoutMs?: number; signal?: AbortSignal },
+  ): Promise<boolean> {
+    const { env } = this.#self;
+    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+    const deadline = env.monotonic() + (ms ?? Number.POSITIVE_INFINITY);
+    do {
+      const leftMs = Math.min(WAIT_MS, Math.max(0, Math.ceil(deadline - env.monotonic())));
+      if (await this.#route('drained', [topic, { timeoutMs: leftMs, ...(signal && { signal }) }])) return true;
+    } while (env.monotonic() < deadline && !signal?.aborted && !this.#self.isStopped);
+    return false;
+  }
+
+  #isConnectedElsewhere(worker: string): Promise<boolean> {
+    return this.#router.untilOwned('endLeases', [worker], async ({ members }) => {
+      const others = members.servers.filter(({ name }) => name !== members.name);
+      const answers = await Promise.all(
+        others.map((server) => this.#router.askSoon<boolean>(server, 'isPresent', [worker])),
+      );
+      // The worker may be connected to a server that gave no answer.
+      if (answers.includes(null)) throw new QueueError('not-owner');
+      return answers.includes(true);
+    });
+  }
 
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
@@ -102,7 +146,7 @@ export class ClusterQueue implements Queue {
     return tasks;
   }
 
-  /** Releases leases that no worker has received. `settle` waits for their owners, also through a take-over. */
+  /** Releases leases that no worker has received. `settle` waits for the owners, also during a failover. */
   readonly #release = (leaseIds: readonly string[]): void => {
     if (leaseIds.length === 0) return;
     this.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }).catch((error: unknown) =>
@@ -112,7 +156,7 @@ export class ClusterQueue implements Queue {
 
   async settle(request: SettleRequest): Promise<SettleResult> {
     checkShape(request);
-    return this.#router.untilHeld('settle', [request], ({ members }) => {
+    return this.#router.untilOwned('settle', [request], ({ members }) => {
       const parts = this.#partsOf(request);
       if (parts.size > 1) return this.#settleEach(request, parts);
       const [owner = members.name] = parts.keys();
@@ -120,7 +164,7 @@ export class ClusterQueue implements Queue {
     });
   }
 
-  /** The items by their owners. Those without a sound lease id are refused here. */
+  /** Groups the items by owner. An item with a malformed lease id goes to the local engine, which refuses it. */
   #partsOf(request: SettleRequest): ReadonlyMap<string, SettleRequest> {
     const { members, store } = this.#self.joined;
     const ownerOf = (leaseId: unknown): string => {
@@ -162,130 +206,7 @@ export class ClusterQueue implements Queue {
     };
   }
 
-  task: Queue['task'] = (topic, id, options = {}) => this.#router.of(topic, 'task', [topic, id, options]);
-  taskByMessageId: Queue['taskByMessageId'] = (topic, messageId) =>
-    this.#router.of(topic, 'taskByMessageId', [topic, messageId]);
-  tasks: Queue['tasks'] = (topic, request = {}) => this.#router.of(topic, 'tasks', [topic, request]);
-  cancel: Queue['cancel'] = (topic, id, reason) =>
-    this.#router.of(topic, 'cancel', reason === undefined ? [topic, id] : [topic, id, reason]);
-  reschedule: Queue['reschedule'] = (topic, id, change) => this.#router.of(topic, 'reschedule', [topic, id, change]);
-
-  // ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-  async topic(topic: string): Promise<TopicInfo> {
-    if (!isPrefix(topic)) return this.#router.of(topic, 'topic', [topic]);
-    const [settings, infos] = await Promise.all([
-      this.#router.of(null, 'topic', [topic]),
-      this.#router.each('topic', [topic]),
-    ]);
-    return {
-      ...settings,
-      counts: sumOf(infos.map(({ counts }) => counts)),
-      done: infos.reduce((sum, { done = 0 }) => sum + done, 0),
-    };
-  }
-
-  async configure(topic: string, patch: Parameters<Queue['configure']>[1]): Promise<TopicInfo> {
-    if (!isPrefix(topic)) return this.#router.of(topic, 'configure', [topic, patch]);
-    await this.#router.of(null, 'configure', [topic, patch]);
-    await this.#tell(topic);
-    return this.topic(topic);
-  }
-
-  /** Tells all servers what was set for a prefix just now. They would see it in the tables some seconds later. */
-  async #tell(prefix: string): Promise<void> {
-    const row = await this.#router.of(null, 'prefix', [prefix]);
-    if (row !== null) await this.#router.each('learn', [row]);
-  }
-
-  pause: Queue['pause'] = (topic) => this.configure(topic, { paused: true });
-  resume: Queue['resume'] = (topic) => this.configure(topic, { paused: false });
-
-  async purge(topic: string, options: PurgeOptions = {}): Promise<void> {
-    if (!isPrefix(topic)) return this.#router.of(topic, 'purge', [topic, options]);
-    await this.#router.each('purge', [topic, {}]);
-    if (!options.forget) return;
-    await this.#router.of(null, 'purge', [topic, options]);
-    await this.#tell(topic);
-  }
-
-  async redrive(topic: string, request: RedriveRequest = {}): Promise<RedriveResult> {
-    if (!isPrefix(topic)) return this.#router.of(topic, 'redrive', [topic, request]);
-    const { limit } = request;
-    // One server after the other: together they must not go beyond the limit.
-    const results = await this.#router.inTurn('redrive', (results): [string, RedriveRequest] | null => {
-      if (limit === undefined || results.length === 0) return [topic, request];
-      const left = limit - joinRedrives(results).redriven;
-      return left > 0 ? [topic, { ...request, limit: left }] : null;
-    });
-    return joinRedrives(results);
-  }
-
-  async topics(request: Parameters<Queue['topics']>[0] = {}): Promise<TopicPage> {
-    const pages = await this.#router.each('topics', [request]);
-    const found = pages.flatMap(({ topics }) => topics);
-    const { limit = 100 } = request;
-    const topics = found.sort((a, b) => (a.topic < b.topic ? -1 : 1)).slice(0, limit);
-    const isMore = found.length > limit || pages.some(({ after }) => after !== undefined);
-    return isMore && topics.length > 0 ? { topics, after: topics.at(-1)!.topic } : { topics };
-  }
-
-  topTopics: Queue['topTopics'] = async (request = {}, only) =>
-    joinSurveys(await this.#router.each('topTopics', only === undefined ? [request] : [request, only]), request);
-  deadLetterSummary: Queue['deadLetterSummary'] = async (prefix = '', only) =>
-    joinLetters(await this.#router.each('deadLetterSummary', only === undefined ? [prefix] : [prefix, only]));
-  workers: Queue['workers'] = async () => joinWorkers(await this.#router.each('workers', []));
-
-  async endLeases(worker: string, only?: readonly string[]): Promise<void> {
-    const isPresent = await this.#router.untilHeld('endLeases', [worker], async ({ members }) => {
-      const others = members.servers.filter(({ name }) => name !== members.name);
-      const answers = await Promise.all(
-        others.map((server) => this.#router.askSoon<boolean>(server, 'isPresent', [worker])),
-      );
-      // The worker may be connected to a server that gives no answer.
-      if (answers.includes(null)) throw new QueueError('not-owner');
-      return answers.includes(true);
-    });
-    if (!isPresent) await this.#router.each('endLeases', only === undefined ? [worker] : [worker, only]);
-  }
-
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = async (ids) => this.#self.session?.queue.endLeasesOfKeys(ids);
-
-  cursors: Queue['cursors'] = (topic) => this.#router.of(topic, 'cursors', [topic]);
-  why: Queue['why'] = (topic, id) => this.#router.of(topic, 'why', id === undefined ? [topic] : [topic, id]);
-
-  async drained(topic: string, { timeoutMs, signal }: DrainedOptions = {}): Promise<boolean> {
-    const { env } = this.#self;
-    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
-    const deadline = env.monotonic() + (ms ?? Number.POSITIVE_INFINITY);
-    const isOver = (): boolean => env.monotonic() >= deadline || signal?.aborted || this.#self.isStopped;
-    for (;;) {
-      // A call to a peer has a time-out, so a long wait consists of several calls.
-      const leftMs = Math.min(WAIT_MS, Math.max(0, Math.ceil(deadline - env.monotonic())));
-      const wait = { timeoutMs: leftMs, ...(signal === undefined ? {} : { signal }) };
-      const isDrained = isPrefix(topic)
-        ? (await this.#router.each('drained', [topic, wait])).every(Boolean) && (await this.#staysDrained(topic))
-        : await this.#router.of(topic, 'drained', [topic, wait]);
-      if (isDrained || isOver()) return isDrained;
-    }
-  }
-
-  /** A task can end at one server and have a successor at another, while the counts come in. Then `done` rises. */
-  async #staysDrained(prefix: string): Promise<boolean> {
-    const [first, second] = [await this.topic(prefix), await this.topic(prefix)];
-    const isEmpty = ({ counts }: TopicInfo): boolean => counts.ready + counts.delayed + counts.leased === 0;
-    return isEmpty(first) && isEmpty(second) && first.done === second.done;
-  }
-
-  // ── schedules ───────────────────────────────────────────────────────────────────────────────────────────────────
-
-  setSchedule: Queue['setSchedule'] = (name, schedule) => this.#router.of(null, 'setSchedule', [name, schedule]);
-  schedule: Queue['schedule'] = (name) => this.#router.of(null, 'schedule', [name]);
-  schedules: Queue['schedules'] = (request = {}) => this.#router.of(null, 'schedules', [request]);
-  deleteSchedule: Queue['deleteSchedule'] = (name) => this.#router.of(null, 'deleteSchedule', [name]);
-
-  // ── this server ─────────────────────────────────────────────────────────────────────────────────────────────────
-
   backup: Queue['backup'] = () => this.#self.joined.queue.backup();
 
   status(): QueueStatus {

@@ -34,12 +34,6 @@ export function fromWire<T extends object>(wire: object): T {
   return item as T;
 }
 
-/** Converts all items of a settle request. */
-export const settlementsWith = <S extends object>(convert: (item: object) => object, request: S): S =>
-  Object.fromEntries(
-    Object.entries(request).map(([kind, items]) => [kind, (items as readonly object[] | undefined)?.map(convert)]),
-  ) as S;
-
 /** The path at which a server answers its peers, the other servers of the same store. */
 export const PEER_PATH = '/internal/peers';
 export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';

@@ -8,6 +8,8 @@
 import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Distribution, Measures } from '../api/measures.ts';
+import { type Implementations, invoke, type QueueOperation } from '../api/operations/index.ts';
+import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
   Backup,
   EnqueueOptions,
@@ -22,47 +24,32 @@ import type {
 } from '../api/queue.ts';
 import { traceEnqueue, traceLease, traceSettle } from '../api/spans.ts';
 import { checkLease } from '../api/validate.ts';
-import { WAIT_MS } from '../core/bounds.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
-import { checkTopics, isPrefix } from '../core/names.ts';
-import { optionalInteger } from '../core/numbers.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
+import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
-import { cancel } from './commands/cancel.ts';
-import { configure } from './commands/configure.ts';
 import { enqueue } from './commands/enqueue.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
-import { finishPurge, forgetBelow, purge } from './commands/purge.ts';
-import { redrive } from './commands/redrive.ts';
-import { reschedule } from './commands/reschedule.ts';
-import { deleteSchedule, schedule, schedules, setSchedule, setScheduleTimers } from './commands/schedules.ts';
+import { setScheduleTimers } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { forCallers, reasonOf } from './errors.ts';
-import { deadLetterSummary } from './queries/dead-letters.ts';
-import { getTask, taskByMessageId } from './queries/get-task.ts';
-import { listTasks } from './queries/list-tasks.ts';
-import { topTopics } from './queries/top-topics.ts';
-import { busiest, cursors, topic, topics } from './queries/topic-info.ts';
-import { why } from './queries/why.ts';
-import { endLeases, endLeasesOfKeys, workers } from './queries/workers.ts';
+import { busiest } from './queries/topic-info.ts';
+import { endLeasesOfKeys } from './queries/workers.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
 import { createServices, type Services } from './services/services.ts';
 import { readLarge } from './state/large-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 
-/** Topics of a prefix that are purged at the same time. */
-const PURGES = 100;
-
-export class EngineQueue implements Queue {
+export class EngineQueue extends QueueBase implements Queue {
   readonly keys: Keyring;
   /** Only the holder of shard 0 can use it. */
   readonly keyStore: KeyStore;
   readonly #engine: Engine;
   readonly #signals: EventWaits;
-  readonly #log: QueueLogger;
+  readonly #operations: Implementations<QueueOperation>;
   readonly #startedAt: number;
   readonly #services: Services;
   #running = 0;
@@ -70,7 +57,7 @@ export class EngineQueue implements Queue {
   #stopped: Promise<void> | null = null;
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
-    this.#log = log;
+    super((name, args) => this.#run(() => invoke(this.#operations, name, args)));
     this.#signals = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
@@ -95,6 +82,7 @@ export class EngineQueue implements Queue {
       schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
     this.#services = createServices({ engine: this.#engine, log, warn, run: (step) => this.#run(step) });
+    this.#operations = bindOperations(this.#engine, this.#signals, this.#services, log);
     this.#startedAt = env.now();
     this.keyStore = apiKeys(this.#engine);
     this.keys = new Keyring(this.keyStore, env);
@@ -153,8 +141,6 @@ export class EngineQueue implements Queue {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
   }
 
-  // ── tasks ───────────────────────────────────────────────────────────────────────────────────────────────────────
-
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
   enqueue(
@@ -195,75 +181,7 @@ export class EngineQueue implements Queue {
   settle: Queue['settle'] = (request) =>
     traceSettle(request, () => this.#run(() => settle(this.#engine, request), this.#engine.measures.settle));
 
-  task: Queue['task'] = (name, id, { waitMs, signal } = {}) =>
-    this.#run(async () => {
-      const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
-      const [uid, look] = [String(id).slice(0, 26), () => getTask(this.#engine, name, id)];
-      return this.#signals.until(uid, ms, signal, look, ({ settledAt }) => settledAt !== null);
-    });
-
-  taskByMessageId: Queue['taskByMessageId'] = (name, id) => this.#run(() => taskByMessageId(this.#engine, name, id));
-  tasks: Queue['tasks'] = (name, request = {}) => this.#run(() => listTasks(this.#engine, name, request));
-  cancel: Queue['cancel'] = (name, id, reason) => this.#run(() => cancel(this.#engine, name, id, reason));
-  reschedule: Queue['reschedule'] = (name, id, change) => this.#run(() => reschedule(this.#engine, name, id, change));
-
-  // ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-  topic: Queue['topic'] = (name) => this.#run(() => topic(this.#engine, name));
-  configure: Queue['configure'] = (name, patch) => this.#run(() => configure(this.#engine, name, patch));
-  pause: Queue['pause'] = (name) => this.configure(name, { paused: true });
-  resume: Queue['resume'] = (name) => this.configure(name, { paused: false });
-
-  purge(name: string, { forget = false }: Parameters<Queue['purge']>[1] = {}): Promise<void> {
-    const engine = this.#engine;
-    const purgeTopic = async (name: string, forget: boolean): Promise<void> => {
-      await purge(engine, name, forget);
-      // From here on it counts, also if the store fails before all tasks are cancelled.
-      await finishPurge(engine, name).catch(() => this.#services.purgeFinisher.add([name]));
-    };
-    return this.#run(async () => {
-      if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
-      const names = await engine.topicScan.below(name);
-      for (let at = 0; at < names.length; at += PURGES)
-        await Promise.all(names.slice(at, at + PURGES).map((name) => purgeTopic(name, false)));
-      // This comes last. Otherwise a task that arrives meanwhile would be cancelled, and its id would stay taken.
-      if (forget) await forgetBelow(engine, name);
-    });
-  }
-
-  redrive: Queue['redrive'] = (name, request = {}) => this.#run(() => redrive(this.#engine, name, request));
-  topics: Queue['topics'] = (request = {}) => this.#run(() => topics(this.#engine, request));
-  topTopics: Queue['topTopics'] = (request = {}, only) =>
-    this.#run(() => topTopics(this.#engine, request, only ?? null));
-  deadLetterSummary: Queue['deadLetterSummary'] = (prefix = '', only) =>
-    this.#run(() => deadLetterSummary(this.#engine, prefix, only ?? null));
-  workers: Queue['workers'] = () => this.#run(() => workers(this.#engine));
-  endLeases: Queue['endLeases'] = (worker, only) => this.#run(() => endLeases(this.#engine, worker, only ?? null));
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = (ids) => this.#run(() => endLeasesOfKeys(this.#engine, ids));
-  cursors: Queue['cursors'] = (name) => this.#run(() => cursors(this.#engine, name));
-  why: Queue['why'] = (name, id) => this.#run(() => why(this.#engine, name, id));
-
-  drained: Queue['drained'] = (name, { timeoutMs, signal } = {}) =>
-    this.#run(() => {
-      const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
-      checkTopics(name);
-      const isDrained = async (): Promise<boolean> => {
-        if (!isPrefix(name)) return this.#engine.execute(() => this.#engine.state.topic(name).unsettled === 0);
-        const { ready, delayed, leased } = (await topic(this.#engine, name)).counts;
-        return ready + delayed + leased === 0;
-      };
-      return this.#signals.until(`drained/${name}`, ms, signal, isDrained, Boolean);
-    });
-
-  // ── schedules ───────────────────────────────────────────────────────────────────────────────────────────────────
-
-  setSchedule: Queue['setSchedule'] = (name, input) =>
-    this.#run(() => setSchedule(this.#engine, name, input, this.#log));
-  schedule: Queue['schedule'] = (name) => this.#run(() => schedule(this.#engine, name));
-  schedules: Queue['schedules'] = (request = {}) => this.#run(() => schedules(this.#engine, request));
-  deleteSchedule: Queue['deleteSchedule'] = (name) => this.#run(() => deleteSchedule(this.#engine, name));
-
-  // ── the server ──────────────────────────────────────────────────────────────────────────────────────────────────
 
   backup(): Promise<Backup> {
     return this.#run(async () => {

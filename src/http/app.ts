@@ -1,7 +1,4 @@
-import type { IncomingMessage, Server, ServerResponse } from 'node:http';
-import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider } from 'fastify';
-import type { TSchema } from 'typebox';
-import type { Wire } from '../api/schemas/schema.ts';
+import type { FastifyInstance } from 'fastify';
 import type { ErrorCode } from '../core/errors.ts';
 import type { Presence } from './delivery/presence.ts';
 import type { Metrics } from './observability/metrics.ts';
@@ -13,13 +10,7 @@ import type { LongPolls } from './overload/long-polls.ts';
 import type { Admission, Budget } from './overload/route-budgets.ts';
 import type { SlowReaders } from './overload/slow-readers.ts';
 
-/** Derives the types of handlers from their schemas. */
-interface ContractTypes extends FastifyTypeProvider {
-  readonly validator: this['schema'] extends TSchema ? Wire<this['schema']> : unknown;
-  readonly serializer: this['schema'] extends TSchema ? Wire<this['schema']> : unknown;
-}
-
-export type App = FastifyInstance<Server, IncomingMessage, ServerResponse, FastifyBaseLogger, ContractTypes>;
+export type App = FastifyInstance;
 
 /** Where the server writes its log. A pino logger fits. */
 export interface HttpLogger {
@@ -50,7 +41,7 @@ export interface RouteContext {
 export interface RouteDocs {
   /** Error codes of this call. Those of all calls are added. */
   readonly codes?: readonly ErrorCode[];
-  /** Whether the body is optional (see `orEmpty`). */
+  /** Whether the body is optional. */
   readonly optionalBody?: boolean;
 }
 

@@ -4,23 +4,11 @@ import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, ty
 import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
+import { COMPONENTS } from '../api/schemas/schema.ts';
 import { QueueError } from '../core/errors.ts';
+import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
-import { Accounts } from './overload/accounts.ts';
-import { admitRequests, limitPipelining } from './overload/admission.ts';
-import { type BudgetLimits, Budgets, limitsFrom, REFUSALS } from './overload/budgets.ts';
-import { Connections } from './overload/connections.ts';
-import { SlowReaders } from './overload/slow-readers.ts';
-import { readsJson } from './parsing/body.ts';
-// Makes the compiler fail if the contract and the queue's types differ.
-import '../api/schemas/agreement.ts';
-import { ApiKey } from '../api/schemas/keys.ts';
-import { Schedule, ScheduleSummary } from '../api/schemas/schedules.ts';
-import { Problem } from '../api/schemas/service.ts';
-import { Task, TaskInput } from '../api/schemas/tasks.ts';
-import { Cursors, Topic } from '../api/schemas/topics.ts';
-import type { PeerAnswers } from '../core/wire.ts';
 import { Revocations } from './auth/revocations.ts';
 import { contextOf, Handshakes, httpsOptions, type ServerTls } from './auth/tls.ts';
 import { Presence } from './delivery/presence.ts';
@@ -31,21 +19,23 @@ import { ReadinessCheck } from './observability/readiness.ts';
 import { readStatus, StatusDesk } from './observability/status-page.ts';
 import { traceRequests } from './observability/tracing.ts';
 import { describeApi } from './openapi.ts';
+import { Accounts } from './overload/accounts.ts';
+import { admitRequests, limitPipelining } from './overload/admission.ts';
+import { type BudgetLimits, Budgets, limitsFrom, REFUSALS } from './overload/budgets.ts';
+import { Connections } from './overload/connections.ts';
 import { KeyScheduler } from './overload/key-scheduler.ts';
 import { LongPolls } from './overload/long-polls.ts';
+import { SlowReaders } from './overload/slow-readers.ts';
+import { readsJson } from './parsing/body.ts';
 import { parseQuery } from './parsing/query.ts';
 import { validatorCompiler } from './parsing/validation.ts';
-import { adminRoutes } from './routes/admin.ts';
 import { backupRoute } from './routes/backup.ts';
 import { clusterRoute } from './routes/cluster.ts';
 import { dashboardRoutes } from './routes/dashboard.ts';
-import { keyRoutes } from './routes/keys.ts';
-import { leaseRoutes } from './routes/leases.ts';
-import { scheduleRoutes } from './routes/schedules.ts';
+import { handlersOf } from './routes/handlers.ts';
+import { operationRoutes } from './routes/operations.ts';
 import { serviceRoutes } from './routes/service.ts';
 import { statusRoute } from './routes/status.ts';
-import { taskRoutes } from './routes/tasks.ts';
-import { topicRoutes } from './routes/topics.ts';
 
 export interface ServerOptions {
   /** The largest request body, in bytes after decompression. Default: 8 MiB. */
@@ -123,7 +113,6 @@ const STATUS_TIMEOUT_MS = 2_000;
 const STATUS_CONNECTIONS = 64;
 /** The longest part of a path is a task id. It can contain a message id of 2,048 bytes. */
 const MAX_PARAM_LENGTH = 8192;
-const NAMED = [TaskInput, Task, Topic, Cursors, Schedule, ScheduleSummary, ApiKey, Problem];
 
 /** Makes a server for a queue. Call `listen` to start it. */
 export async function createServer(queue: Queue, options: ServerOptions = {}): Promise<HttpServer> {
@@ -173,8 +162,8 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   limitPipelining(app, context);
   measureRequests(app, context);
   traceRequests(app);
-  for (const schema of NAMED) app.addSchema(schema);
-  app.setValidatorCompiler(validatorCompiler(NAMED));
+  for (const schema of COMPONENTS) app.addSchema(schema);
+  app.setValidatorCompiler(validatorCompiler(COMPONENTS));
   handleErrors(app, log);
   readsJson(app);
   // Without this, Node would answer `100 Continue` before the request is admitted.
@@ -185,12 +174,10 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
   if (log !== null) logOperators(app, log);
   await describeApi(app, keys !== null);
-  for (const routes of [taskRoutes, leaseRoutes, topicRoutes, scheduleRoutes]) routes(app, context);
-  adminRoutes(app, queue);
-  keyRoutes(app, context, keys);
+  operationRoutes(app, context, handlersOf(app, context, queue, keys));
   backupRoute(app, context, queue);
   serviceRoutes(app, context);
-  dashboardRoutes(app, queue, basePath);
+  dashboardRoutes(app, basePath);
   if (options.statusPage ?? true) statusRoute(app, statusDesk(queue, budgets, options.logLinesDropped));
   if (options.peers !== undefined) clusterRoute(app, context, options.peers);
   const revocations = keys === null ? null : new Revocations(context, queue, keys);

@@ -1,18 +1,8 @@
 import type { Environment } from '../api/environment.ts';
 import { silentLogger } from '../api/logger.ts';
-import type {
-  EnqueueOptions,
-  EnqueueResult,
-  LeaseRequest,
-  ListRequest,
-  Queue,
-  RedriveRequest,
-  ScheduleInput,
-  SettingsPatch,
-  SettleRequest,
-  TaskInfo,
-  TaskInput,
-} from '../api/queue.ts';
+import { invoke, OPERATIONS } from '../api/operations/index.ts';
+import { QueueBase } from '../api/operations/queue-base.ts';
+import type { EnqueueOptions, EnqueueResult, Queue, SettingsPatch, TaskInfo, TaskInput } from '../api/queue.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
@@ -50,11 +40,15 @@ const LAST_TIME = Date.UTC(9999, 0, 1);
  *
  * The queue never keeps a process alive. `stop` ends calls that still wait.
  */
-export class TestQueue implements Queue {
+export class TestQueue extends QueueBase implements Queue {
   readonly #queue: Queue;
   readonly #pace: Pace;
 
   private constructor(queue: Queue, pace: Pace) {
+    super((name, args) => {
+      const call = invoke(queue, name, args);
+      return OPERATIONS[name].writes ? this.#change(call) : call;
+    });
     this.#queue = queue;
     this.#pace = pace;
   }
@@ -153,139 +147,19 @@ export class TestQueue implements Queue {
     return this.#change(this.#queue.enqueue(topic, input, options));
   }
 
-  lease(request?: LeaseRequest) {
-    return this.#queue.lease(request);
-  }
-
-  settle(request: SettleRequest) {
-    return this.#change(this.#queue.settle(request));
-  }
-
-  task(topic: string, id: string, options?: { readonly waitMs?: number; readonly signal?: AbortSignal }) {
-    return this.#queue.task(topic, id, options);
-  }
-
-  taskByMessageId(topic: string, messageId: string) {
-    return this.#queue.taskByMessageId(topic, messageId);
-  }
-
-  tasks(topic: string, request?: ListRequest) {
-    return this.#queue.tasks(topic, request);
-  }
-
-  cancel(topic: string, id: string, reason?: string) {
-    return this.#change(this.#queue.cancel(topic, id, reason));
-  }
-
-  reschedule(topic: string, id: string, change: Parameters<Queue['reschedule']>[2]) {
-    return this.#change(this.#queue.reschedule(topic, id, change));
-  }
-
-  topic(topic: string) {
-    return this.#queue.topic(topic);
-  }
-
-  configure(topic: string, patch: SettingsPatch) {
-    return this.#change(this.#queue.configure(topic, patch));
-  }
-
-  pause(topic: string) {
-    return this.#change(this.#queue.pause(topic));
-  }
-
-  resume(topic: string) {
-    return this.#change(this.#queue.resume(topic));
-  }
-
-  purge(topic: string, options?: Parameters<Queue['purge']>[1]) {
-    return this.#change(this.#queue.purge(topic, options));
-  }
-
-  redrive(topic: string, request?: RedriveRequest) {
-    return this.#change(this.#queue.redrive(topic, request));
-  }
-
-  topics(request?: Parameters<Queue['topics']>[0]) {
-    return this.#queue.topics(request);
-  }
-
-  topTopics(...args: Parameters<Queue['topTopics']>) {
-    return this.#queue.topTopics(...args);
-  }
-
-  deadLetterSummary(...args: Parameters<Queue['deadLetterSummary']>) {
-    return this.#queue.deadLetterSummary(...args);
-  }
-
-  workers() {
-    return this.#queue.workers();
-  }
-
-  endLeasesOfKeys(ids: ReadonlySet<string>) {
-    return this.#change(this.#queue.endLeasesOfKeys(ids));
-  }
-
-  endLeases(worker: string) {
-    return this.#change(this.#queue.endLeases(worker));
-  }
-
-  cursors(topic: string) {
-    return this.#queue.cursors(topic);
-  }
-
-  why(topic: string, id?: string) {
-    return this.#queue.why(topic, id);
-  }
-
-  drained(topic: string, options?: Parameters<Queue['drained']>[1]) {
-    return this.#queue.drained(topic, options);
-  }
-
-  setSchedule(name: string, input: ScheduleInput) {
-    return this.#change(this.#queue.setSchedule(name, input));
-  }
-
-  schedule(name: string) {
-    return this.#queue.schedule(name);
-  }
-
-  schedules(request?: Parameters<Queue['schedules']>[0]) {
-    return this.#queue.schedules(request);
-  }
-
-  deleteSchedule(name: string) {
-    return this.#change(this.#queue.deleteSchedule(name));
-  }
-
+  lease: Queue['lease'] = (request) => this.#queue.lease(request);
+  settle: Queue['settle'] = (request) => this.#change(this.#queue.settle(request));
+  endLeasesOfKeys: Queue['endLeasesOfKeys'] = (ids) => this.#change(this.#queue.endLeasesOfKeys(ids));
   /** Rejects with `unsupported`: this queue has no file. */
-  backup() {
-    return this.#queue.backup();
-  }
+  backup: Queue['backup'] = () => this.#queue.backup();
+  status: Queue['status'] = () => this.#queue.status();
+  measures: Queue['measures'] = () => this.#queue.measures();
+  servers: Queue['servers'] = () => this.#queue.servers();
+  busiest: Queue['busiest'] = () => this.#queue.busiest();
+  readiness: Queue['readiness'] = () => this.#queue.readiness();
+  stop: Queue['stop'] = () => this.#queue.stop();
 
-  status() {
-    return this.#queue.status();
-  }
-
-  measures() {
-    return this.#queue.measures();
-  }
-
-  servers() {
-    return this.#queue.servers();
-  }
-
-  busiest() {
-    return this.#queue.busiest();
-  }
-
-  readiness() {
-    return this.#queue.readiness();
-  }
-
-  stop(): Promise<void> {
-    return this.#queue.stop();
-  }
-
+  /** Wakes `waitFor` and `drain` after a write. */
   async #change<T>(call: Promise<T>): Promise<T> {
     const value = await call;
     this.#pace.changed();

@@ -213,9 +213,7 @@ describe('commands', () => {
 
     server.child.kill('SIGTERM');
     const { out } = await server.ended;
-    expect(out).toMatch(
-      /"operation":"pauseTopic","topic":"mail\/\*","by":"[0-9a-f]{12}","msg":"changed by an operator"/,
-    );
+    expect(out).toMatch(/"operation":"pause","topic":"mail\/\*","by":"[0-9a-f]{12}","msg":"changed by an operator"/);
     expect(out).toMatch(new RegExp(`"key":"${shown.id}","name":"mailer","by":"[0-9a-f]{12}","msg":"made an API key"`));
     expect(out).toMatch(
       new RegExp(`"key":"${shown.id}","name":"mailer","by":"[0-9a-f]{12}","msg":"revoked an API key"`),

@@ -177,7 +177,7 @@ onBoth('results', (start) => {
     const { connect, queue } = await start();
     const handle = await connect().publisher().publish('mail', 1);
     const result = handle.result();
-    await queue.cancel('mail', handle.id, 'not wanted');
+    await queue.cancel('mail', handle.id, { reason: 'not wanted' });
     await expect(result).rejects.toMatchObject({ name: 'TaskFailedError', state: 'cancelled', reason: 'not wanted' });
   });
 

@@ -140,7 +140,7 @@ onBoth('a handler', (start) => {
       .subscriber('mail', { leaseMs: LEASE_MS })
       .run(async (task) => {
         const aborted = new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
-        await queue.cancel('mail', id, 'not wanted');
+        await queue.cancel('mail', id, { reason: 'not wanted' });
         await aborted;
         reason.open(task.signal.reason);
         return 'too late';

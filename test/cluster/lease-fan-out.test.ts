@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { Leasing, type Source } from '../../src/cluster/lease-fan-out.ts';
+import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { testQueue } from '../support/queue.ts';
@@ -97,3 +98,15 @@ test.each(['before', 'after'])(
     expect(await peer.lease()).toMatchObject([{ attempt: 1 }]);
   },
 );
+
+test('an answer from several servers stays within ANSWER_BYTES, and the other tasks keep their first attempt', async () => {
+  const { here, peer, lease, released } = await twoServers();
+  const large = Array.from({ length: 4 }, () => ({ payload: 'x'.repeat(ANSWER_BYTES / 4 - 1_000) }));
+  await here.enqueue('a', { payload: 'x'.repeat(100_000) });
+  await peer.enqueue('b', large);
+  const tasks = await lease({ max: 10 });
+  expect(tasks).toHaveLength(4);
+  expect(JSON.stringify(tasks).length).toBeLessThanOrEqual(ANSWER_BYTES);
+  await released;
+  expect(await lease({ max: 10 })).toMatchObject([{ topic: 'b', attempt: 1 }]);
+});

@@ -53,7 +53,7 @@ test('ids find their task after its message id was used again, also the id in th
   await enqueue();
   expect(await queue.task('a', done)).toMatchObject({ result: 42 });
   expect(await queue.task('a', `${dead.slice(0, 26)}.5.0`)).toMatchObject({ id: dead, state: 'dead' });
-  expect((await queue.why('a', dead)).blockers[0]!.remedy).toContain('ebbmark cancel');
+  expect((await queue.why('a', { task: dead })).blockers[0]!.remedy).toContain('ebbmark cancel');
   expect(await queue.cancel('a', dead)).toMatchObject({ state: 'cancelled' });
 });
 

@@ -74,7 +74,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     call: async (topic) => ({ path: tasksPath(topic), body: { tasks: [{ payload: 1 }] } }),
     outside: FORBIDDEN,
   },
-  listTasks: {
+  tasks: {
     roles: ROLES,
     right: 200,
     call: async (topic) => {
@@ -83,19 +83,19 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: NO_TOPIC,
   },
-  getTask: {
+  task: {
     roles: ROLES,
     right: 200,
     call: async (topic) => ({ path: await taskPath(topic) }),
     outside: NO_TASK,
   },
-  cancelTask: {
+  cancel: {
     ...PRODUCE_OR_ADMIN,
     right: 200,
     call: async (topic) => ({ path: await taskPath(topic) }),
     outside: FORBIDDEN,
   },
-  rescheduleTask: {
+  reschedule: {
     ...PRODUCE_OR_ADMIN,
     right: 200,
     call: async (topic) => ({ path: await taskPath(topic), body: { priority: 9 } }),
@@ -127,7 +127,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     call: async () => ({ path: '/v1/leases/presence', body: {} }),
     outside: [400, { code: 'invalid-input' }],
   },
-  listTopics: {
+  topics: {
     roles: ROLES,
     right: 200,
     call: async (topic) => {
@@ -136,7 +136,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: [200, { topics: [] }],
   },
-  getTopic: {
+  topic: {
     roles: ROLES,
     right: 200,
     call: async (topic) => {
@@ -145,13 +145,13 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: NO_TOPIC,
   },
-  configureTopic: {
+  configure: {
     ...ADMIN,
     right: 200,
     call: async (topic) => ({ path: topicPath(topic), body: { maxAttempts: 3 } }),
     outside: FORBIDDEN,
   },
-  purgeTopic: {
+  purge: {
     ...ADMIN,
     right: 204,
     call: async (topic) => {
@@ -160,7 +160,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: FORBIDDEN,
   },
-  listSchedules: {
+  schedules: {
     roles: ['produce', 'observe', 'admin'],
     right: 200,
     call: async (topic) => {
@@ -169,7 +169,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: [200, { schedules: [] }],
   },
-  getSchedule: {
+  schedule: {
     roles: ['produce', 'observe', 'admin'],
     right: 200,
     call: async (topic) => ({ path: await withSchedule(topic) }),
@@ -190,13 +190,13 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     call: async (topic) => ({ path: await withSchedule(topic) }),
     outside: FORBIDDEN,
   },
-  getCursors: { ...OBSERVE, right: 200, call: about('cursors'), outside: NO_TOPIC },
-  getWhy: { ...OBSERVE, right: 200, call: about('why'), outside: NO_TOPIC },
-  pauseTopic: { ...ADMIN, right: 200, call: about('pause', {}), outside: FORBIDDEN },
-  resumeTopic: { ...ADMIN, right: 200, call: about('resume', {}), outside: FORBIDDEN },
+  cursors: { ...OBSERVE, right: 200, call: about('cursors'), outside: NO_TOPIC },
+  why: { ...OBSERVE, right: 200, call: about('why'), outside: NO_TOPIC },
+  pause: { ...ADMIN, right: 200, call: about('pause', {}), outside: FORBIDDEN },
+  resume: { ...ADMIN, right: 200, call: about('resume', {}), outside: FORBIDDEN },
   cancelTasks: { ...ADMIN, right: 200, call: about('cancel', { ids: ['x'] }), outside: FORBIDDEN },
-  redriveTopic: { ...ADMIN, right: 200, call: about('redrive', {}), outside: FORBIDDEN },
-  surveyTopics: {
+  redrive: { ...ADMIN, right: 200, call: about('redrive', {}), outside: FORBIDDEN },
+  topTopics: {
     ...OBSERVE,
     right: 200,
     call: async (topic) => {
@@ -205,34 +205,34 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: [200, { count: 0, topics: [], prefixes: [] }],
   },
-  surveyDeadLetters: {
+  deadLetterSummary: {
     ...OBSERVE,
     right: 200,
     call: async () => ({ path: '/v1/admin/dead-letters' }),
     outside: [200, { dead: 0, read: 0, groups: [] }],
   },
-  listWorkers: {
+  workers: {
     ...OBSERVE,
     allTopics: true,
     right: 200,
     call: async () => ({ path: '/v1/admin/workers' }),
     outside: NOT_FOR_SOME,
   },
-  listServers: {
+  servers: {
     ...OBSERVE,
     allTopics: true,
     right: 200,
     call: async () => ({ path: '/v1/admin/servers' }),
     outside: NOT_FOR_SOME,
   },
-  getHistory: {
+  history: {
     ...OBSERVE,
     allTopics: true,
     right: 200,
     call: async () => ({ path: '/v1/admin/history' }),
     outside: NOT_FOR_SOME,
   },
-  getMe: {
+  me: {
     roles: ROLES,
     right: 200,
     call: async () => ({ path: '/v1/me' }),
@@ -259,7 +259,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     call: async () => ({ path: `/v1/admin/keys/${(await server.newKey()).id}` }),
     outside: NOT_FOR_SOME,
   },
-  getBackup: {
+  backup: {
     ...ADMIN,
     allTopics: true,
     right: 200,

@@ -317,7 +317,7 @@ describe('delays and times to live', () => {
   test('a delayed task that was cancelled can be looked at for the retention', async () => {
     const { queue, env } = await testQueue();
     const id = idOf(await queue.enqueue('d', { payload: 1, delayMs: 5_000 }));
-    await queue.cancel('d', id, 'no');
+    await queue.cancel('d', id, { reason: 'no' });
     await env.advance(1_800_000);
     expect(await queue.task('d', id)).toMatchObject({ state: 'cancelled', reason: 'no' });
     await env.advance(2_000_000);
@@ -739,7 +739,10 @@ describe('looking and changing from outside', () => {
       await queue.enqueue('c', [{ payload: 1 }, { payload: 2 }, { payload: 3, delayMs: 60_000 }])
     ).map(idOf);
     const [task] = await queue.lease();
-    expect(await queue.cancel('c', ready!, 'not needed')).toMatchObject({ state: 'cancelled', reason: 'not needed' });
+    expect(await queue.cancel('c', ready!, { reason: 'not needed' })).toMatchObject({
+      state: 'cancelled',
+      reason: 'not needed',
+    });
     expect(await queue.cancel('c', delayed!)).toMatchObject({ state: 'cancelled' });
     expect(await queue.cancel('c', leased!)).toMatchObject({ state: 'cancelled' });
     expect((await ackAll(queue, [task!])).ack[0]).toMatchObject({ ok: false, code: 'lease-lost' });

@@ -86,11 +86,14 @@ describe('a task', () => {
   test('that waits behind others', async () => {
     const { queue } = await testQueue();
     const [first, , low] = await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }, { payload: 3, priority: 1 }]);
-    expect(await queue.why('t', first!.id!)).toMatchObject({ servable: true, task: { id: first!.id, state: 'ready' } });
-    const why = await queue.why('t', low!.id!);
+    expect(await queue.why('t', { task: first!.id! })).toMatchObject({
+      servable: true,
+      task: { id: first!.id, state: 'ready' },
+    });
+    const why = await queue.why('t', { task: low!.id! });
     expect(why.blockers).toMatchObject([{ code: 'behind-others', detail: expect.stringContaining('2 tasks') }]);
     await queue.pause('t');
-    expect(codes(await queue.why('t', low!.id!))).toEqual(['paused', 'behind-others']);
+    expect(codes(await queue.why('t', { task: low!.id! }))).toEqual(['paused', 'behind-others']);
   });
 
   test('that is leased, delayed, dead, or settled', async () => {
@@ -98,22 +101,22 @@ describe('a task', () => {
     await queue.configure('t', { maxAttempts: 1 });
     const { id } = await queue.enqueue('t', { payload: 1 });
     const [task] = await queue.lease({ worker: 'w', leaseMs: 5_000 });
-    expect(await queue.why('t', id!)).toMatchObject({
+    expect(await queue.why('t', { task: id! })).toMatchObject({
       blockers: [{ code: 'leased', until: env.now() + 5_000, leases: [{ id, worker: 'w' }] }],
     });
     await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'broken' }] });
-    expect(await queue.why('t', id!)).toMatchObject({
+    expect(await queue.why('t', { task: id! })).toMatchObject({
       blockers: [{ code: 'dead', detail: expect.stringContaining('broken'), remedy: `ebbmark redrive t --id ${id}` }],
     });
     const later = await queue.enqueue('t', { payload: 2, delayMs: 7_000 });
-    expect(await queue.why('t', later.id!)).toMatchObject({
+    expect(await queue.why('t', { task: later.id! })).toMatchObject({
       blockers: [{ code: 'not-due', until: env.now() + 7_000 }],
     });
-    await queue.cancel('t', later.id!, 'not needed');
-    expect(await queue.why('t', later.id!)).toMatchObject({
+    await queue.cancel('t', later.id!, { reason: 'not needed' });
+    expect(await queue.why('t', { task: later.id! })).toMatchObject({
       blockers: [{ code: 'settled', detail: expect.stringContaining('cancelled (not needed)') }],
     });
-    await expect(queue.why('t', 'nonsense')).rejects.toMatchObject({ code: 'task-not-found' });
+    await expect(queue.why('t', { task: 'nonsense' })).rejects.toMatchObject({ code: 'task-not-found' });
   });
 
   test('proposes commands that are safe to copy, whatever the topic is called', async () => {

@@ -69,17 +69,17 @@ const RIGHT_BODIES: Readonly<Record<string, unknown>> = {
   enqueue: {
     tasks: [{ ...task, messageId: `https://example.org/?token=${secrets.messageId}` }, task, { ...task, delayMs: 1 }],
   },
-  rescheduleTask: { priority: 9 },
+  reschedule: { priority: 9 },
   lease: { topics: ['secrets'], max: 1 },
   settle: {
     ack: [{ leaseId: 'x.y.z', result: secrets.result }],
     nack: [{ leaseId: 'x.y.z', reason: secrets.reason }],
     progress: [{ leaseId: 'x.y.z', position: secrets.progress }],
   },
-  configureTopic: { leaseMs: 30_000 },
-  pauseTopic: {},
-  resumeTopic: {},
-  redriveTopic: {},
+  configure: { leaseMs: 30_000 },
+  pause: {},
+  resume: {},
+  redrive: {},
   cancelTasks: { ids: ['x'] },
   presence: { worker: 'secrets', returnAfterMs: 1_000 },
   setSchedule: {
@@ -290,7 +290,7 @@ test('none is told by a server with TLS and API keys that works, fails and crash
   await driver.driveAll(operations);
   const succeeded = new Set(driver.answers.filter(({ status }) => status < 300).map(({ operation }) => operation));
   // Of these there is nothing by the name of `secrets`.
-  const needsAnId = ['getTask', 'cancelTask', 'rescheduleTask', 'revokeKey'];
+  const needsAnId = ['task', 'cancel', 'reschedule', 'revokeKey'];
   expect(operations.map(({ id }) => id).filter((id) => !succeeded.has(id) && !needsAnId.includes(id))).toEqual([]);
 
   // The whole way of tasks, a schedule that fires among them.
@@ -304,7 +304,7 @@ test('none is told by a server with TLS and API keys that works, fails and crash
     isFired = tasks.some(({ payload }) => payload === secrets.schedule);
     const [first, ...others] = tasks;
     if (first === undefined) continue;
-    await driver.call('getTask', 'GET', `/v1/topics/secrets/tasks/${encodeURIComponent(first.id)}`);
+    await driver.call('task', 'GET', `/v1/topics/secrets/tasks/${encodeURIComponent(first.id)}`);
     await driver.post('/v1/leases/settle', {
       progress: [{ leaseId: first.leaseId, position: secrets.progress }],
       nack: others.map(({ leaseId }) => ({ leaseId, reason: secrets.reason, dead: true })),
@@ -319,10 +319,10 @@ test('none is told by a server with TLS and API keys that works, fails and crash
   expect(late?.status).toBe(401);
 
   // A firing whose priority its topic takes no more.
-  await driver.call('configureTopic', 'PUT', '/v1/topics/banded', '{"bands": [1, 101]}');
+  await driver.call('configure', 'PUT', '/v1/topics/banded', '{"bands": [1, 101]}');
   const banded = { ...(RIGHT_BODIES.setSchedule as object), topic: 'banded', priority: 150 };
   expect((await driver.call('setSchedule', 'PUT', '/v1/schedules/refused', JSON.stringify(banded)))?.status).toBe(200);
-  await driver.call('configureTopic', 'PUT', '/v1/topics/banded', '{"bands": null}');
+  await driver.call('configure', 'PUT', '/v1/topics/banded', '{"bands": null}');
   await server.until(/refused to enqueue the task of a schedule/);
 
   const raw = await connectRaw(Number(new URL(server.url).port));

@@ -42,7 +42,7 @@ async function tour(queue: Queue, advance: (ms: number) => Promise<void>): Promi
   const drained = queue.drained('t', { timeoutMs: 60_000 });
   await advance(6_000);
   tell(await queue.lease({ max: 5 }));
-  tell(await queue.cancel('t', id, 'not needed'));
+  tell(await queue.cancel('t', id, { reason: 'not needed' }));
   tell(await waits);
   tell(await queue.pause('t'));
   tell(await queue.resume('t'));
@@ -183,4 +183,14 @@ test('a process that forgets to stop it ends all the same, whatever waits', asyn
     timeout: 20_000,
   });
   expect(stdout).toBe('[]\n');
+});
+
+test('endLeases ends only the leases inside the given prefixes', async () => {
+  const queue = await started();
+  for (const topic of ['mine/a', 'other/a']) await queue.enqueue(topic, { payload: 1 });
+  await queue.lease({ max: 2, worker: 'w', leaseMs: 60_000 });
+  await queue.endLeases('w', ['mine/']);
+  await queue.advance(10_000);
+  expect((await queue.topic('mine/a')).counts.leased).toBe(0);
+  expect((await queue.topic('other/a')).counts.leased).toBe(1);
 });

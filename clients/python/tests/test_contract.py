@@ -15,17 +15,17 @@ import wire_types
 
 CALLS = {
     "enqueue": "Publisher.publish",
-    "getTask": "PublishedTask.result",
+    "task": "PublishedTask.result",
     "lease": "Subscriber",
     "presence": "Subscriber",
     "settle": "Task",
 }
 """Operations that the client makes."""
 ELSEWHERE = """
-    listTasks cancelTask cancelTasks rescheduleTask listTopics getTopic configureTopic purgeTopic
-    listSchedules getSchedule setSchedule deleteSchedule getCursors getWhy pauseTopic resumeTopic redriveTopic
-    createKey listKeys revokeKey getBackup health ready metrics errors status getMe
-    surveyTopics surveyDeadLetters listWorkers listServers getHistory
+    tasks cancel cancelTasks reschedule topics topic configure purge
+    schedules schedule setSchedule deleteSchedule cursors why pause resume redrive
+    createKey listKeys revokeKey backup health ready metrics errors status me
+    topTopics deadLetterSummary workers servers history
 """.split()
 """Operations for people and their tools."""
 IN_PYTHON = {

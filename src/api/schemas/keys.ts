@@ -1,110 +1,75 @@
-/** API keys: make, list, revoke. */
-import Type from 'typebox';
+/** The schemas of API keys. */
 import { ROLES } from '../../core/api-key.ts';
 import { KEY_PAGE, KEY_PREFIXES, KEY_RATE, TOPIC_BYTES } from '../../core/bounds.ts';
-import { Nullable, OneOf, Ref, Strict, Time, Within } from './schema.ts';
+import { NextPage, pageRequest } from './common.ts';
+import { Component, Flag, List, Nullable, OneOf, Optional, Strict, Text, Time, Within } from './schema.ts';
 
-const Roles = Type.Array(OneOf(ROLES, { examples: ['consume'] }), {
-  minItems: 1,
-  maxItems: ROLES.length,
-  uniqueItems: true,
-  description:
-    'What its holder may do: `produce` adds tasks, `consume` works on them, `observe` looks at everything, `admin` manages topics.',
-  examples: [['consume']],
-});
-const prefixes = (description: string) =>
-  Type.Array(Type.String({ minLength: 1, maxLength: TOPIC_BYTES, examples: ['mail/'] }), {
+const Roles = List(
+  OneOf(ROLES, undefined, { examples: ['consume'] }),
+  'What the key allows: `produce` adds tasks, `consume` works on them, `observe` reads everything, `admin` manages topics.',
+  { minItems: 1, maxItems: ROLES.length, uniqueItems: true, examples: [['consume']] },
+);
+const Prefixes = (description: string) =>
+  List(Text(undefined, { minLength: 1, maxLength: TOPIC_BYTES, examples: ['mail/'] }), description, {
     minItems: 1,
     maxItems: KEY_PREFIXES,
-    description,
     examples: [['mail/']],
   });
-const perSecond = Within(KEY_RATE.perSecond, { examples: [100] });
-const burst = Within(KEY_RATE.burst, { examples: [200] });
+const perSecond = Within(KEY_RATE.perSecond, undefined, 100);
+const burst = Within(KEY_RATE.burst, undefined, 200);
 
-export const KeyBody = Strict(
+export const KeyInput = Strict(
   {
-    name: Type.String({
-      minLength: 1,
-      description: 'Tells people whose key it is. At most 128 bytes.',
-      examples: ['mailer'],
-    }),
-    description: Type.Optional(
-      Type.String({ minLength: 1, description: 'At most 1,024 bytes.', examples: ['mails of the shop'] }),
-    ),
+    name: Text('Tells people whose key it is. At most 128 bytes.', { minLength: 1, examples: ['mailer'] }),
+    description: Optional(Text('At most 1,024 bytes.', { minLength: 1, examples: ['mails of the shop'] })),
     roles: Roles,
-    prefixes: Type.Optional(
-      prefixes('Limits the key to topics whose names begin with one of these. Default: all topics.'),
-    ),
-    rate: Type.Optional(
+    prefixes: Optional(Prefixes('Limits the key to topics whose names begin with one of these. Default: all topics.')),
+    rate: Optional(
       Strict(
-        { perSecond, burst: Type.Optional(burst) },
-        {
-          description: 'How many requests each server accepts. `burst` defaults to `perSecond`. Default: no limit.',
-          examples: [{ perSecond: 100, burst: 200 }],
-        },
+        { perSecond, burst: Optional(burst) },
+        'How many requests each server accepts. `burst` defaults to `perSecond`. Default: no limit.',
+        { examples: [{ perSecond: 100, burst: 200 }] },
       ),
     ),
-    ttlMs: Type.Optional(
-      Type.Integer({
-        minimum: 1,
-        maximum: Math.floor(Number.MAX_SAFE_INTEGER / 2),
-        description: 'How long the key is valid, in milliseconds. Default: until it is revoked.',
-        examples: [2_592_000_000],
-      }),
+    ttlMs: Optional(
+      Within(
+        { min: 1, max: Math.floor(Number.MAX_SAFE_INTEGER / 2) },
+        'How long the key is valid, in milliseconds. Default: until it is revoked.',
+        2_592_000_000,
+      ),
     ),
   },
+  undefined,
   { examples: [{ name: 'mailer', roles: ['consume'], prefixes: ['mail/'] }] },
 );
 
-const shown = {
-  id: Type.String({ description: 'Also part of the key. It is not secret.' }),
-  name: Type.String(),
-  description: Nullable(Type.String()),
+const key = {
+  id: Text('Also part of the key. It is not secret.'),
+  name: Text(),
+  description: Nullable(Text()),
   roles: Roles,
-  prefixes: Nullable(prefixes('What the names of its topics begin with. Null: the key is for all topics.')),
-  rate: Nullable(
-    Strict({ perSecond, burst }, { description: 'How many requests each server accepts. Null: no limit.' }),
+  prefixes: Nullable(
+    Prefixes('The key works only for topics whose names begin with one of these. Null: for all topics.'),
   ),
+  rate: Nullable(Strict({ perSecond, burst }, 'How many requests each server accepts. Null: no limit.')),
   createdAt: Time(),
-  expiresAt: Nullable(Time({ description: 'When the key expires. Null: never.' })),
-  revokedAt: Nullable(Time({ description: 'When the key was revoked. Null: it was not.' })),
+  expiresAt: Nullable(Time('When the key expires. Null: never.')),
+  revokedAt: Nullable(Time('When the key was revoked. Null: it was not.')),
 };
-export const ApiKey = Strict(shown, { $id: 'ApiKey' });
+export const KeyInfo = Component('ApiKey', Strict(key));
 
 export const NewKey = Strict({
-  ...shown,
-  key: Type.String({ description: 'The key itself. Keep it: the server shows it only here, and does not store it.' }),
+  ...key,
+  key: Text('The key itself. Keep it: the server shows it only here, and does not store it.'),
 });
 
-/** What a caller may do. */
+export const KeysQuery = Strict(pageRequest('keys', KEY_PAGE, 1024));
+export const KeyList = Strict({ keys: List(KeyInfo, 'The oldest keys first.'), after: NextPage });
+
 export const Me = Strict({
-  requiresKeys: Type.Boolean({ description: 'Whether the server asks for keys. If not, everybody can do everything.' }),
-  name: Nullable(Type.String({ description: 'The name of the key.' })),
+  requiresKeys: Flag('Whether the server asks for keys. If not, every caller can do everything.'),
+  name: Nullable(Text('The name of the key.')),
   roles: Roles,
-  prefixes: shown.prefixes,
-  expiresAt: shown.expiresAt,
-});
-
-export const KeyList = Strict({
-  keys: Type.Array(Ref(ApiKey)),
-  after: Type.Optional(
-    Type.String({ description: 'Send this as `after` to get the next page. Absent on the last page.' }),
-  ),
-});
-
-export const KeyParams = Type.Object({
-  id: Type.String({ description: 'The id of the key, not the key itself.', examples: ['4f0c1d2e3b5a'] }),
-});
-
-export const KeysQuery = Strict({
-  after: Type.Optional(Type.String({ description: 'The `after` of the previous page.' })),
-  limit: Type.Optional(
-    Type.Integer({
-      minimum: 1,
-      maximum: KEY_PAGE,
-      description: 'Items on a page at most. Default: 100.',
-      examples: [100],
-    }),
-  ),
+  prefixes: key.prefixes,
+  expiresAt: key.expiresAt,
 });

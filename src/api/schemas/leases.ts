@@ -1,5 +1,4 @@
-/** Leases: how workers take tasks, and settle them. */
-import Type, { type TObjectOptions, type TProperties } from 'typebox';
+/** The schemas of the workers' calls: lease, settle and presence. */
 import {
   DELAY_MS,
   LEASE_MS,
@@ -11,211 +10,180 @@ import {
   WAIT_MS,
   WORKER_BYTES,
 } from '../../core/bounds.ts';
-import type { LeaseOrder } from '../queue.ts';
-import { AnyJson, Count, Ms, Nullable, OneOf, Strict, Strings, Time } from './schema.ts';
-import { Base64, Priority, progressOrBytes, Task } from './tasks.ts';
+import {
+  Count,
+  type Fields,
+  Flag,
+  Integer,
+  JsonOrBytes,
+  List,
+  Nullable,
+  OneOf,
+  Optional,
+  requiring,
+  Strict,
+  Strings,
+  Text,
+  Time,
+  Within,
+} from './schema.ts';
+import { Payload, Priority, Progress } from './tasks.ts';
 
-const ORDERS: readonly LeaseOrder[] = ['fair', 'priority'];
+const TASKS = { min: 1, max: LEASE_TASKS };
+const WorkerName = (description: string, example: string) =>
+  Text(description, { minLength: 1, maxLength: WORKER_BYTES, examples: [example] });
 
-const LeaseMs = Ms(LEASE_MS.min, LEASE_MS.max, {
-  description: "How long the lease lasts, in milliseconds. Default: the topic's `leaseMs`.",
-});
+export const LeaseOrder = OneOf(
+  ['fair', 'priority'],
+  '`fair` serves the topics round-robin. `priority` takes the most urgent tasks of all topics first. Default: `fair`.',
+);
 
-export const LeaseBody = Strict(
+export const LeaseOptions = Strict(
   {
-    topics: Type.Optional(
-      Type.Array(Type.String({ minLength: 1, maxLength: TOPIC_BYTES + 1, examples: ['mail/example.org'] }), {
-        minItems: 1,
-        maxItems: LEASE_TOPICS,
-        description: 'Names of topics, or prefixes that end with `*`. Default: all topics.',
-        examples: [['mail/example.org', 'crawl/*']],
-      }),
+    topics: Optional(
+      List(
+        Text(undefined, { minLength: 1, maxLength: TOPIC_BYTES + 1, examples: ['mail/example.org'] }),
+        'Names of topics, or prefixes that end with `*`. Default: all topics.',
+        { minItems: 1, maxItems: LEASE_TOPICS, examples: [['mail/example.org', 'crawl/*']] },
+      ),
     ),
-    max: Type.Optional(
-      Type.Integer({
-        minimum: 1,
-        maximum: LEASE_TASKS,
-        description: 'How many tasks to lease at most. Default: 1.',
-        examples: [10],
-      }),
+    max: Optional(
+      Within(TASKS, 'The maximum number of tasks. The call may return fewer, although more are ready. Default: 1.', 10),
     ),
-    ahead: Type.Optional(
-      Type.Integer({
-        minimum: 0,
-        maximum: LEASE_TASKS,
-        description:
-          'How many of the `max` tasks are leased ahead: nobody works on them at once. Tasks of topics with limits, and last attempts, are not leased ahead. In a call that waits, it must be less than `max`. Default: 0.',
-        examples: [5],
-      }),
+    ahead: Optional(
+      Within(
+        { ...TASKS, min: 0 },
+        'How many of the `max` tasks the worker prefetches, and does not start at once. Tasks of topics with limits, and last attempts, are never prefetched. In a call that waits, it must be less than `max`. Default: 0.',
+        5,
+      ),
     ),
-    maxPerTopic: Type.Optional(
-      Type.Integer({
-        minimum: 1,
-        maximum: LEASE_TASKS,
-        description: 'How many tasks of each topic to lease at most. Default: no limit, but one of an `ordered` topic.',
-        examples: [1],
-      }),
+    maxPerTopic: Optional(
+      Within(TASKS, 'The maximum number of tasks of each topic. Default: no limit, but one of an `ordered` topic.', 1),
     ),
-    priorities: Type.Optional(
-      Type.Array(Type.Integer({ minimum: 0, maximum: TIERS - 1, examples: [9] }), {
+    priorities: Optional(
+      List(Within({ min: 0, max: TIERS - 1 }, undefined, 9), 'Leases only tasks of these priorities. Default: all.', {
         minItems: 1,
         maxItems: TIERS,
         uniqueItems: true,
-        description: 'Lease only tasks of these priorities. Default: all.',
         examples: [[9, 8]],
       }),
     ),
-    order: Type.Optional(
-      OneOf(ORDERS, {
-        description:
-          '`fair` serves the topics in turn. `priority` takes the most urgent tasks of all topics first. Default: `fair`.',
-      }),
+    order: Optional(LeaseOrder),
+    waitMs: Optional(
+      Within({ min: 0, max: WAIT_MS }, 'How long to wait if no task is ready, in milliseconds. Default: 0.', 10_000),
     ),
-    waitMs: Type.Optional(
-      Ms(0, WAIT_MS, {
-        description: 'How long to wait if no task is ready, in milliseconds. Default: 0.',
-        examples: [10_000],
-      }),
+    leaseMs: Optional(
+      Within(LEASE_MS, "How long the lease lasts, in milliseconds. Default: the topic's `leaseMs`.", 30_000),
     ),
-    leaseMs: Type.Optional(LeaseMs),
-    worker: Type.Optional(
-      Type.String({
-        minLength: 1,
-        maxLength: WORKER_BYTES,
-        description: 'The name of the worker. People see it on the task.',
-        examples: ['worker-1'],
-      }),
-    ),
+    worker: Optional(WorkerName("The name of the worker. It appears in the task's attempts.", 'worker-1')),
   },
+  undefined,
   { examples: [{ topics: ['mail/example.org'], max: 10, waitMs: 10_000 }] },
 );
 
-export const PresenceBody = Strict({
-  worker: Type.String({
-    minLength: 1,
-    maxLength: WORKER_BYTES,
-    description: 'The name that the worker shows when it leases tasks. No other process may ever have the same.',
-    examples: ['worker-1/8c2f41'],
-  }),
-  returnAfterMs: Ms(LEASE_MS.min, LEASE_MS.max, {
-    description: 'How long the worker may be gone, in milliseconds.',
-    examples: [5000],
-  }),
-});
-export const PresenceAnswer = Strict({}, { description: 'The server is shutting down. Call again.' });
-
 export const LeasedTask = Strict({
-  topic: Type.String(),
-  id: Type.String(),
-  messageId: Nullable(Type.String()),
-  payload: Task.properties.payload,
-  payloadBase64: Task.properties.payloadBase64,
+  topic: Text(),
+  id: Text(),
+  messageId: Nullable(Text()),
+  payload: Payload,
   metadata: Strings(),
-  priority: Type.Integer(),
-  attempt: Count({ description: '1 for the first delivery.' }),
-  ...progressOrBytes,
+  priority: Integer(),
+  attempt: Count('1 for the first delivery.'),
+  progress: Progress,
   enqueuedAt: Time(),
-  leaseId: Type.String({
-    description: 'Proves that the worker holds the task. Send it to settle or extend the lease.',
-  }),
+  leaseId: Text('Pass it to `settle`. Only the worker with the current lease can settle the task or extend the lease.'),
   leaseUntil: Time(),
 });
 export const LeaseAnswer = Strict(
-  { tasks: Type.Array(LeasedTask) },
-  { description: 'The leased tasks. The list is empty if no task is ready.' },
+  { tasks: List(LeasedTask) },
+  'The leased tasks. The list is empty if no task is ready.',
 );
 
+export const PresenceBody = Strict({
+  worker: WorkerName(
+    'The name that the worker gives in its lease calls. No other process may ever use it.',
+    'worker-1/8c2f41',
+  ),
+  returnAfterMs: Within(LEASE_MS, 'How long the worker may be disconnected, in milliseconds.', 5000),
+});
+export const PresenceAnswer = Strict({}, 'The server is shutting down. Call again.');
+
 const LEASE_ID = 'kq0Zr1dB3mSxTn7uVw9yAg.5.0.mail/example.org';
-const LeaseId = Type.String({
+const leaseId = Text('The `leaseId` of the task, as the lease call returned it.', {
   minLength: 1,
   maxLength: 1024,
-  description: 'The `leaseId` of the task, as the lease call returned it.',
   examples: [LEASE_ID],
 });
+const inBase64 = (what: string) => `Bytes in place of ${what}, as base64 with padding.`;
 
-/** What a worker changes of a task that it gives back. */
-const change = {
-  priority: Type.Optional({ ...Priority, description: 'A new priority. Default: the task keeps its own.' }),
-  payload: Type.Optional(AnyJson({ description: 'A new payload. Default: the task keeps its own.' })),
-  payloadBase64: Type.Optional(Base64('Bytes in place of a new `payload`, as base64 with padding.')),
+const taskChange = {
+  priority: Optional(Priority('A new priority. Default: the task keeps its own.')),
+  payload: Optional(JsonOrBytes('A new payload. Default: the task keeps its own.', inBase64('a new `payload`'))),
 };
+export const TaskChange = Strict(taskChange, "A worker's changes to a task that it fails or releases.");
 
-const items = <P extends TProperties>(properties: P, options: TObjectOptions = {}) =>
-  Type.Optional(
-    Type.Array(Strict({ leaseId: LeaseId, ...properties }, options), {
+const Settlements = <F extends Fields>(description: string, fields: F, keywords?: object) =>
+  Optional(
+    List(Strict({ leaseId, ...fields }, undefined, keywords), description, {
       maxItems: SETTLE_ITEMS,
       examples: [[{ leaseId: LEASE_ID }]],
     }),
   );
 
-export const SettleBody = Strict(
+export const SettleRequest = Strict(
   {
-    ack: items({
-      result: Type.Optional(
-        AnyJson({
-          description:
-            'The result of the task. The queue keeps it for the retention of the topic. It may be as large as a payload.',
-        }),
+    ack: Settlements('Completes tasks.', {
+      result: Optional(
+        JsonOrBytes(
+          "The result of the task. The queue keeps it for the topic's retention. It may be as large as a payload.",
+          inBase64('a `result`'),
+        ),
       ),
-      resultBase64: Type.Optional(Base64('Bytes in place of a `result`, as base64 with padding.')),
     }),
-    nack: items({
-      delayMs: Type.Optional(
-        Ms(0, DELAY_MS.max, {
-          description:
-            'When to try the task again, in milliseconds from now; 0: at once. Default: the backoff of the topic.',
-          examples: [5000],
-        }),
+    nack: Settlements('Fails attempts. The queue retries each task that has attempts left.', {
+      delayMs: Optional(
+        Within(
+          { min: 0, max: DELAY_MS.max },
+          "The delay before the next attempt, in milliseconds. Default: the topic's back-off.",
+          5000,
+        ),
       ),
-      reason: Type.Optional(
-        Type.String({
-          description: 'Why the attempt failed, for people to read. The queue keeps the first 1,024 characters.',
+      reason: Optional(
+        Text('Why the attempt failed, for people to read. The queue keeps the first 1,024 characters.', {
           examples: ['503 from upstream'],
         }),
       ),
-      dead: Type.Optional(
-        Type.Boolean({
-          description: 'Makes the task a dead letter now, even if it has attempts left.',
-          examples: [true],
-        }),
-      ),
-      ...change,
+      dead: Optional(Flag('Makes the task a dead letter now, even if it has attempts left.', { examples: [true] })),
+      ...taskChange,
     }),
-    extend: items({
-      leaseMs: Ms(LEASE_MS.min, LEASE_MS.max, {
-        description: 'How long the lease lasts from now, in milliseconds.',
-      }),
+    extend: Settlements('Extends leases.', {
+      leaseMs: Within(LEASE_MS, 'How long the lease lasts from now, in milliseconds.', 30_000),
     }),
-    progress: items(
-      {
-        position: Type.Optional(AnyJson({ description: 'What the next attempt should know. At most 64 KiB.' })),
-        positionBase64: Type.Optional(Base64('Bytes in place of a `position`, as base64 with padding.')),
-      },
-      { oneOf: [{ required: ['position'] }, { required: ['positionBase64'] }] },
+    progress: Settlements(
+      'Saves positions for later attempts.',
+      { position: JsonOrBytes('The next attempt gets this as `progress`. At most 64 KiB.', inBase64('a `position`')) },
+      requiring('position'),
     ),
-    release: items(change),
+    release: Settlements('Returns tasks without counting the attempt.', taskChange),
   },
+  undefined,
   { examples: [{ ack: [{ leaseId: LEASE_ID }] }] },
 );
 
-export const SettleItem = Strict({
-  leaseId: Type.String(),
-  ok: Type.Boolean(),
-  leaseUntil: Type.Optional(Time()),
-  code: Type.Optional(
-    Type.String({
-      description:
-        'Why the item was refused: `lease-lost`, `lease-invalid`, `run-limit` (extend), `result-too-large` (ack, progress), `payload-too-large`, or `invalid-input`.',
-    }),
+/** One flat shape for accepted and refused items, for the same reason as `EnqueueItem`. */
+export const SettleOutcome = Strict({
+  leaseId: Text(),
+  ok: Flag(),
+  leaseUntil: Optional(Time('The end of an extended lease.')),
+  code: Optional(
+    Text(
+      'Why the item was refused: `lease-lost`, `lease-invalid`, `run-limit` (extend), `result-too-large` (ack, progress), `payload-too-large`, or `invalid-input`.',
+    ),
   ),
-  detail: Type.Optional(Type.String()),
+  detail: Optional(Text('The reason for the refusal, in a sentence.')),
 });
-const SettleItems = Type.Array(SettleItem);
-/** An answer for each item of the request, in the same order. */
-export const SettleAnswer = Strict({
-  ack: SettleItems,
-  nack: SettleItems,
-  extend: SettleItems,
-  progress: SettleItems,
-  release: SettleItems,
-});
+const outcomes = List(SettleOutcome);
+export const SettleAnswer = Strict(
+  { ack: outcomes, nack: outcomes, extend: outcomes, progress: outcomes, release: outcomes },
+  'One result for each item of the request, in the same order.',
+);

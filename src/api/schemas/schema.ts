@@ -1,54 +1,146 @@
 /**
- * Building blocks of the contract. Each schema is written once: validation, the OpenAPI document and the types of the routes
- * come from it.
+ * A schema is a plain JSON Schema object that also carries a TypeScript type. The server validates and serializes with it, and
+ * the OpenAPI document and the public types come from it. The builders need no package, so the client can load schemas too.
  */
-import Type, { type Static, type TObject, type TProperties, type TSchema } from 'typebox';
-import type { JsonValue } from '../queue.ts';
 
-/** The static type as handlers see it: deeply readonly, like the queue's types. JSON stays as it is: its type is recursive. */
-export type DeepReadonly<T> = [JsonValue] extends [T]
-  ? T
-  : T extends readonly (infer E)[]
-    ? readonly DeepReadonly<E>[]
-    : T extends object
-      ? { readonly [K in keyof T]: DeepReadonly<T[K]> }
-      : T;
+export type JsonValue = null | boolean | number | string | readonly JsonValue[] | { readonly [key: string]: JsonValue };
+/** Any JSON value, or bytes. */
+export type TaskPayload = JsonValue | Uint8Array;
 
-export type Wire<S extends TSchema> = DeepReadonly<Static<S>>;
+/** The key of a schema's `Traits`. It is a symbol, so validators and the OpenAPI document ignore it. */
+export const TRAITS: unique symbol = Symbol('traits');
 
-/** An object without any other fields. */
-export const Strict = <P extends TProperties>(properties: P, options: object = {}): TObject<P> =>
-  Type.Object(properties, { additionalProperties: false, ...options });
+/** Facts about a schema that JSON Schema cannot express. */
+export interface Traits {
+  readonly isOptional?: true;
+  readonly isHttpOnly?: true;
+  /** Marks a value that can be bytes, and describes its base64 field. */
+  readonly bytes?: string;
+  /** The fields of an object as TypeScript sees them: without base64 fields and without HTTP-only fields. */
+  readonly fields?: Fields;
+  /** The TypeScript type as text, if it is narrower than the JSON Schema. */
+  readonly typeText?: string;
+}
 
-/** The same schema, or null. */
-export const Nullable = <S extends TSchema>(schema: S): ReturnType<typeof Type.Unsafe<Static<S> | null>> =>
-  Type.Unsafe<Static<S> | null>({ ...schema, type: [(schema as { type?: string }).type, 'null'] });
+export interface Schema<T = unknown> {
+  readonly [keyword: string]: unknown;
+  readonly description?: string;
+  readonly [TRAITS]?: Traits;
+  /** Exists only for the compiler. */
+  readonly '~type'?: T;
+}
 
-/** One of several strings. */
-export const OneOf = <const V extends string>(values: readonly V[], options: object = {}) =>
-  Type.Unsafe<V>({ type: 'string', enum: [...values], ...options });
+export interface OptionalSchema<T> extends Schema<T> {
+  readonly [TRAITS]: { readonly isOptional: true };
+}
 
-/** A reference to a schema that has an `$id`, which is its name in the OpenAPI document. */
-export const Ref = <S extends TSchema>(schema: S) =>
-  Type.Unsafe<Static<S>>({ $ref: `${(schema as { $id?: string }).$id}#` });
+/** The type of the values of a schema, as callers in TypeScript see them. */
+export type Infer<S> = S extends Schema<infer T> ? T : never;
 
-export const AnyJson = (options: object = {}) => Type.Unsafe<JsonValue>({ ...options });
+export type Fields = Readonly<Record<string, Schema>>;
+type Flat<T> = { [K in keyof T]: T[K] } & {};
+type ObjectOf<F extends Fields> = Flat<
+  { readonly [K in keyof F as F[K] extends OptionalSchema<unknown> ? never : K]: Infer<F[K]> } & {
+    readonly [K in keyof F as F[K] extends OptionalSchema<never>
+      ? never
+      : F[K] extends OptionalSchema<unknown>
+        ? K
+        : never]?: Infer<F[K]>;
+  }
+>;
 
-/** Strings by name. TypeBox's Record would not check the values of names with a line break. */
-export const Strings = (options: object = {}) =>
-  Type.Unsafe<Record<string, string>>({ type: 'object', additionalProperties: { type: 'string' }, ...options });
+export const traitsOf = (schema: Schema): Traits => schema[TRAITS] ?? {};
 
+const builder =
+  <T>(base: object) =>
+  (description?: string, keywords?: object): Schema<T> => ({
+    ...base,
+    ...(description && { description }),
+    ...keywords,
+  });
+
+const withTraits = (schema: Schema, traits: Traits): Schema => ({
+  ...schema,
+  [TRAITS]: { ...schema[TRAITS], ...traits },
+});
+
+export const Text = builder<string>({ type: 'string' });
+export const Flag = builder<boolean>({ type: 'boolean' });
+export const Real = builder<number>({ type: 'number' });
+export const Integer = builder<number>({ type: 'integer' });
+/** An integer from 0 upwards. */
+export const Count = builder<number>({ type: 'integer', minimum: 0 });
 /** Milliseconds since 1970. */
-export const Time = (options: object = {}) =>
-  Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, examples: [1_767_225_600_000], ...options });
+export const Time = builder<number>({
+  type: 'integer',
+  minimum: 0,
+  maximum: Number.MAX_SAFE_INTEGER,
+  examples: [1_767_225_600_000],
+});
+/** An object whose values are strings. */
+export const Strings = builder<Readonly<Record<string, string>>>({
+  type: 'object',
+  additionalProperties: { type: 'string' },
+});
 
-/** A duration in milliseconds. */
-export const Ms = (minimum: number, maximum: number, options: object = {}) =>
-  Type.Integer({ minimum, maximum, examples: [30_000], ...options });
+/** An integer within inclusive bounds. Validation errors show the example. */
+export const Within = (
+  { min, max }: { readonly min: number; readonly max: number },
+  description?: string,
+  example?: number,
+) => Integer(description, { minimum: min, maximum: max, ...(example !== undefined && { examples: [example] }) });
 
-/** An integer between two bounds. */
-export const Within = ({ min, max }: { readonly min: number; readonly max: number }, options: object = {}) =>
-  Type.Integer({ minimum: min, maximum: max, ...options });
+export const OneOf = <const V extends string>(values: readonly V[], description?: string, keywords?: object) =>
+  builder<V>({ type: 'string', enum: [...values] })(description, keywords);
 
-/** A count, or a cursor. */
-export const Count = (options: object = {}) => Type.Integer({ minimum: 0, ...options });
+export const List = <T>(items: Schema<T>, description?: string, keywords?: object) =>
+  builder<readonly T[]>({ type: 'array', items })(description, keywords);
+
+export const Nullable = <T>(schema: Schema<T>): Schema<T | null> => ({
+  ...schema,
+  type: [schema.type, 'null'],
+  ...(Array.isArray(schema.enum) && { enum: [...schema.enum, null] }),
+});
+
+/** A field that may be absent. */
+export const Optional = <T>(schema: Schema<T>) => withTraits(schema, { isOptional: true }) as OptionalSchema<T>;
+
+/** An optional field that only the HTTP API has. The route's handler deals with it, and the queue never sees it. */
+export const HttpOnly = (schema: Schema) =>
+  withTraits(schema, { isOptional: true, isHttpOnly: true }) as OptionalSchema<never>;
+
+/** A JSON value or bytes. Over HTTP, bytes travel in a second field: `payloadBase64` replaces `payload`. */
+export const JsonOrBytes = (description: string, bytes: string, keywords?: object) =>
+  withTraits({ description, ...keywords }, { bytes }) as Schema<TaskPayload>;
+
+/** Base64 of RFC 4648, section 4, with padding. */
+export const BASE64 = '^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$';
+
+/** The keyword that makes a request carry a `JsonOrBytes` field in exactly one of its two forms. */
+export const requiring = (field: string) => ({ oneOf: [{ required: [field] }, { required: [`${field}Base64`] }] });
+
+/** An object that refuses unknown fields. */
+export function Strict<F extends Fields>(fields: F, description?: string, keywords?: object): Schema<ObjectOf<F>> {
+  const properties: Record<string, Schema> = {};
+  const required: string[] = [];
+  const typed: Record<string, Schema> = {};
+  for (const [name, field] of Object.entries(fields)) {
+    const { bytes, isOptional, isHttpOnly } = traitsOf(field);
+    properties[name] = field;
+    if (!isHttpOnly) typed[name] = field;
+    if (bytes !== undefined) {
+      properties[`${name}Base64`] = Text(bytes, { contentEncoding: 'base64', pattern: BASE64, examples: ['AP8='] });
+    } else if (!isOptional) required.push(name);
+  }
+  const base = { type: 'object', ...(required.length > 0 && { required }), properties, additionalProperties: false };
+  return builder<ObjectOf<F>>({ ...base, [TRAITS]: { fields: typed } })(description, keywords);
+}
+
+/** The schemas that `Component` has registered. */
+export const COMPONENTS: Schema[] = [];
+
+/** Registers a schema as a named component of the OpenAPI document, and returns a reference to it. */
+export function Component<T>(name: string, schema: Schema<T>): Schema<T> {
+  COMPONENTS.push({ ...schema, $id: name });
+  return { $ref: `${name}#`, [TRAITS]: traitsOf(schema) };
+}

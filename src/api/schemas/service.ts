@@ -1,124 +1,146 @@
-/** Error answers, and the state of the server. */
-import Type, { type Static } from 'typebox';
-import { Count, Nullable, Strict, Time } from './schema.ts';
+/** The schemas of error answers, and of the state of servers. */
+import {
+  Component,
+  Count,
+  Flag,
+  Integer,
+  List,
+  Nullable,
+  OneOf,
+  Optional,
+  Real,
+  Strict,
+  Text,
+  Time,
+} from './schema.ts';
 import { BusyTopic } from './topics.ts';
 
-/** RFC 9457. */
-export const Problem = Strict(
-  {
-    type: Type.String({ format: 'uri-reference', examples: ['/docs/errors#lease-lost'] }),
-    title: Type.String(),
-    status: Type.Integer({ minimum: 400, maximum: 599 }),
-    code: Type.String({ description: 'A stable error code. /docs/errors explains each.' }),
-    detail: Type.String({ description: 'What went wrong in this case.' }),
-    errors: Type.Optional(
-      Type.Array(
+/** An error answer, as RFC 9457 defines it. */
+export const Problem = Component(
+  'Problem',
+  Strict({
+    type: Text(undefined, { format: 'uri-reference', examples: ['/docs/errors#lease-lost'] }),
+    title: Text(),
+    status: Integer(undefined, { minimum: 400, maximum: 599 }),
+    code: Text('A stable error code. /docs/errors explains each.'),
+    detail: Text('What went wrong in this case.'),
+    errors: Optional(
+      List(
         Strict({
-          path: Type.String({ description: 'Where the mistake is, as a JSON pointer.' }),
-          message: Type.String({ description: 'The value, the rule, and an example that follows it.' }),
-          code: Type.Optional(
-            Type.String({ description: 'Why this task was refused, if an enqueue was refused as a whole.' }),
-          ),
+          path: Text('Where the mistake is, as a JSON pointer.'),
+          message: Text('The value, the rule, and an example that follows it.'),
+          code: Optional(Text('Why this task was refused, if an enqueue was refused as a whole.')),
         }),
       ),
     ),
-  },
-  { $id: 'Problem' },
+  }),
 );
 
-/** For calls without a query. */
-export const NoQuery = Strict({});
+export const Health = Strict({ status: OneOf(['ok']) });
 
-/** For calls without a body. An empty object is fine, too. */
-export const NoBody = Strict({}, { examples: [{}] });
-
-export const Health = Strict({ status: Type.Unsafe<'ok'>({ type: 'string', enum: ['ok'] }) });
-
-export const Ready = Strict({
-  ready: Type.Boolean(),
-  reasons: Type.Array(Type.String(), { description: 'Why the server is not ready. Empty if it is.' }),
+export const Readiness = Strict({
+  ready: Flag(),
+  reasons: List(Text(), 'Why the server is not ready. Empty if it is.'),
 });
 
 export const QueueStatus = Strict({
   startedAt: Time(),
-  store: Type.String(),
+  store: Text(),
   space: Nullable(
-    Strict({
-      bytes: Count({ description: 'Size of the store file.' }),
-      freeBytes: Count({ description: 'Free space inside the file.' }),
-      logBytes: Count({ description: 'Size of the write-ahead log beside the file.' }),
-      limitBytes: Nullable(
-        Count({ description: 'The store refuses new tasks when it uses this much. Null: no limit.' }),
-      ),
-    }),
+    Strict(
+      {
+        bytes: Count('Size of the store file.'),
+        freeBytes: Count('Free space inside the file.'),
+        logBytes: Count('Size of the write-ahead log beside the file.'),
+        limitBytes: Nullable(Count('The store refuses new tasks when it uses this much. Null: no limit.')),
+      },
+      'The disk space of a SQLite store. Null for Cassandra, and before the store was reached.',
+    ),
   ),
-  activeTopics: Count({ description: 'Topics with tasks, among those that this server holds.' }),
-  topicMemory: Type.Number({
-    description: 'The share of the memory for topics that is in use. From 1 on, new topics are refused.',
-  }),
+  activeTopics: Count("This server's topics that have tasks, or had some recently."),
+  topicMemory: Real(
+    'The share of the memory for topics that is in use. From 1 on, the server refuses new topics with `store-full`.',
+  ),
   shards: Strict(
     { owned: Count(), total: Count() },
-    { description: 'How many of the shards this server holds. Each topic belongs to one shard.' },
+    'How many of the shards this server owns. Each topic belongs to one shard.',
   ),
-  servers: Count({ description: 'Servers that share the store, including this one.' }),
+  servers: Count('Servers that share the store, including this one.'),
   ready: Count(),
   delayed: Count(),
   leased: Count(),
   dead: Count(),
   oldestReadyMs: Nullable(
-    Count({
-      description: 'How long the oldest ready task has waited, at most. Null: no task is ready.',
-    }),
+    Count(
+      'An upper bound for how long the oldest ready task has waited, in milliseconds. Null: no task is ready. With more than 1,000 active topics, it comes from the last scan for the busiest topics.',
+    ),
   ),
-  waiting: Count({ description: 'Lease calls that wait for a task.' }),
+  waiting: Count('Lease calls that wait for a task.'),
   enqueued: Count(),
   deduplicated: Count(),
-  refused: Count({ description: 'Tasks refused because their topic or the store was full.' }),
+  refused: Count('Tasks refused because their topic or the store was full.'),
   delivered: Count(),
   redelivered: Count(),
   succeeded: Count(),
   failed: Count(),
   deadLettered: Count(),
   expired: Count(),
-  firings: Count({ description: 'Tasks enqueued by schedules.' }),
-  firingsMissed: Count({ description: 'Tasks of schedules that were skipped after downtime.' }),
+  firings: Count('Tasks enqueued by schedules.'),
+  firingsMissed: Count('Runs of schedules that were skipped after downtime.'),
+});
+
+export const ServerInfo = Strict({
+  name: Text(),
+  address: Nullable(Text('Where other servers reach this one. Null: the store has a single server.')),
+  shards: List(Count(), 'The shards that the server owns.'),
+  status: Nullable({ ...QueueStatus, description: 'Null: the server does not answer.' }),
 });
 
 export const Servers = Strict({
-  servers: Type.Array(
-    Strict({
-      name: Type.String(),
-      address: Nullable(Type.String({ description: 'Where other servers reach it. Null: they do not have to.' })),
-      shards: Type.Array(Count(), { description: 'The shards of topics that it holds. No other server does.' }),
-      status: Type.Unsafe<Static<typeof QueueStatus> | null>({
-        ...QueueStatus,
-        type: ['object', 'null'],
-        description: 'Null: it does not answer.',
-      }),
-    }),
+  servers: List(ServerInfo),
+  gone: List(
+    Strict({ address: Text(), lastSeenAt: Time() }),
+    'Servers that stopped or died in the last three days, and that no new server has replaced. The latest comes first.',
   ),
-  gone: Type.Array(Strict({ address: Type.String(), lastSeenAt: Time() }), {
-    description:
-      'Servers that stopped or died in the last three days, and that no new server has replaced. The latest comes first.',
-  }),
 });
 
-const Use = Strict({ now: Count(), limit: Count() });
-const BudgetUsage = Strict({
-  connections: Use,
-  tasks: Use,
-  memory: Strict({ input: Use, rest: Use }, { description: 'Bytes.' }),
-  refused: Type.Record(Type.String(), Count(), { description: 'Refused requests, by reason.' }),
+export const HistoryQuery = Strict({
+  span: Optional(
+    OneOf(['hour', 'days'], '`hour` has a sample every 10 seconds, `days` one every 5 minutes. Default: `hour`.'),
+  ),
 });
 
-/** `/status` as JSON. */
+const series = List(Count());
+export const Recording = Strict(
+  {
+    ...{ at: series, ready: series, delayed: series, leased: series, dead: series, oldestReadyMs: series },
+    ...{
+      servers: series,
+      enqueued: series,
+      delivered: series,
+      succeeded: series,
+      failed: series,
+      deadLettered: series,
+    },
+  },
+  'The same number of samples for each name, the oldest first; `at` has their times.',
+);
+
+const Usage = Strict({ now: Count(), limit: Count() });
+
+/** The JSON form of the status page. */
 export const StatusAnswer = Strict({
-  version: Type.String(),
+  version: Text(),
   uptimeMs: Count(),
   queue: QueueStatus,
-  topics: Type.Array(BusyTopic, { description: 'The busiest topics, among those that this server holds.' }),
-  budgets: Type.Optional(BudgetUsage),
-  logLinesDropped: Type.Optional(
-    Count({ description: 'Log lines that were dropped because the reader of the log was too slow.' }),
+  topics: List(BusyTopic, 'The busiest topics that this server owns.'),
+  budgets: Optional(
+    Strict({
+      connections: Usage,
+      tasks: Usage,
+      memory: Strict({ input: Usage, rest: Usage }, 'Bytes.'),
+      refused: { type: 'object', additionalProperties: Count(), description: 'Refused requests, by reason.' },
+    }),
   ),
+  logLinesDropped: Optional(Count('Log lines that were dropped because the reader of the log was too slow.')),
 });

@@ -1,58 +1,58 @@
 /** The schemas of topic settings, derived from the table in `core/settings.ts`. */
-import Type, { type TSchema } from 'typebox';
 import { TIERS } from '../../core/bounds.ts';
 import * as Settings from '../../core/settings.ts';
-import type { SettingsPatch } from '../queue.ts';
-import { Nullable, OneOf, Strict, Time, Within } from './schema.ts';
+import { Flag, HttpOnly, List, Nullable, OneOf, Optional, type Schema, Strict, Time, Within } from './schema.ts';
 
-function valueSchema(setting: Settings.Setting): TSchema {
+function valueSchema(setting: Settings.Setting): Schema {
   switch (setting.type) {
     case 'boolean':
-      return Type.Boolean();
+      return Flag();
     case 'rate': {
       const { tasks, perMs, burst } = Settings.RATE_BOUNDS;
       return Strict({ tasks: Within(tasks), perMs: Within(perMs), burst: Within(burst) });
     }
     case 'bands': {
       const priority = Within({ min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER });
-      return Type.Array(priority, { minItems: 1, maxItems: TIERS });
+      return List(priority, undefined, { minItems: 1, maxItems: TIERS });
     }
     default:
       return Within(setting);
   }
 }
 
-function settingSchema(setting: Settings.Setting): TSchema {
+function settingSchema(setting: Settings.Setting): Schema {
   const schema = {
     ...valueSchema(setting),
     ...(setting.default === null ? {} : { default: setting.default }),
     description: Settings.describeSetting(setting),
     examples: [Settings.exampleOf(setting)],
   };
-  return Settings.isNullable(setting) ? Nullable(schema) : Type.Unsafe(schema);
+  return Settings.isNullable(setting) ? Nullable(schema) : schema;
 }
 
-const properties = Object.fromEntries(Settings.SETTINGS.map(([name, setting]) => [name, settingSchema(setting)]));
+const fieldsOf = (wrap: (schema: Schema) => Schema) =>
+  Object.fromEntries(Settings.SETTINGS.map(([name, setting]) => [name, wrap(settingSchema(setting))]));
 
-export const TopicSettings = Type.Unsafe<Settings.TopicSettings>(
-  Strict({ ...properties, purgedAt: Nullable(Time({ description: 'When the topic was last purged. Null: never.' })) }),
-);
+export const TopicSettings = Strict({
+  ...fieldsOf((schema) => schema),
+  purgedAt: Nullable(Time('When the topic was last purged. Null: never.')),
+}) as Schema<Settings.TopicSettings>;
 
-/** Also accepts `purgedAt`, so that a caller can send back the settings of an answer. */
-export const SettingsBody = Type.Unsafe<SettingsPatch & { purgedAt?: number | null }>(
-  Type.Partial(
-    Strict({
-      ...properties,
-      unset: Type.Array(OneOf(Settings.SETTING_NAMES), {
-        description: 'Settings that the topic takes from its prefix again, or from the defaults.',
-        examples: [['maxInFlight']],
-      }),
-      purgedAt: Nullable(Time({ description: 'Accepted as an answer gave it, and ignored.' })),
-    }),
-    {
-      minProperties: 1,
-      description: 'The settings to change. Absent ones stay as they are; null removes a limit.',
-      examples: [{ maxInFlight: 1, cooldownMs: 1000 }],
-    },
-  ),
-);
+export const SettingsPatch = Strict(
+  {
+    ...fieldsOf(Optional),
+    unset: Optional(
+      List(
+        OneOf(Settings.SETTING_NAMES),
+        'Settings that the topic takes from its prefix again, or from the defaults.',
+        {
+          examples: [['maxInFlight']],
+        },
+      ),
+    ),
+    // A caller can send back the settings of an answer.
+    purgedAt: HttpOnly(Nullable(Time('Accepted as an answer gave it, and ignored.'))),
+  },
+  'The settings to change. Absent ones stay as they are; null removes a limit.',
+  { minProperties: 1, examples: [{ maxInFlight: 1, cooldownMs: 1000 }] },
+) as Schema<Partial<Settings.SettingValues> & { readonly unset?: readonly Settings.SettingName[] }>;

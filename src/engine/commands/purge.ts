@@ -8,6 +8,8 @@
  * A purge can also free message ids. Each id stores the generation of its topic, so raising the generation frees all ids
  * with one write.
  */
+
+import { checkTopics, isPrefix } from '../../core/names.ts';
 import { type DelayedPage, delayedPage } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -17,6 +19,33 @@ import type { AnyTask } from '../state/task-id.ts';
 import type { Log } from '../state/topic.ts';
 import { end, STEP, stepsOf } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
+
+/** The number of a prefix's topics that are purged concurrently. */
+const CONCURRENT_PURGES = 100;
+
+/**
+ * Purges a topic, or all topics of a prefix.
+ * @param finishLater hands topics to the service that finishes interrupted purges
+ */
+export async function purgeTopics(
+  engine: Engine,
+  name: string,
+  forget: boolean,
+  finishLater: (topics: readonly string[]) => void,
+): Promise<void> {
+  const purgeTopic = async (topic: string, forget: boolean): Promise<void> => {
+    await purge(engine, topic, forget);
+    // The purge is durable now, even if the store fails before all tasks are cancelled.
+    await finishPurge(engine, topic).catch(() => finishLater([topic]));
+  };
+  if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
+  const topics = await engine.topicScan.below(name);
+  for (let at = 0; at < topics.length; at += CONCURRENT_PURGES) {
+    await Promise.all(topics.slice(at, at + CONCURRENT_PURGES).map((topic) => purgeTopic(topic, false)));
+  }
+  // Message ids are freed last. Otherwise a task that arrives meanwhile would be cancelled, and its id would stay taken.
+  if (forget) await forgetBelow(engine, name);
+}
 
 /**
  * Raises the era of a topic. The caller must call `finishPurge` afterwards.

@@ -5,7 +5,7 @@
  */
 import type { FastifyRequest } from 'fastify';
 import type { Keyring } from '../../api/keys.ts';
-import { type KeyRow, mayUse, narrowPrefix, ROLES, type Role } from '../../core/api-key.ts';
+import { type KeyRow, mayUse, narrowPrefix, type Role } from '../../core/api-key.ts';
 import { QueueError, show } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
 import type { Account } from '../overload/accounts.ts';
@@ -25,12 +25,6 @@ export type Access =
       /** Whether the key must be for all topics, because the answer contains data about all of them. */
       readonly allTopics?: boolean;
     };
-
-/** For reads that every key allows. */
-export const ANY_ROLE: Access = { roles: ROLES };
-
-/** For reads that operators and monitoring need. */
-export const OBSERVE = { roles: ['observe', 'admin'] } as const;
 
 /** Who sent a request. */
 export interface Caller {

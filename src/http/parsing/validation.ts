@@ -1,7 +1,6 @@
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv';
 import type { FastifySchemaCompiler } from 'fastify';
-import type { TSchema } from 'typebox';
-import { BASE64 } from '../../api/schemas/tasks.ts';
+import { BASE64, type Schema } from '../../api/schemas/schema.ts';
 import { type InputIssue, QueueError } from '../../core/errors.ts';
 import { issuesOf } from '../errors/validation-messages.ts';
 import { isBadQuery } from './query.ts';
@@ -29,7 +28,7 @@ const PART_NAMES: Readonly<Record<string, string>> = {
  * There are two validators. The first stops at the first mistake: a list of all mistakes in a large body could take more memory
  * than the body. The second lists all mistakes in small input.
  */
-export function validatorCompiler(named: readonly TSchema[]): FastifySchemaCompiler<TSchema> {
+export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompiler<Schema> {
   const first = newAjv(named, false);
   const all = newAjv(named, true);
   return ({ schema, httpPart }) => {
@@ -61,7 +60,7 @@ const regExp = Object.assign(
   { code: 'new RegExp' },
 );
 
-function newAjv(named: readonly TSchema[], allErrors: boolean): Ajv {
+function newAjv(named: readonly Schema[], allErrors: boolean): Ajv {
   const ajv = new Ajv({
     code: { regExp },
     allErrors,
@@ -86,7 +85,7 @@ function refusal(part: string, issues: readonly InputIssue[]): QueueError {
 
 type Read = (query: Record<string, unknown>, name: string) => void;
 
-const convertedIn = (schema: TSchema): readonly (readonly [string, Read])[] =>
+const convertedIn = (schema: Schema): readonly (readonly [string, Read])[] =>
   Object.entries((schema as { properties?: Record<string, { type?: unknown }> }).properties ?? {}).flatMap(
     ([name, { type }]) =>
       type === 'integer' ? [[name, readInteger] as const] : type === 'boolean' ? [[name, readBoolean] as const] : [],

@@ -1,5 +1,5 @@
 import type { Queue } from '../../api/queue.ts';
-import { NoQuery } from '../../api/schemas/service.ts';
+import { Empty } from '../../api/schemas/common.ts';
 import type { App, RouteContext } from '../app.ts';
 import { backupStream } from '../delivery/backup-stream.ts';
 
@@ -16,10 +16,10 @@ export function backupRoute(app: App, { log }: RouteContext, queue: Pick<Queue, 
     '/v1/admin/backup',
     {
       schema: {
-        operationId: 'getBackup',
+        operationId: 'backup',
         summary: 'Download a copy of the SQLite store while the queue goes on; see also `ebbmark backup`',
         tags: ['admin'],
-        querystring: NoQuery,
+        querystring: Empty,
         response: { 200: bytes('The copy, as a SQLite file', SQLITE_TYPE) },
       },
       config: { access: { roles: ['admin'], allTopics: true }, docs: { codes: ['unsupported'] }, budget: 'service' },

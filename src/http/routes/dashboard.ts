@@ -1,34 +1,10 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
-import Type from 'typebox';
-import type { Queue } from '../../api/queue.ts';
-import { OneOf, Strict } from '../../api/schemas/schema.ts';
-import { NoQuery, Servers } from '../../api/schemas/service.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { App } from '../app.ts';
-import { OBSERVE } from '../auth/access.ts';
-import { DepartedServers } from '../observability/departed-servers.ts';
-import { History, SERIES, SPANS, type Span } from '../observability/history.ts';
 
-const HistoryQuery = Strict({
-  span: Type.Optional(
-    OneOf(Object.keys(SPANS) as Span[], {
-      description: '`hour` has a sample every 10 seconds, `days` one every 5 minutes. Default: `hour`.',
-    }),
-  ),
-});
-
-const Samples = Type.Array(Type.Integer({ minimum: 0 }));
-const Recording = Strict(
-  {
-    at: Samples,
-    ...(Object.fromEntries(SERIES.map((name) => [name, Samples])) as Record<(typeof SERIES)[number], typeof Samples>),
-  },
-  { description: 'The same number of samples for each name, the oldest first; `at` has their times.' },
-);
-
-/** Where `npm run build` puts the dashboard, seen from `src` and from `dist`. */
-const FOLDER = new URL('../../../dist/dashboard/', import.meta.url);
+/** The output of `npm run build` for the dashboard. The same relative path works from `src` and from `dist`. */
+const DIRECTORY = new URL('../../../dist/dashboard/', import.meta.url);
 const TYPES: Readonly<Record<string, string>> = {
   html: 'text/html',
   js: 'text/javascript',
@@ -47,20 +23,15 @@ const CSP = [
   "require-trusted-types-for 'script'",
 ].join('; ');
 
-/** A few small files, compressed once in a process. */
+/** The dashboard's files, compressed at the first request. */
 let files: ReadonlyMap<string, Buffer> | undefined;
 const readFiles = (): ReadonlyMap<string, Buffer> =>
-  new Map(readdirSync(FOLDER).map((name) => [name, gzipSync(readFileSync(new URL(name, FOLDER)))]));
+  new Map(readdirSync(DIRECTORY).map((name) => [name, gzipSync(readFileSync(new URL(name, DIRECTORY)))]));
 
-/** The dashboard, and the history that it shows. Its links are relative, so it works under any path of a proxy. */
-export function dashboardRoutes(app: App, queue: Pick<Queue, 'servers'>, basePath: string): void {
-  // The samples of the history keep the roster up to date.
-  const roster = new DepartedServers(queue);
-  const history = new History(roster);
-  app.addHook('onClose', async () => history.stop());
-
+/** Serves the dashboard. Its links are relative, so it works under any path of a proxy. */
+export function dashboardRoutes(app: App, basePath: string): void {
   const hidden = { schema: { hide: true }, config: { access: 'open' } } as const;
-  // Where nobody has told under which path this is, the browser knows.
+  // Without a configured base path, a relative redirect keeps any path that a proxy has added.
   const to = basePath === '' ? 'ui/' : `${basePath}/ui/`;
   for (const path of ['/', '/ui']) app.get(path, hidden, async (_request, reply) => reply.redirect(to, 302));
   app.get('/ui/:file', hidden, async (request, reply) => {
@@ -73,34 +44,4 @@ export function dashboardRoutes(app: App, queue: Pick<Queue, 'servers'>, basePat
       .headers({ 'content-encoding': 'gzip', 'content-security-policy': CSP })
       .send(file);
   });
-
-  app.get(
-    '/v1/admin/servers',
-    {
-      schema: {
-        operationId: 'listServers',
-        summary: 'List the servers of this store, the topics that each holds, and what it has done',
-        tags: ['admin'],
-        querystring: NoQuery,
-        response: { 200: Servers },
-      },
-      config: { access: { ...OBSERVE, allTopics: true } },
-    },
-    async () => ({ servers: await roster.servers(), gone: roster.gone }),
-  );
-
-  app.get(
-    '/v1/admin/history',
-    {
-      schema: {
-        operationId: 'getHistory',
-        summary: 'Show how the numbers of all servers have changed since this one started, for up to three days',
-        tags: ['admin'],
-        querystring: HistoryQuery,
-        response: { 200: Recording },
-      },
-      config: { access: { ...OBSERVE, allTopics: true } },
-    },
-    async (request) => history.read(request.query.span ?? 'hour'),
-  );
 }

@@ -1,6 +1,7 @@
-import { Health, NoQuery, Ready } from '../../api/schemas/service.ts';
+import { OBSERVERS } from '../../api/operations/operation.ts';
+import { Empty } from '../../api/schemas/common.ts';
+import { Health, Readiness } from '../../api/schemas/service.ts';
 import type { App, RouteContext } from '../app.ts';
-import { OBSERVE } from '../auth/access.ts';
 import { errorsPage } from '../errors/help-page.ts';
 
 const tags = ['service'];
@@ -19,7 +20,7 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
         operationId: 'health',
         summary: 'Tell whether the process is alive',
         tags,
-        querystring: NoQuery,
+        querystring: Empty,
         response: { 200: Health },
       },
       config: { access: 'open', budget: 'service' },
@@ -34,8 +35,8 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
         operationId: 'ready',
         summary: 'Tell whether the server can do its work',
         tags,
-        querystring: NoQuery,
-        response: { 200: Ready, 503: Ready },
+        querystring: Empty,
+        response: { 200: Readiness, 503: Readiness },
       },
       config: { access: 'open', budget: 'service' },
     },
@@ -53,10 +54,10 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
         operationId: 'metrics',
         summary: 'Show metrics for Prometheus',
         tags,
-        querystring: NoQuery,
+        querystring: Empty,
         response: { 200: text('Metrics in the text format of Prometheus') },
       },
-      config: { access: { ...OBSERVE, allTopics: true }, budget: 'service' },
+      config: { access: { roles: OBSERVERS, allTopics: true }, budget: 'service' },
     },
     async (_request, reply) => reply.type(metrics.contentType).send(await metrics.read()),
   );
@@ -68,7 +69,7 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
         operationId: 'errors',
         summary: 'Explain each error code',
         tags,
-        querystring: NoQuery,
+        querystring: Empty,
         response: { 200: text('All error codes', 'text/html') },
       },
       config: { access: 'open' },

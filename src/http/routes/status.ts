@@ -1,6 +1,7 @@
-import { NoQuery, StatusAnswer } from '../../api/schemas/service.ts';
+import { OBSERVERS } from '../../api/operations/operation.ts';
+import { Empty } from '../../api/schemas/common.ts';
+import { StatusAnswer } from '../../api/schemas/service.ts';
 import type { App } from '../app.ts';
-import { OBSERVE } from '../auth/access.ts';
 import { type StatusDesk, statusText } from '../observability/status-page.ts';
 
 /** The status page: plain text for people, JSON for programs. */
@@ -12,7 +13,7 @@ export function statusRoute(app: App, desk: StatusDesk): void {
         operationId: 'status',
         summary: 'Show the state of the queue, as plain text or as JSON (`Accept: application/json`)',
         tags: ['service'],
-        querystring: NoQuery,
+        querystring: Empty,
         response: {
           200: {
             description: 'The state of the queue',
@@ -20,7 +21,7 @@ export function statusRoute(app: App, desk: StatusDesk): void {
           },
         },
       },
-      config: { access: { ...OBSERVE, allTopics: true }, docs: { codes: ['busy'] }, budget: 'service' },
+      config: { access: { roles: OBSERVERS, allTopics: true }, docs: { codes: ['busy'] }, budget: 'service' },
       // Counted from here until the answer is sent, so that slow readers count as well.
       onRequest: (_request, reply, done) => {
         reply.raw.once('close', desk.enter());

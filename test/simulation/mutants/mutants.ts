@@ -33,7 +33,7 @@ const TASKS = 'src/engine/state/transitions.ts';
 const ORDER = 'src/engine/state/ordered-topics.ts';
 const TRIMMING = 'src/engine/scheduling/retention.ts';
 const WAITERS = 'src/engine/scheduling/lease-waiters.ts';
-const QUEUE = 'src/engine/queue.ts';
+const PURGE = 'src/engine/commands/purge.ts';
 const LEASE = 'src/engine/commands/lease.ts';
 const SETTLE = 'src/engine/commands/settle.ts';
 const JOURNAL = 'src/storage/sqlite/journal.ts';
@@ -318,8 +318,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'purge-given-up',
     'a purge is not resumed after a store error',
-    QUEUE,
-    'catch(() => this.#services.purgeFinisher.add([name]));',
+    PURGE,
+    'catch(() => finishLater([topic]));',
     'catch(() => {});',
     { test: 'test/engine/faults.test.ts' },
   ),

@@ -1,0 +1,92 @@
+/**
+ * An operation is one call of the API, such as `cancel`. This file defines the columns of the table of operations (`index.ts`).
+ *
+ * Each operation has a method with the same name and a uniform signature: its `params` in order, then one object with the fields
+ * of `query` and `body`. So `DELETE /v1/topics/mail/tasks/7?reason=spam` is `cancel('mail', '7', { reason: 'spam' })`.
+ */
+import { ROLES, type Role } from '../../core/api-key.ts';
+import type { ErrorCode } from '../../core/errors.ts';
+import type { Param } from '../schemas/common.ts';
+import { type Fields, type Schema, traitsOf } from '../schemas/schema.ts';
+
+export const ANY_ROLE = ROLES;
+export const OBSERVERS = ['observe', 'admin'] as const;
+
+interface Signature {
+  /** One line for the OpenAPI document and the method's documentation. */
+  readonly summary: string;
+  readonly description?: string;
+  readonly params?: readonly Param[];
+  readonly query?: Schema;
+  readonly body?: Schema;
+  /** Whether a caller may omit the body. */
+  readonly optionalBody?: true;
+  /** Absent: the method returns nothing, and the route answers 204. */
+  readonly output?: Schema;
+  /** The error codes beyond those that every call can have. */
+  readonly errors?: readonly ErrorCode[];
+  /** Names the option that makes the call wait, in milliseconds. The method then also takes a `signal`. */
+  readonly waits?: string;
+}
+
+type Exposure =
+  | {
+      readonly http: `${'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'} /v1/${string}`;
+      /** The section of the OpenAPI document. */
+      readonly tag: 'tasks' | 'leases' | 'topics' | 'schedules' | 'admin' | 'keys';
+      /** The caller's API key needs one of these roles. */
+      readonly roles: readonly Role[];
+      readonly headers?: Schema;
+      /** The status of a success, if it is not 200. */
+      readonly status?: 201;
+      /** The budget of the server that the request counts against (`http/overload/route-budgets.ts`). */
+      readonly budget?: 'enqueue' | 'publish' | 'lease' | 'settle';
+    }
+  /** Only callers in the same process can use the operation. */
+  | { readonly http: null };
+
+type Effect =
+  | { readonly writes: false }
+  | {
+      readonly writes: true;
+      /** Whether a server may repeat the call if it does not know the outcome. A function gets the method's arguments. */
+      readonly repeatable: boolean | ((...args: never[]) => boolean);
+      /** The call can work through millions of tasks, so a peer gets a long time-out. */
+      readonly bulk?: true;
+    };
+
+/**
+ * `route` says which server answers:
+ * - `topic`: the owner of the topic in the first parameter.
+ * - `topic-or-prefix`: the same for a topic. For a prefix, an entry in `cluster/prefix-calls.ts` combines all servers.
+ * - `meta`: the owner of shard 0, which stores the schedules.
+ * - `all`: every server. An entry of `MERGES` in `engine/bindings.ts` merges their answers.
+ * - `custom`: every queue implements the method by hand.
+ * - `server`: the HTTP server that gets the request, by an entry in `http/routes/handlers.ts`. Queues have no such method.
+ *
+ * `scope` says how an API key with prefixes is confined:
+ * - `topic`: outside the prefixes, a write is forbidden, and a read finds no topic.
+ * - `filter`: the command gets the prefixes as its last argument, and must ignore other topics.
+ * - `custom`: code in `http/auth` or the route's handler confines the call.
+ * - `refuse`: only keys for all topics can call it.
+ */
+type Placement =
+  | {
+      readonly route: 'topic' | 'topic-or-prefix';
+      readonly scope: 'topic';
+      readonly params: readonly [Param, ...Param[]];
+    }
+  | { readonly route: 'all'; readonly scope: 'filter' | 'custom' | 'refuse' }
+  | { readonly route: 'meta' | 'custom' | 'server'; readonly scope: 'custom' | 'refuse' };
+
+export type Operation = Signature & Exposure & Effect & Placement;
+
+/** The fields of the method's options. If there are none, the method takes no options. */
+export const optionFields = ({ query = {}, body = {} }: Operation): Fields => ({
+  ...traitsOf(query).fields,
+  ...traitsOf(body).fields,
+});
+
+export const takesOptions = (operation: Operation): boolean => Object.keys(optionFields(operation)).length > 0;
+
+export const needsOptions = ({ body, optionalBody }: Operation): boolean => body !== undefined && !optionalBody;

@@ -1,0 +1,88 @@
+/** The operations on topics and prefixes. */
+import { NoBody, TOPIC, TOPIC_OR_PREFIX } from '../schemas/common.ts';
+import * as S from '../schemas/index.ts';
+import { Flag, type Infer } from '../schemas/schema.ts';
+import { ANY_ROLE, OBSERVERS, type Operation } from './operation.ts';
+
+/** The columns that `configure`, `pause` and `resume` share. */
+// biome-ignore format: one line for each group of columns
+const CHANGES_SETTINGS = {
+  roles: ['admin'], params: [TOPIC_OR_PREFIX], output: S.TopicInfo, errors: ['topic-invalid', 'settings-conflict', 'outcome-unknown'],
+  route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true,
+} as const;
+
+// biome-ignore format: one line for each group of columns
+export const TOPIC_OPERATIONS = {
+  topics: {
+    summary: 'List active topics by name',
+    http: 'GET /v1/topics', tag: 'topics', roles: ANY_ROLE,
+    query: S.TopicsQuery, output: S.TopicPage,
+    route: 'all', scope: 'custom', writes: false,
+  },
+  topic: {
+    summary: 'Read the counts and settings of a topic, or the sums of all topics with a prefix',
+    http: 'GET /v1/topics/:topic', tag: 'topics', roles: ANY_ROLE,
+    params: [TOPIC_OR_PREFIX], query: S.TopicQuery, output: S.TopicInfo, errors: ['topic-invalid', 'topic-not-found'],
+    route: 'topic-or-prefix', scope: 'topic', writes: false,
+  },
+  drained: {
+    summary: 'Wait until a topic or a prefix has no ready, delayed or leased tasks',
+    http: null,
+    params: [TOPIC_OR_PREFIX], query: S.DrainedOptions, output: Flag('False: the wait ended first.'), errors: ['topic-invalid'],
+    route: 'topic-or-prefix', scope: 'topic', writes: false, waits: 'timeoutMs',
+  },
+  configure: {
+    summary: 'Change the settings of a topic or a prefix',
+    description:
+      'Absent settings stay as they are; null removes a limit. Settings of `crawl/*` apply to all topics that begin with `crawl/`, also to later ones. A topic, or a longer prefix, can override them. Answers once new leases follow the new settings.',
+    http: 'PUT /v1/topics/:topic', tag: 'topics', body: S.SettingsPatch, ...CHANGES_SETTINGS,
+  },
+  pause: {
+    summary: 'Pause a topic or a prefix: workers get no tasks until it is resumed',
+    http: 'POST /v1/admin/topics/:topic/pause', tag: 'admin', body: NoBody, optionalBody: true, ...CHANGES_SETTINGS,
+  },
+  resume: {
+    summary: 'Resume a paused topic or prefix',
+    http: 'POST /v1/admin/topics/:topic/resume', tag: 'admin', body: NoBody, optionalBody: true, ...CHANGES_SETTINGS,
+  },
+  purge: {
+    summary: 'Purge a topic or a prefix: cancel all waiting tasks. Leased tasks can finish, but are not retried',
+    http: 'DELETE /v1/topics/:topic', tag: 'topics', roles: ['admin'],
+    params: [TOPIC_OR_PREFIX], query: S.PurgeQuery, errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
+    route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true, bulk: true,
+  },
+  redrive: {
+    summary: 'Make the dead letters of a topic or a prefix ready again, with new attempts',
+    http: 'POST /v1/admin/topics/:topic/redrive', tag: 'admin', roles: ['admin'],
+    params: [TOPIC_OR_PREFIX], body: S.RedriveRequest, optionalBody: true, output: S.RedriveResult,
+    errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
+    route: 'topic-or-prefix', scope: 'topic', writes: true, bulk: true,
+    // A repetition would exceed a limit, or report redriven tasks as refused.
+    repeatable: (_topic: string, { limit, ids }: Infer<typeof S.RedriveRequest>) => limit === undefined && ids === undefined,
+  },
+  cursors: {
+    summary: 'Show the scan cursor and the completion cursor of each priority of a topic',
+    http: 'GET /v1/admin/topics/:topic/cursors', tag: 'admin', roles: OBSERVERS,
+    params: [TOPIC], output: S.TopicCursors, errors: ['topic-invalid', 'topic-not-found'],
+    route: 'topic', scope: 'topic', writes: false,
+  },
+  why: {
+    summary: 'Explain why workers cannot lease from a topic, or cannot lease one of its tasks',
+    http: 'GET /v1/admin/topics/:topic/why', tag: 'admin', roles: OBSERVERS,
+    params: [TOPIC], query: S.WhyQuery, output: S.Explanation, errors: ['topic-invalid', 'topic-not-found', 'task-not-found'],
+    route: 'topic', scope: 'topic', writes: false,
+  },
+  topTopics: {
+    summary: 'Rank topics by their counts or their waiting time, and sum them up by prefix',
+    description: 'With very many topics, the ranking is a few seconds old.',
+    http: 'GET /v1/admin/topics', tag: 'admin', roles: OBSERVERS,
+    query: S.TopTopicsRequest, output: S.TopTopics,
+    route: 'all', scope: 'filter', writes: false,
+  },
+  deadLetterSummary: {
+    summary: 'Group dead letters by reason, over all topics or those with a prefix',
+    http: 'GET /v1/admin/dead-letters', tag: 'admin', roles: OBSERVERS,
+    query: S.DeadLetterQuery, output: S.DeadLetterSummary,
+    route: 'all', scope: 'filter', writes: false,
+  },
+} as const satisfies Record<string, Operation>;

@@ -1,0 +1,52 @@
+/** Fields and path parameters that several operations share. */
+import { TOPIC_BYTES } from '../../core/bounds.ts';
+import { Count, Nullable, Optional, type Schema, Strict, Text, Within } from './schema.ts';
+
+/** A path parameter. It is also a leading argument of the operation's method. */
+export interface Param {
+  readonly name: string;
+  readonly schema: Schema<string>;
+}
+
+const param = (name: string, description: string, ...examples: string[]): Param => ({
+  name,
+  schema: Text(description, examples.length === 0 ? {} : { examples }),
+});
+
+export const TOPIC = param('topic', 'The name of the topic.', 'mail/example.org');
+export const TOPIC_OR_PREFIX = param(
+  'topic',
+  'The name of the topic. `crawl/*` stands for all topics that begin with `crawl/`.',
+  'mail/example.org',
+  'crawl/*',
+);
+export const TASK_ID = param('id', 'The id of the task, as `enqueue` returned it.');
+export const WORKER = param('worker', 'The name of the worker.');
+export const MESSAGE_ID = param('messageId', 'The message id of the task.');
+export const SCHEDULE_NAME = param('name', 'The name of the schedule.', 'nightly-report');
+export const KEY_ID = param('id', 'The id of the key, not the key itself.', '4f0c1d2e3b5a');
+
+/** The query of an operation without options, and the body of a POST without input. */
+export const Empty = Strict({});
+export const NoBody = Strict({}, undefined, { examples: [{}] });
+
+/** The fields of a request for one page of a list. */
+export const pageRequest = (items: string, max: number, afterLength: number) => ({
+  after: Optional(Text('The `after` of the previous page.', { maxLength: afterLength })),
+  limit: Optional(Within({ min: 1, max }, `The maximum number of ${items} on the page. Default: 100.`, 100)),
+});
+
+export const NextPage = Optional(Text('Send this as `after` to get the next page. Absent on the last page.'));
+
+export const PrefixFilter = Optional(
+  Text('Selects only topics whose names begin with this text.', { maxLength: TOPIC_BYTES, examples: ['crawl/'] }),
+);
+
+export const TaskId = (description?: string) => Text(description, { minLength: 1, maxLength: 8192 });
+
+/** A task that a call on many tasks has skipped. */
+export const Refusal = Strict({ id: Text(), code: Text(), detail: Text() });
+
+export const OldestReadyMs = Nullable(
+  Count('How long the oldest ready task has waited, in milliseconds. Null: no task is ready.'),
+);

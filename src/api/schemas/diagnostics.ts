@@ -1,0 +1,150 @@
+/** The schemas of the operators' queries: top topics, dead letters, workers, cursors and blockers. */
+import { OldestReadyMs, PrefixFilter, TaskId } from './common.ts';
+import {
+  Component,
+  Count,
+  Flag,
+  List,
+  Nullable,
+  OneOf,
+  Optional,
+  type Schema,
+  Strict,
+  Text,
+  Time,
+  TRAITS,
+  Within,
+} from './schema.ts';
+import { TaskState } from './tasks.ts';
+import { TopicCounts, topicSummary, WaitingBytes } from './topics.ts';
+
+export const BLOCKERS = [
+  ...['no-owner', 'paused', 'blocked', 'in-flight-limit', 'interval', 'cooldown', 'rate'],
+  ...['no-ready-task', 'behind-others', 'in-order', 'not-due', 'leased', 'dead', 'settled'],
+] as const;
+
+const blocker = {
+  code: OneOf(BLOCKERS),
+  detail: Text('The reason, in a sentence.'),
+  until: Nullable(Time('When the blocker ends by itself. Null: unknown, or never.')),
+};
+export const Blocker = Strict(
+  {
+    ...blocker,
+    remedy: Text('What you can do about it.'),
+    leases: List(
+      Strict({ id: Text(), worker: Nullable(Text()), until: Time() }),
+      'The leases that cause it, at most ten.',
+    ),
+  },
+  'One reason why workers cannot lease from a topic, or cannot lease a task.',
+);
+
+const HasWorkers = Flag('Whether a worker has asked for the topic within the last minute, or waits for it.');
+
+export const WhyQuery = Strict({ task: Optional(TaskId('The id of a task. Default: explains the topic as a whole.')) });
+
+export const Explanation = Strict({
+  topic: Text(),
+  task: Nullable(Strict({ id: Text(), state: TaskState }, 'Null: the call asked about the topic.')),
+  servable: Flag('Whether the next lease call can get a task. If so, there are no blockers.'),
+  blockers: List(Blocker),
+  hasWorkers: Optional(HasWorkers),
+});
+
+export const TOPIC_SORTS = ['stuck', 'oldest', 'ready', 'delayed', 'leased', 'dead', 'bytes', 'paused'] as const;
+export const TopicSort = OneOf(
+  TOPIC_SORTS,
+  'The sort key: `stuckMs`, `oldestReadyMs`, one of the counts, or `waitingBytes`. Topics with a key of zero are omitted. `paused` lists only paused topics. `stuck` lists other topics whose ready tasks are held back by a limit, by their order, or by a lack of workers. Default: `ready`.',
+);
+
+export const TopTopicsRequest = Strict({
+  prefix: PrefixFilter,
+  sort: Optional(TopicSort),
+  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of topics. Default: 20.', 20)),
+});
+
+export const RankedTopic = Strict({
+  ...topicSummary,
+  waitingBytes: WaitingBytes,
+  oldestReadyMs: OldestReadyMs,
+  stuckMs: Nullable(Count('How long tasks have been ready without a lease, in milliseconds. Null: no task is ready.')),
+  hasWorkers: HasWorkers,
+  blocker: Nullable(Strict(blocker, 'The first reason why workers cannot lease its ready tasks. Null: they can.')),
+});
+
+export const TopicPrefix = Strict({ prefix: Text(), topics: Count(), counts: TopicCounts });
+
+export const TopTopics = Strict({
+  count: Count('The number of active topics with the prefix.'),
+  counts: TopicCounts,
+  topics: List(RankedTopic),
+  prefixes: List(
+    TopicPrefix,
+    'Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics.',
+  ),
+});
+
+export const DeadLetterQuery = Strict({ prefix: PrefixFilter });
+
+export const DeadLetterGroup = Strict({
+  reason: Text('The reason, with `…` for numbers and ids. Empty: workers gave none.'),
+  count: Count(),
+  topicCount: Count(),
+  topics: List(Strict({ topic: Text(), count: Count() }), 'The ten topics with the most dead letters of this group.'),
+  last: Strict({ topic: Text(), id: Text(), at: Time() }, 'The newest dead letter of this group.'),
+});
+
+export const DeadLetterSummary = Strict({
+  dead: Count('The number of all dead letters.'),
+  read: Count('The size of the sample: the newest dead letters of the topics that have the most.'),
+  groups: List(DeadLetterGroup, 'The sample, grouped by reason. At most 100 groups, the largest first.'),
+});
+
+export const WorkerInfo = Strict({
+  name: Nullable(Text('The name that the worker gives. Null: all workers without a name.')),
+  leases: Count("The number of the worker's leases."),
+  topics: Count('The number of topics of these leases.'),
+  waiting: Count('Lease calls that wait for a task.'),
+});
+
+export const LeaseInfo = Strict({
+  topic: Text(),
+  id: Text(),
+  messageId: Nullable(Text()),
+  attempt: Count(),
+  worker: Nullable(Text()),
+  leasedAt: Time(),
+  leaseUntil: Time(),
+});
+
+export const WorkerList = Strict({
+  workers: List(WorkerInfo, 'The 1,000 workers with the most leases.'),
+  leases: List(LeaseInfo, 'The 100 oldest leases.'),
+});
+
+export const PriorityCursors = Strict({
+  priority: {
+    type: ['integer', 'string'],
+    description: 'The priority, or `dead` for the dead letters.',
+    [TRAITS]: { typeText: "number | 'dead'" },
+  } as Schema<number | 'dead'>,
+  nextId: Count('The auto-increment id of the next task.'),
+  scanCursor: Count('All tasks below this id were leased or have ended.'),
+  completionCursor: Count('All tasks below this id are settled.'),
+  trimmed: Count('All tasks below this id were deleted after their retention.'),
+  lag: Count('`scanCursor` − `completionCursor`.'),
+  ready: Count(),
+  inFlight: Count(),
+  oldestReadyMs: OldestReadyMs,
+  segments: Count('The number of segments of the log that contain tasks.'),
+  oldestUnsettled: Nullable(
+    Strict(
+      { entry: Count(), task: Text(), leaseUntil: Nullable(Time()) },
+      'The unsettled task that stops the completion cursor.',
+    ),
+  ),
+  open: List(Count(), 'The first 100 ids between the cursors whose tasks are not settled.'),
+});
+
+export const TopicCursors = Component('Cursors', Strict({ topic: Text(), priorities: List(PriorityCursors) }));

@@ -1,0 +1,60 @@
+/**
+ * The public types, inferred from the schemas and the table of operations. Inferred types have no doc comments, so the build
+ * writes each one out in the package's declarations, with the descriptions of its schema (`scripts/documented-types.ts`).
+ */
+import type { Args, OnlyArg, Output, QueueOperation } from './operations/index.ts';
+import type * as S from './schemas/index.ts';
+import type { Infer } from './schemas/schema.ts';
+
+export type QueueMethods = {
+  readonly [N in QueueOperation]: (...args: [...Args<N>, ...OnlyArg<N>]) => Promise<Output<N>>;
+};
+
+export type TaskInput = Infer<typeof S.TaskInput>;
+export type OnDuplicate = Infer<typeof S.OnDuplicate>;
+export type EnqueueItem = Infer<typeof S.EnqueueItem>;
+export type TaskState = Infer<typeof S.TaskState>;
+export type AttemptInfo = Infer<typeof S.AttemptInfo>;
+export type TaskInfo = Infer<typeof S.TaskInfo>;
+export type ListRequest = Infer<typeof S.ListRequest>;
+export type TaskPage = Infer<typeof S.TaskPage>;
+
+export type LeaseOrder = Infer<typeof S.LeaseOrder>;
+export type LeaseOptions = Infer<typeof S.LeaseOptions>;
+export type LeasedTask = Infer<typeof S.LeasedTask>;
+export type TaskChange = Infer<typeof S.TaskChange>;
+export type SettleRequest = Infer<typeof S.SettleRequest>;
+export type SettleOutcome = Infer<typeof S.SettleOutcome>;
+
+export type TopicCounts = Infer<typeof S.TopicCounts>;
+export type TopicInfo = Infer<typeof S.TopicInfo>;
+export type SettingsPatch = Infer<typeof S.SettingsPatch>;
+export type TopicSummary = Infer<typeof S.TopicSummary>;
+export type TopicPage = Infer<typeof S.TopicPage>;
+export type BusyTopic = Infer<typeof S.BusyTopic>;
+export type RedriveRequest = Infer<typeof S.RedriveRequest>;
+export type RedriveResult = Infer<typeof S.RedriveResult>;
+
+export type TopicSort = Infer<typeof S.TopicSort>;
+export type TopTopicsRequest = Infer<typeof S.TopTopicsRequest>;
+export type RankedTopic = Infer<typeof S.RankedTopic>;
+export type TopicPrefix = Infer<typeof S.TopicPrefix>;
+export type TopTopics = Infer<typeof S.TopTopics>;
+export type DeadLetterGroup = Infer<typeof S.DeadLetterGroup>;
+export type DeadLetterSummary = Infer<typeof S.DeadLetterSummary>;
+export type WorkerInfo = Infer<typeof S.WorkerInfo>;
+export type LeaseInfo = Infer<typeof S.LeaseInfo>;
+export type WorkerList = Infer<typeof S.WorkerList>;
+export type PriorityCursors = Infer<typeof S.PriorityCursors>;
+export type TopicCursors = Infer<typeof S.TopicCursors>;
+export type Blocker = Infer<typeof S.Blocker>;
+export type Explanation = Infer<typeof S.Explanation>;
+
+export type ScheduleInput = Infer<typeof S.ScheduleInput>;
+export type ScheduleSummary = Infer<typeof S.ScheduleSummary>;
+export type ScheduleInfo = Infer<typeof S.ScheduleInfo>;
+export type SchedulePage = Infer<typeof S.SchedulePage>;
+
+export type QueueStatus = Infer<typeof S.QueueStatus>;
+export type ServerInfo = Infer<typeof S.ServerInfo>;
+export type Readiness = Infer<typeof S.Readiness>;

@@ -1,0 +1,77 @@
+/** Answers the calls of peers, the other servers on the same keyspace. `router.ts` is the calling side. */
+import { createHash, timingSafeEqual } from 'node:crypto';
+import type { LeaseRequest, Queue } from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
+import type { PeerAnswers } from '../core/wire.ts';
+import { Handouts } from './handouts.ts';
+import type { Membership } from './membership.ts';
+import { PATIENCE_MS, type Peer } from './peer-client.ts';
+import { fromWire, toWire } from './peer-encoding.ts';
+import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
+import type { Router } from './router.ts';
+
+export class PeerHandler implements PeerAnswers {
+  readonly present: string[] = [];
+  readonly #self: Membership;
+  readonly #router: Router;
+  readonly #status: Queue['status'];
+  readonly #handouts: Handouts;
+
+  /** @param release releases leases at their owners, in the background */
+  constructor(
+    self: Membership,
+    router: Router,
+    status: Queue['status'],
+    release: (leaseIds: readonly string[]) => void,
+  ) {
+    this.#self = self;
+    this.#router = router;
+    this.#status = status;
+    this.#handouts = new Handouts(release);
+  }
+
+  knows = (secret: string): boolean => {
+    const own = this.#self.session?.members.secret;
+    return own !== undefined && timingSafeEqual(sha256(secret), sha256(own));
+  };
+
+  async answer(method: string, body: Uint8Array, signal: AbortSignal): ReturnType<PeerAnswers['answer']> {
+    const { members } = this.#self.joined;
+    const args = fromWire(body) as readonly unknown[];
+    const value = await this.#answer(method, args, signal);
+    const unsent = (): void => {
+      if (method === 'lease') this.#handouts.abandon(args[0] as string);
+    };
+    if (method === 'look') void members.look();
+    return { body: toWire(value), unsent };
+  }
+
+  async #answer(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
+    if (method === 'ping' || method === 'look') return null;
+    if (method === 'lease') {
+      const [callId, request] = args as readonly [string, LeaseRequest];
+      return this.#handouts.add(callId, await this.#self.joined.queue.lease({ ...request, signal }));
+    }
+    if (method === 'abandon') {
+      this.#handouts.abandon(args[0] as string);
+      return true;
+    }
+    if (method === 'status') return this.#status();
+    if (method === 'isPresent') return this.present.includes(args[0] as string);
+    if (method === 'greet') {
+      await this.#self.peers.call(args[0] as Peer, 'ping', [], PATIENCE_MS, signal).catch((error: unknown) => {
+        throw new QueueError('invalid-input', `this server cannot reach it: ${(error as Error).message}`);
+      });
+      return null;
+    }
+    const isShare = method === 'share';
+    const [called, ...rest] = (isShare ? args : [method, ...args]) as readonly [string, ...unknown[]];
+    if (!isPeerMethod(called)) throw new QueueError('not-found');
+    // A call that waits must end when the calling peer disconnects.
+    const given =
+      PEER_METHODS[called].waits === undefined ? rest : rest.with(-1, { ...(rest.at(-1) as object), signal });
+    return isShare ? this.#router.share(called, given) : this.#router.here(called, given);
+  }
+}
+
+const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest();

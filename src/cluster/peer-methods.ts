@@ -1,0 +1,47 @@
+/**
+ * A peer method is a method of the engine that one server can call on another. The list derives from the table of operations,
+ * and both the caller's type and the receiver's check derive from the list. So no server can send a call that its peer refuses.
+ */
+import type { KeyStore } from '../api/keys.ts';
+import { OPERATIONS, QUEUE_OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
+import type { EngineQueue } from '../engine/queue.ts';
+
+/** The columns of the table of operations that routing needs. */
+interface Traits {
+  readonly waits?: string;
+  readonly repeatable?: boolean | ((...args: never[]) => boolean);
+  readonly bulk?: true;
+}
+
+export const KEY_STORE_METHODS: Readonly<Record<keyof KeyStore, Traits>> = {
+  readKeysVersion: {},
+  readKeys: {},
+  changeKeys: {},
+};
+
+const OTHER_METHODS = {
+  enqueue: OPERATIONS.enqueue,
+  settle: OPERATIONS.settle,
+  ready: { waits: 'waitMs' },
+  prefix: {},
+  learn: {},
+  ...KEY_STORE_METHODS,
+};
+
+export type Method = QueueOperation | keyof typeof OTHER_METHODS;
+export type ArgsOf<M extends Method> = Parameters<(EngineQueue & KeyStore)[M]>;
+export type AnswerOf<M extends Method> = Awaited<ReturnType<(EngineQueue & KeyStore)[M]>>;
+
+const FROM_TABLE = Object.fromEntries(QUEUE_OPERATIONS.map((name): [string, Traits] => [name, OPERATIONS[name]]));
+export const PEER_METHODS: Readonly<Record<Method, Traits>> = {
+  ...(FROM_TABLE as Record<QueueOperation, Traits>),
+  ...OTHER_METHODS,
+};
+
+export const isPeerMethod = (name: string): name is Method => Object.hasOwn(PEER_METHODS, name);
+
+/** Whether a server may repeat a call that its peer may have carried out already. */
+export function isRepeatable(method: Method, args: readonly unknown[]): boolean {
+  const { repeatable = true } = PEER_METHODS[method];
+  return typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
+}

@@ -1,0 +1,73 @@
+/**
+ * The operations on a prefix such as `crawl/*`, in a cluster. The topics of a prefix are spread over all servers, and the owner
+ * of shard 0 stores the prefix's settings. So each of these operations combines several calls.
+ */
+import type { Implementations, NamesWith } from '../api/operations/index.ts';
+import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';
+import { sumOf } from '../engine/queries/merge-answers.ts';
+import type { Router } from './router.ts';
+
+export type PrefixCalls = Implementations<NamesWith<{ route: 'topic-or-prefix' }>>;
+
+export function prefixCalls(router: Router): PrefixCalls {
+  async function topic(prefix: string): Promise<TopicInfo> {
+    const [settings, infos] = await Promise.all([router.of(null, 'topic', [prefix]), router.each('topic', [prefix])]);
+    return {
+      ...settings,
+      counts: sumOf(infos.map(({ counts }) => counts)),
+      done: infos.reduce((sum, { done = 0 }) => sum + done, 0),
+    };
+  }
+
+  /** Sends the prefix's row to all servers. Otherwise they would read it from the tables a few seconds later. */
+  async function broadcast(prefix: string): Promise<void> {
+    const row = await router.of(null, 'prefix', [prefix]);
+    if (row !== null) await router.each('learn', [row]);
+  }
+
+  async function configure(prefix: string, patch: SettingsPatch): Promise<TopicInfo> {
+    await router.of(null, 'configure', [prefix, patch]);
+    await broadcast(prefix);
+    return topic(prefix);
+  }
+
+  return {
+    topic,
+    configure,
+    pause: (prefix) => configure(prefix, { paused: true }),
+    resume: (prefix) => configure(prefix, { paused: false }),
+
+    async purge(prefix, options) {
+      await router.each('purge', [prefix, {}]);
+      if (!options.forget) return;
+      await router.of(null, 'purge', [prefix, options]);
+      await broadcast(prefix);
+    },
+
+    async redrive(prefix, request) {
+      const { limit } = request;
+      // Asks one server after the other, so that their total stays within the limit.
+      const results = await router.inTurn('redrive', (results): [string, RedriveRequest] | null => {
+        if (limit === undefined || results.length === 0) return [prefix, request];
+        const left = limit - mergeRedrives(results).redriven;
+        return left > 0 ? [prefix, { ...request, limit: left }] : null;
+      });
+      return mergeRedrives(results);
+    },
+
+    async drained(prefix, options) {
+      if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
+      // The servers answer at different times. Meanwhile a task can end on one server and have a successor on another.
+      // In that case `done` rises between two reads.
+      const [first, second] = [await topic(prefix), await topic(prefix)];
+      return isEmpty(first) && isEmpty(second) && first.done === second.done;
+    },
+  };
+}
+
+const isEmpty = ({ counts }: TopicInfo): boolean => counts.ready + counts.delayed + counts.leased === 0;
+
+const mergeRedrives = (results: readonly RedriveResult[]): RedriveResult => ({
+  redriven: results.reduce((sum, { redriven }) => sum + redriven, 0),
+  refused: results.flatMap(({ refused }) => refused),
+});

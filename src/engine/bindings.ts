@@ -1,0 +1,63 @@
+/** Binds each row of the table of operations to its command or query. The compiler refuses a row without a binding. */
+import type { QueueLogger } from '../api/logger.ts';
+import type { FullArgs, Implementations, NamesWith, Output, QueueOperation } from '../api/operations/index.ts';
+import { cancel } from './commands/cancel.ts';
+import { configure } from './commands/configure.ts';
+import { purgeTopics } from './commands/purge.ts';
+import { redrive } from './commands/redrive.ts';
+import { reschedule } from './commands/reschedule.ts';
+import { deleteSchedule, schedule, schedules, setSchedule } from './commands/schedules.ts';
+import type { Engine } from './engine.ts';
+import { deadLetterSummary, joinLetters } from './queries/dead-letters.ts';
+import { taskByMessageId } from './queries/get-task.ts';
+import { listTasks } from './queries/list-tasks.ts';
+import { mergeTopicPages, mergeTopTopics, mergeWorkers } from './queries/merge-answers.ts';
+import { topTopics } from './queries/top-topics.ts';
+import { cursors, topic, topics } from './queries/topic-info.ts';
+import { waitForDrain, waitForTask } from './queries/wait-for.ts';
+import { why } from './queries/why.ts';
+import { endLeases, workers } from './queries/workers.ts';
+import type { EventWaits } from './scheduling/event-waits.ts';
+import type { Services } from './services/services.ts';
+
+export const bindOperations = (
+  engine: Engine,
+  events: EventWaits,
+  services: Services,
+  log: QueueLogger,
+): Implementations<QueueOperation> => ({
+  tasks: (name, request) => listTasks(engine, name, request),
+  task: (name, id, options) => waitForTask(engine, events, name, id, options),
+  taskByMessageId: (name, messageId) => taskByMessageId(engine, name, messageId),
+  cancel: (name, id, { reason }) => cancel(engine, name, id, reason),
+  reschedule: (name, id, change) => reschedule(engine, name, id, change),
+  endLeases: (worker, only) => endLeases(engine, worker, only ?? null),
+  topics: (request) => topics(engine, request),
+  topic: (name) => topic(engine, name),
+  drained: (name, options) => waitForDrain(engine, events, name, options),
+  configure: (name, patch) => configure(engine, name, patch),
+  pause: (name) => configure(engine, name, { paused: true }),
+  resume: (name) => configure(engine, name, { paused: false }),
+  purge: (name, { forget = false }) => purgeTopics(engine, name, forget, (names) => services.purgeFinisher.add(names)),
+  redrive: (name, request) => redrive(engine, name, request),
+  cursors: (name) => cursors(engine, name),
+  why: (name, { task }) => why(engine, name, task),
+  topTopics: (request, only) => topTopics(engine, request, only ?? null),
+  deadLetterSummary: ({ prefix = '' }, only) => deadLetterSummary(engine, prefix, only ?? null),
+  workers: () => workers(engine),
+  schedules: (request) => schedules(engine, request),
+  schedule: (name) => schedule(engine, name),
+  setSchedule: (name, input) => setSchedule(engine, name, input, log),
+  deleteSchedule: (name) => deleteSchedule(engine, name),
+});
+
+/** For each operation with the route `all`: merges the answers of a cluster's servers. It also gets the call's arguments. */
+export const MERGES: {
+  readonly [N in NamesWith<{ route: 'all' }>]: (answers: readonly Output<N>[], ...args: FullArgs<N>) => Output<N>;
+} = {
+  endLeases: () => {},
+  topics: mergeTopicPages,
+  topTopics: mergeTopTopics,
+  deadLetterSummary: joinLetters,
+  workers: mergeWorkers,
+};

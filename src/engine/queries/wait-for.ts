@@ -1,0 +1,41 @@
+/** The queries that can wait: for a task to be settled, and for a topic or a prefix to be drained. */
+import type { TaskInfo } from '../../api/queue.ts';
+import { WAIT_MS } from '../../core/bounds.ts';
+import { checkTopics, isPrefix } from '../../core/names.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import type { Engine } from '../engine.ts';
+import type { EventWaits } from '../scheduling/event-waits.ts';
+import { getTask } from './get-task.ts';
+import { topic } from './topic-info.ts';
+
+/** A task id begins with the task's ULID. */
+const ULID_LENGTH = 26;
+
+export function waitForTask(
+  engine: Engine,
+  events: EventWaits,
+  name: string,
+  id: string,
+  { waitMs, signal }: { readonly waitMs?: number; readonly signal?: AbortSignal },
+): Promise<TaskInfo> {
+  const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
+  const read = () => getTask(engine, name, id);
+  return events.until(String(id).slice(0, ULID_LENGTH), ms, signal, read, ({ settledAt }) => settledAt !== null);
+}
+
+/** @returns false if the time-out or the signal ended the wait first */
+export function waitForDrain(
+  engine: Engine,
+  events: EventWaits,
+  name: string,
+  { timeoutMs, signal }: { readonly timeoutMs?: number; readonly signal?: AbortSignal },
+): Promise<boolean> {
+  const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+  checkTopics(name);
+  const isDrained = async (): Promise<boolean> => {
+    if (!isPrefix(name)) return engine.execute(() => engine.state.topic(name).unsettled === 0);
+    const { ready, delayed, leased } = (await topic(engine, name)).counts;
+    return ready + delayed + leased === 0;
+  };
+  return events.until(`drained/${name}`, ms, signal, isDrained, Boolean);
+}

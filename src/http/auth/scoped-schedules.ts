@@ -1,0 +1,109 @@
+/**
+ * Confines the operations on schedules to the prefixes of an API key. The key sees a schedule if both its name and its topic
+ * begin with a prefix. The name counts too, because a key that could take any name would learn which names exist.
+ */
+import type { Implementations, NamesWith } from '../../api/operations/index.ts';
+import type { QueueMethods, ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary } from '../../api/queue.ts';
+import { checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
+import { mayUse } from '../../core/api-key.ts';
+import { KEY_SCHEDULES, SCHEDULE_PAGE } from '../../core/bounds.ts';
+import { QueueError, show } from '../../core/errors.ts';
+import { checkTopics } from '../../core/names.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+
+/** The page size for reads from the queue. The store reads schedules with their payloads. */
+const SCHEDULES_PER_READ = 100;
+
+export const outsidePrefixes = (what: 'topics' | 'schedules', prefixes: readonly string[]): QueueError =>
+  new QueueError('forbidden', `This key is for ${what} whose names begin with ${prefixes.map(show).join(' or ')}`);
+
+export function scopedSchedules(
+  queue: QueueMethods,
+  prefixes: readonly string[],
+): Implementations<NamesWith<{ tag: 'schedules' }>> {
+  /** The key sets one schedule at a time, so that concurrent calls cannot exceed its quota. */
+  let lastSet: Promise<unknown> = Promise.resolve();
+
+  function checkName(name: string): void {
+    if (!mayUse(prefixes, checkScheduleName(name))) throw outsidePrefixes('schedules', prefixes);
+  }
+
+  async function schedule(name: string): Promise<ScheduleInfo> {
+    const found = mayUse(prefixes, checkScheduleName(name)) ? await queue.schedule(name) : null;
+    if (found === null || !mayUse(prefixes, found.topic)) throw scheduleNotFound(name);
+    return found;
+  }
+
+  async function schedules(request: { readonly after?: string; readonly limit?: number }): Promise<SchedulePage> {
+    const limit = optionalInteger(request.limit, '/limit', 1, SCHEDULE_PAGE) ?? 100;
+    const found: ScheduleSummary[] = [];
+    const from = request.after === undefined ? '' : checkScheduleName(request.after, '/after');
+    // Reads only the ranges of the key's prefixes, because other tenants may have very many schedules.
+    for (const prefix of prefixes) {
+      if (found.length >= limit) break;
+      // `after` is exclusive, so the pages miss a schedule whose name equals the prefix.
+      const first = from < prefix ? await schedule(prefix).catch(nullIfMissing) : null;
+      if (first !== null) found.push(summaryOf(first));
+      let after: string | undefined = [from, prefix].sort()[1];
+      while (after?.startsWith(prefix) && found.length < limit) {
+        const page: SchedulePage = await queue.schedules({ limit: SCHEDULES_PER_READ, after });
+        found.push(...page.schedules.filter(({ name, topic }) => name.startsWith(prefix) && mayUse(prefixes, topic)));
+        after = page.after;
+      }
+    }
+    const page = found.slice(0, limit);
+    return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
+  }
+
+  /** A schedule costs server time without any request, so only a quota can bound it (Q10). */
+  async function checkQuota(name: string, input: ScheduleInput): Promise<void> {
+    const { all, bySecond } = KEY_SCHEDULES;
+    const others = (await schedules({ limit: all + 1 })).schedules.filter((other) => other.name !== name);
+    if (others.length < all && (!hasSeconds(input) || others.filter(hasSeconds).length < bySecond)) return;
+    throw new QueueError(
+      'forbidden',
+      `${show(name)}: a key with prefixes can have ${all} schedules, and ${bySecond} of them with a field for seconds; delete one, or use a key for all topics`,
+    );
+  }
+
+  async function set(name: string, input: ScheduleInput): Promise<ScheduleInfo> {
+    const before = await queue.schedule(name).catch(nullIfMissing);
+    if (before !== null && !mayUse(prefixes, before.topic)) {
+      throw new QueueError('forbidden', `${show(name)}: a schedule outside the topics of this key has this name`);
+    }
+    if (before === null || (hasSeconds(input) && !hasSeconds(before))) await checkQuota(name, input);
+    return queue.setSchedule(name, input);
+  }
+
+  return {
+    schedule,
+    schedules,
+    async setSchedule(name, input) {
+      checkName(name);
+      if (!mayUse(prefixes, checkTopics(input?.topic))) throw outsidePrefixes('topics', prefixes);
+      const setting = lastSet.then(() => set(name, input));
+      lastSet = setting.catch(() => {});
+      return setting;
+    },
+    async deleteSchedule(name) {
+      checkName(name);
+      await schedule(name);
+      return queue.deleteSchedule(name);
+    },
+  };
+}
+
+/** Whether the pattern has a field for seconds, so that the schedule may fire more than once a minute. */
+const hasSeconds = ({ pattern }: { readonly pattern: string }): boolean => pattern.trim().split(/\s+/).length > 5;
+
+const summaryOf = ({
+  payload: _payload,
+  metadata: _metadata,
+  next: _next,
+  ...summary
+}: ScheduleInfo): ScheduleSummary => summary;
+
+function nullIfMissing(error: unknown): null {
+  if (error instanceof QueueError && error.code === 'schedule-not-found') return null;
+  throw error;
+}

@@ -1,0 +1,175 @@
+/**
+ * The hand-written handlers. An operation needs one if the HTTP server answers it without the queue, or adds something to the
+ * queue's method: a budget, a header, or an HTTP-only field. Handlers get validated arguments, with bytes already decoded.
+ */
+import type { FastifyReply, FastifyRequest } from 'fastify';
+import type { Keyring } from '../../api/keys.ts';
+import type { FullArgs, HttpOperation, NamesWith, Output } from '../../api/operations/index.ts';
+import type { EnqueueResult, Queue } from '../../api/queue.ts';
+import { ROLES } from '../../core/api-key.ts';
+import { type ErrorCode, QueueError } from '../../core/errors.ts';
+import { carrying, contextOfHeaders } from '../../telemetry/trace-context.ts';
+import type { App, RouteContext } from '../app.ts';
+import { mayLease } from '../auth/access.ts';
+import { checkRepetition } from '../delivery/idempotency.ts';
+import { Leasing } from '../delivery/leasing.ts';
+import type { TaskIssue } from '../errors/problem.ts';
+import { DepartedServers } from '../observability/departed-servers.ts';
+import { History } from '../observability/history.ts';
+
+type HandlersOf<Names extends HttpOperation> = {
+  readonly [N in Names]: (request: FastifyRequest, reply: FastifyReply, ...args: FullArgs<N>) => Promise<Output<N>>;
+};
+type NeedsHandler = NamesWith<{ route: 'server' | 'custom' }>;
+export type Handlers = HandlersOf<NeedsHandler> & Partial<HandlersOf<Exclude<HttpOperation, NeedsHandler>>>;
+
+/** @param keys null: the server does not require keys */
+export const handlersOf = (app: App, context: RouteContext, queue: Queue, keys: Keyring | null): Handlers => ({
+  ...taskHandlers,
+  ...leaseHandlers(context),
+  ...topicHandlers(context),
+  ...keyHandlers(context, keys),
+  ...serverHandlers(app, queue),
+});
+
+const taskHandlers: HandlersOf<'enqueue' | 'tasks' | 'cancelTasks'> = {
+  async enqueue({ admission, headers, caller: { queue } }, _reply, topic, { tasks: inputs }) {
+    admission.enqueues(inputs.length);
+    const idempotencyKey = headers['idempotency-key'] as string | undefined;
+    const trace = contextOfHeaders(headers);
+    if (idempotencyKey !== undefined) await checkRepetition(queue, topic, idempotencyKey, inputs);
+    const tasks = await queue.enqueue(
+      topic,
+      trace === null ? inputs : carrying(inputs, trace),
+      idempotencyKey === undefined ? undefined : { idempotencyKey },
+    );
+    throwIfAllRefused(tasks);
+    return { tasks };
+  },
+
+  async tasks({ caller: { queue }, query }, _reply, topic, request) {
+    const { messageId, ...others } = query as { readonly messageId?: string };
+    if (messageId === undefined) return queue.tasks(topic, request);
+    if (Object.keys(others).length > 0) {
+      const message = `messageId cannot be combined with ${Object.keys(others).join(', ')}; for example: ?messageId=order-17`;
+      throw new QueueError('invalid-input', `query: ${message}`, [{ path: '/messageId', message }]);
+    }
+    const task = await queue.taskByMessageId(topic, messageId).catch(expecting('task-not-found'));
+    return { tasks: task instanceof QueueError ? [] : [task] };
+  },
+
+  async cancelTasks({ caller: { queue } }, _reply, topic, { ids, ...options }) {
+    const cancel = async (id: string) => {
+      const outcome = await queue.cancel(topic, id, options).catch(expecting('task-not-found', 'task-settled'));
+      return outcome instanceof QueueError ? [{ id, code: outcome.code, detail: outcome.message }] : [];
+    };
+    const refused = (await Promise.all(ids.map(cancel))).flat();
+    return { cancelled: ids.length - refused.length, refused };
+  },
+};
+
+function leaseHandlers(context: RouteContext): HandlersOf<'lease' | 'settle' | 'presence'> {
+  const leasing = new Leasing(context);
+  return {
+    async lease({ caller }, reply, request) {
+      mayLease(caller.key, request.topics);
+      const lease = (signal?: AbortSignal) => leasing.lease(reply, caller, request, signal);
+      return { tasks: await (request.waitMs ? context.waits.during(reply, lease) : lease()) };
+    },
+    settle: ({ caller }, _reply, request) => caller.queue.settle(request),
+    presence: ({ caller }, reply, request) => context.presence.stay(reply, caller, request) as Promise<never>,
+  };
+}
+
+const topicHandlers = ({ waits }: RouteContext): HandlersOf<'topic' | 'configure'> => ({
+  async topic({ caller: { queue }, query, admission }, reply, topic) {
+    const { drainedWaitMs: timeoutMs } = query as { readonly drainedWaitMs?: number };
+    if (timeoutMs === undefined) return queue.topic(topic);
+    admission.awaitsResult();
+    return waits.during(reply, async (signal) => {
+      const drained = await queue.drained(topic, { timeoutMs, signal });
+      return { ...(await queue.topic(topic)), drained };
+    });
+  },
+
+  async configure({ caller: { queue } }, _reply, topic, body) {
+    const { purgedAt = null, ...patch } = body as typeof body & { readonly purgedAt?: number | null };
+    if (purgedAt === null) return queue.configure(topic, patch);
+    // A caller can send back the settings of an answer, but only a purge changes `purgedAt`.
+    const info = await queue.topic(topic).catch(expecting('topic-not-found'));
+    const current = info instanceof QueueError ? null : info.settings.purgedAt;
+    if (current === purgedAt) return queue.configure(topic, patch);
+    const message = `${purgedAt} is not the current value (${current}), and only a purge changes it; for example: DELETE /v1/topics/{topic}`;
+    throw new QueueError('invalid-input', `body /purgedAt: ${message}`, [{ path: '/purgedAt', message }]);
+  },
+});
+
+function keyHandlers(
+  { log }: RouteContext,
+  keys: Keyring | null,
+): HandlersOf<'me' | 'createKey' | 'listKeys' | 'revokeKey'> {
+  /** A server without keys cannot authenticate an operator, so it must not create keys for later use. */
+  const keyring = (): Keyring => {
+    if (keys !== null) return keys;
+    throw new QueueError(
+      'forbidden',
+      'This server does not require keys, and therefore manages none; start it with EBBMARK_REQUIRE_KEYS=on, or use `ebbmark keys` with --store',
+    );
+  };
+  return {
+    me: async ({ caller: { key } }) => ({
+      requiresKeys: keys !== null,
+      name: key?.name ?? null,
+      roles: key?.roles ?? ROLES,
+      prefixes: key?.prefixes ?? null,
+      expiresAt: key?.expiresAt ?? null,
+    }),
+    async createKey({ caller }, _reply, input) {
+      const created = await keyring().createKey(input);
+      log?.info({ key: created.id, name: created.name, by: caller.key?.id }, 'made an API key');
+      return created;
+    },
+    listKeys: (_request, _reply, page) => keyring().listKeys(page),
+    async revokeKey({ caller }, _reply, id) {
+      const revoked = await keyring().revokeKey(id);
+      log?.info({ key: revoked.id, name: revoked.name, by: caller.key?.id }, 'revoked an API key');
+      return revoked;
+    },
+  };
+}
+
+function serverHandlers(app: App, queue: Queue): HandlersOf<'servers' | 'history'> {
+  // The history samples the servers through `departed`, and so keeps it up to date.
+  const departed = new DepartedServers(queue);
+  const history = new History(departed);
+  app.addHook('onClose', async () => history.stop());
+  return {
+    servers: async () => ({ servers: await departed.servers(), gone: departed.gone }),
+    history: async (_request, _reply, { span = 'hour' }) => history.read(span),
+  };
+}
+
+/** Makes a `catch` callback that returns an error with one of these codes, and rethrows any other. */
+const expecting =
+  (...codes: ErrorCode[]) =>
+  (error: unknown): QueueError => {
+    if (error instanceof QueueError && codes.includes(error.code)) return error;
+    throw error;
+  };
+
+/** If all tasks of a call are refused with one of these codes, the call fails with that code. */
+const SHARED_CODES = ['payload-too-large', 'topic-full', 'store-full'] as const;
+
+/** Fails an enqueue that stored nothing. Otherwise a caller that checks only the status would see a success. */
+function throwIfAllRefused(results: readonly EnqueueResult[]): void {
+  const issues: TaskIssue[] = [];
+  for (const [index, result] of results.entries()) {
+    if (result.id !== null) return;
+    issues.push({ path: `/tasks/${index}`, message: result.detail, code: result.code });
+  }
+  const [first] = issues;
+  if (first === undefined) return;
+  const code = SHARED_CODES.find((shared) => issues.every((issue) => issue.code === shared)) ?? 'invalid-input';
+  const what = issues.length === 1 ? 'The task was refused' : `All ${issues.length} tasks were refused; first reason`;
+  throw new QueueError(code, `${what}: ${first.message}`, issues);
+}

@@ -1,0 +1,89 @@
+/** Registers a route for each row of the table of operations. By default, a route calls the queue's method of the same name. */
+import type { FastifyReply, FastifyRequest } from 'fastify';
+import { HTTP_OPERATIONS, invoke, OPERATIONS, type QueueOperation } from '../../api/operations/index.ts';
+import { type Operation, takesOptions } from '../../api/operations/operation.ts';
+import { bytesConverter } from '../../api/schemas/bytes.ts';
+import { Empty, type Param } from '../../api/schemas/common.ts';
+import { fromWire, toWire } from '../../core/wire.ts';
+import type { App, RouteContext } from '../app.ts';
+import type { Handlers } from './handlers.ts';
+
+type Handler = (request: FastifyRequest, reply: FastifyReply, ...args: unknown[]) => Promise<unknown>;
+
+export function operationRoutes(app: App, context: RouteContext, handlers: Handlers): void {
+  for (const name of HTTP_OPERATIONS) {
+    const operation = OPERATIONS[name] as Extract<Operation, { http: string }>;
+    const { http, params = [], query = Empty, headers, body, output, optionalBody = false, budget } = operation;
+    const [method, url] = http.split(' ') as [string, string];
+    const status = output === undefined ? 204 : (operation.status ?? 200);
+    const handle =
+      (handlers[name as keyof Handlers] as Handler | undefined) ?? callQueue(name as QueueOperation, context);
+    const argsOf = argumentReader(operation);
+    const encode = bytesConverter(output, toWire);
+    app.route({
+      method,
+      url,
+      schema: {
+        operationId: name,
+        summary: operation.summary,
+        ...(operation.description && { description: operation.description }),
+        tags: [operation.tag],
+        ...(params.length > 0 && { params: paramsSchema(params) }),
+        querystring: query,
+        ...(headers && { headers }),
+        ...(body && { body }),
+        response: { [status]: output ?? { type: 'null' } },
+      },
+      config: {
+        access: { roles: operation.roles, allTopics: operation.scope === 'refuse' },
+        docs: { codes: operation.errors ?? [], optionalBody },
+        ...(budget && { budget }),
+      },
+      ...(optionalBody && { preValidation: defaultToEmptyBody }),
+      handler: async (request, reply) => {
+        const answer = await handle(request, reply, ...argsOf(request));
+        if (reply.sent) return reply;
+        reply.code(status);
+        return encode === null ? (answer ?? null) : encode(answer);
+      },
+    });
+  }
+}
+
+/** Makes the default handler. A call that waits becomes a long poll, which ends when the client disconnects. */
+function callQueue(name: QueueOperation, { waits: longPolls }: RouteContext): Handler {
+  const { waits } = OPERATIONS[name];
+  return ({ caller, admission }, reply, ...args) => {
+    const options = args.at(-1) as Record<string, unknown>;
+    if (waits === undefined || !options[waits]) return invoke(caller.queue, name, args);
+    admission.awaitsResult();
+    return longPolls.during(reply, (signal) => invoke(caller.queue, name, args.with(-1, { ...options, signal })));
+  };
+}
+
+/** Makes a function that turns a validated request into the arguments of the operation's method. */
+function argumentReader(operation: Operation): (request: FastifyRequest) => unknown[] {
+  const { params = [], body } = operation;
+  const hasOptions = takesOptions(operation);
+  const decode = bytesConverter(body, fromWire) ?? ((value: unknown) => value);
+  return (request) => {
+    const args: unknown[] = params.map(({ name }) => (request.params as Record<string, string>)[name]);
+    // An operation without a body has no schema for one. So a body that a client sends anyway is not validated.
+    if (hasOptions) args.push({ ...(request.query as object), ...(body && (decode(request.body) as object)) });
+    return args;
+  };
+}
+
+const paramsSchema = (params: readonly Param[]) => ({
+  type: 'object',
+  required: params.map(({ name }) => name),
+  properties: Object.fromEntries(
+    params.map(({ name, schema }) => [name, { ...schema, description: `${schema.description} Percent-encoded.` }]),
+  ),
+});
+
+function defaultToEmptyBody(request: FastifyRequest, _reply: FastifyReply, done: () => void): void {
+  // A body of `null` is not absent; validation refuses it.
+  if (request.body === undefined) request.body = {};
+  done();
+}

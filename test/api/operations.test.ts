@@ -1,0 +1,42 @@
+/** The rules of the table of operations that the compiler cannot check, and the declarations that users get from it. */
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { documentedTypes } from '../../scripts/documented-types.ts';
+import { HTTP_OPERATIONS, OPERATIONS, QUEUE_OPERATIONS } from '../../src/api/operations/index.ts';
+import { isPeerMethod } from '../../src/cluster/peer-methods.ts';
+
+const root = resolve(import.meta.dirname, '../..');
+
+test.each(HTTP_OPERATIONS)('the path of %s names its parameters in order, and GET means read', (name) => {
+  const { http, params = [], writes } = OPERATIONS[name];
+  expect(http!.match(/(?<=:)\w+/g) ?? []).toEqual(params.map((param) => param.name));
+  if (name !== 'presence') expect(writes).toBe(!http!.startsWith('GET'));
+});
+
+test('a peer accepts every operation of a queue, and no other method', () => {
+  expect(QUEUE_OPERATIONS.filter((name) => !isPeerMethod(name))).toEqual([]);
+  expect(['stop', 'backup', 'constructor'].filter(isPeerMethod)).toEqual([]);
+});
+
+test('the published declarations document methods and fields, and equal the inferred types', () => {
+  const text = documentedTypes('../../../src/api/schemas/schema.ts');
+  expect(text).toMatch(
+    /\* Cancel a task[^/]*@throws QueueError [^/]*`task-settled`[^/]*\*\/\s+cancel\(topic: string, id/,
+  );
+  expect(text).toMatch(/were leased or have ended\. \*\/\s+readonly scanCursor: number;/);
+
+  mkdirSync(join(root, 'node_modules/.cache'), { recursive: true });
+  const directory = mkdtempSync(join(root, 'node_modules/.cache/types-'));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  const checks = [...text.matchAll(/^export (?:interface|type) (\w+)/gm)].map(
+    ([, name]) => `(a: Inferred.${name}, b: ${name}): [${name}, Inferred.${name}] => [a, b];`,
+  );
+  const header = "import type * as Inferred from '../../../src/api/types.ts';";
+  writeFileSync(join(directory, 'types.ts'), [header, text, ...checks].join('\n'));
+  const config = { extends: '../../../tsconfig.json', files: ['types.ts'], include: [] };
+  writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config));
+  const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');
+  execFileSync(process.execPath, [tsc, '-p', directory], { stdio: 'inherit' });
+});
