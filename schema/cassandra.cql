@@ -161,6 +161,22 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix_count (
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
+-- The completion scanner's progress. The owner of each shard walks one slice of the checkpoint table.
+CREATE TABLE IF NOT EXISTS ebbmark.scanner (
+  part bigint,                         -- Always 0: the table is one partition.
+  shard bigint,                        -- The shard, and the number of its slice.
+  version bigint,                      -- 1 for a new row. Each change adds 1.
+  after_topic text,                    -- The running pass goes on after this topic. Empty: no pass is running.
+  started_at bigint,                   -- When the running pass began.
+  checkpoints bigint,                  -- The number of checkpoints that the running pass has read.
+  last_pass text,                      -- The last complete pass, as JSON: its start, end and number of checkpoints.
+  repairs text,                        -- The repairs of all passes, as JSON: a count for each kind.
+  last_repair_at bigint,               -- The time of the last repair. Null: there was none.
+  PRIMARY KEY ((part), shard)
+) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
+
 -- Schedules. Each firing of a schedule enqueues one task.
 CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   shard bigint,                        -- Always 0: the table is one partition.

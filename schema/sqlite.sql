@@ -157,6 +157,19 @@ CREATE TABLE prefix_count (
   PRIMARY KEY (prefix, shard)
 ) STRICT, WITHOUT ROWID;
 
+-- The completion scanner's progress. The owner of each shard walks one slice of the checkpoint table.
+CREATE TABLE scanner (
+  shard INTEGER NOT NULL,              -- The shard, and the number of its slice.
+  version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  after_topic TEXT NOT NULL,           -- The running pass goes on after this topic. Empty: no pass is running.
+  started_at INTEGER NOT NULL,         -- When the running pass began.
+  checkpoints INTEGER NOT NULL,        -- The number of checkpoints that the running pass has read.
+  last_pass TEXT,                      -- The last complete pass, as JSON: its start, end and number of checkpoints.
+  repairs TEXT NOT NULL,               -- The repairs of all passes, as JSON: a count for each kind.
+  last_repair_at INTEGER,              -- The time of the last repair. Null: there was none.
+  PRIMARY KEY (shard)
+) STRICT, WITHOUT ROWID;
+
 -- Schedules. Each firing of a schedule enqueues one task.
 CREATE TABLE schedule (
   name TEXT NOT NULL,                  -- The name of the schedule.

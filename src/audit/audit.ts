@@ -24,7 +24,6 @@ import {
   type KeyOf,
   type MessageRow,
   type Rows,
-  shardOfRow,
 } from '../storage/tables.ts';
 import { type AuditReport, type Fault, Findings, type Rules } from './report.ts';
 
@@ -83,9 +82,9 @@ class StoreAudit {
   }
 
   async run(): Promise<AuditReport> {
-    for await (const log of this.#all('checkpoint')) {
-      await this.#lookAtIndex(log);
-      await (log.tier === DELAYED_TIER ? this.#lookAtDelayed(log) : this.#lookAtLog(log));
+    for await (const page of this.#pages('checkpoint')) {
+      await this.#lookAtIndex(page);
+      for (const log of page) await (log.tier === DELAYED_TIER ? this.#lookAtDelayed(log) : this.#lookAtLog(log));
     }
     await this.#lookForLogs();
     for await (const page of this.#pages('message')) await this.#lookAtMessages(page);
@@ -101,15 +100,13 @@ class StoreAudit {
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
   }
 
-  /** Checks that a server finds an active log at its start. A later repair of the log's row updates the index itself. */
-  async #lookAtIndex(log: CheckpointRow): Promise<void> {
-    if (!isActive(log)) return;
-    const { topic, tier } = log;
-    const shard = shardOfRow('checkpoint', log, this.#store.shards);
-    const [listed] = await this.#store.readPage('checkpoint', shard, { topic, tier: tier - 1 }, 1);
-    if (listed?.topic === topic && listed.tier === tier) return;
-    this.#tell('unlisted-log', { topic, tier }, 'the index does not have it', null);
-    if (this.#options.repair) await this.#store.reindex?.(log);
+  /** Checks that the index lists each active log. A later repair of a checkpoint updates the index by itself. */
+  async #lookAtIndex(logs: readonly CheckpointRow[]): Promise<void> {
+    const { checkpoints } = this.#store;
+    for (const { topic, tier } of await checkpoints.unindexed(logs.filter(isActive))) {
+      this.#tell('unlisted-log', { topic, tier }, 'the index does not have it', null);
+      if (this.#options.repair) await checkpoints.reindex({ topic, tier });
+    }
   }
 
   async #lookAtLog(log: CheckpointRow): Promise<void> {

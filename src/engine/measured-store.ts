@@ -5,9 +5,9 @@ import type { Store } from '../storage/store.ts';
 /** @param clock milliseconds since any moment */
 export function measuredStore(store: Store, measures: Measures, clock: () => number): Store {
   const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(measures.storeCall(name), clock, make);
-  const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead } = store;
+  const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints } = store;
   return {
-    ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead },
+    ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints },
     ...(store.owns === undefined ? {} : { owns: store.owns }),
     readDelayed: store.readDelayed && ((from, limit) => call('read_range', () => store.readDelayed!(from, limit))),
     now: () => store.now(),

@@ -1,5 +1,6 @@
 /** A store in memory, for tests, the simulator, and `ebbmark/testing`. Its content ends with the process. */
 import { SEGMENT_SIZE } from '../core/bounds.ts';
+import { afterTopic, type CheckpointWalk, wholeTopics } from './checkpoint-walk.ts';
 import { logsInOrder, type ScannedStore } from './scanned-store.ts';
 import {
   type Change,
@@ -181,6 +182,13 @@ export class MemoryStore implements ScannedStore {
     this.#checkOpen();
     return this.#tables.page(table, after, limit, true) as readonly Rows[T][];
   }
+
+  /** This store has no index that could lack a log. */
+  readonly checkpoints: CheckpointWalk = {
+    page: async (_slice, after, limit) => wholeTopics(await this.scan('checkpoint', afterTopic(after), limit), limit),
+    unindexed: async () => [],
+    reindex: async () => {},
+  };
 
   logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>> {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);

@@ -9,8 +9,6 @@ export interface ScannedStore extends Store {
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /** Each log that has tasks. It is found from the tasks, not from the table of logs. A log may come twice. */
   logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>>;
-  /** Adds an active log that `readPage` lacks to the index of active logs. @param log its stored row */
-  reindex?(log: Rows['checkpoint']): Promise<void>;
 }
 
 const LAST = Number.MAX_SAFE_INTEGER;

@@ -19,6 +19,7 @@
  * If a store does not know whether a commit was stored, it does not answer until it knows. A read fails with
  * `StoreUnavailableError`, or with `StoreDamagedError` if the stored data makes no sense.
  */
+import type { CheckpointWalk } from './checkpoint-walk.ts';
 import type { KeyOf, Rows, Table } from './tables.ts';
 
 /** The change of one row. `before` is its state in the store, `after` the new one. Null: the row does not exist. */
@@ -65,6 +66,8 @@ export interface Store {
   readonly file: StoreFile | null;
   /** Payloads and results above this size get their own row (`ContentRow`). Infinity: the driver handles them. */
   readonly largeBytes: number;
+  /** For the completion scanner and the audit. */
+  readonly checkpoints: CheckpointWalk;
   /** The time, in milliseconds since 1970. All servers of a store share this clock. It never goes back. */
   now(): number;
   /** Whether the store has reached its size limit. Then the engine refuses new tasks, and does everything else. */

@@ -153,6 +153,21 @@ const DEFINITIONS = {
       generation: ['integer', 'The generation of the prefix in which the count began.'],
     },
   },
+  scanner: {
+    about: "The completion scanner's progress. The owner of each shard walks one slice of the checkpoint table.",
+    key: ['shard'],
+    within: 0,
+    columns: {
+      shard: ['integer', 'The shard, and the number of its slice.'],
+      version: VERSION,
+      afterTopic: ['text', 'The running pass goes on after this topic. Empty: no pass is running.'],
+      startedAt: ['integer', 'When the running pass began.'],
+      checkpoints: ['integer', 'The number of checkpoints that the running pass has read.'],
+      lastPass: ['text?', 'The last complete pass, as JSON: its start, end and number of checkpoints.'],
+      repairs: ['text', 'The repairs of all passes, as JSON: a count for each kind.'],
+      lastRepairAt: ['integer?', 'The time of the last repair. Null: there was none.'],
+    },
+  },
   schedule: {
     about: 'Schedules. Each firing of a schedule enqueues one task.',
     key: ['name'],
@@ -228,6 +243,7 @@ export type MessageRow = RowOf<'message'>;
 export type TopicRow = RowOf<'topic'>;
 export type PrefixRow = RowOf<'prefix'>;
 export type PrefixCountRow = RowOf<'prefixCount'>;
+export type ScannerRow = RowOf<'scanner'>;
 export type ApiKeyRow = RowOf<'apiKey'>;
 
 /** Rows whose type is narrower than their columns. */
@@ -279,7 +295,7 @@ export const contentBytes = (content: Content | null): number =>
 
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
-  if (table === 'prefixCount') return (key as KeyOf<'prefixCount'>).shard;
+  if (table === 'prefixCount' || table === 'scanner') return (key as KeyOf<'scanner'>).shard;
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey';
   return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }

@@ -1,6 +1,7 @@
 /** What every driver of the engine's store has to do. A driver's test file is a factory and nothing else. */
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import type { CheckpointPage } from '../../src/storage/checkpoint-walk.ts';
 import { type Change, FencedError, type Store, StoreUnavailableError } from '../../src/storage/store.ts';
 import {
   type ApiKeyRow,
@@ -133,6 +134,28 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(namesOf(listed)).toEqual(namesOf(logs));
     });
 
+    it('walks each checkpoint once, idle ones too, and finds all active ones in the index', async () => {
+      const topics = Array.from({ length: 300 }, () => `walk ${randomUUID()}`);
+      const active = topics.flatMap((topic) => [log(topic, 1), log(topic, 5)]);
+      const idle = topics.map((topic) => ({ ...log(topic, 9), nextId: 0, trimmed: 0, delayed: 0 }));
+      await write(...[...active, ...idle].map((row) => put('checkpoint', null, row)));
+      expect(await store.checkpoints.unindexed([...active, ...idle])).toEqual([]);
+      // A restart leaves all rows in the tables.
+      store = await opened.restart();
+      const walked: string[] = [];
+      for (let slice = 0; slice < store.shards; slice++) {
+        let after: string | null = null;
+        do {
+          const { rows, next }: CheckpointPage = await store.checkpoints.page(slice, after, 14);
+          walked.push(...rows.map(({ topic, tier }) => `${topic} ${tier}`));
+          after = next;
+        } while (after !== null);
+      }
+      const expected = [...active, ...idle].map(({ topic, tier }) => `${topic} ${tier}`);
+      expect(walked.filter((name) => name.startsWith('walk')).sort()).toEqual(expected.sort());
+      expect(await store.checkpoints.unindexed([...active, ...idle])).toEqual([]);
+    });
+
     it('takes commits that nobody waits for, and carries them out in turn', async () => {
       const key = (version: number): ApiKeyRow => ({ id: 'turn', version, value: `{"n":${version}}` });
       const order: number[] = [];
@@ -228,6 +251,10 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
     },
     prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2 },
     prefixCount: { prefix: 'crawl/*', shard: 7, version: 5, done: 2 ** 41, generation: 2 },
+    scanner: {
+      ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, checkpoints: 4 },
+      ...{ lastPass: '{}', repairs: '{"timers":1}', lastRepairAt: 5 },
+    },
     apiKey: { id: 'abc', version: 1, value: '{}' },
   };
 }
@@ -238,5 +265,5 @@ function withoutOptional(table: Table, row: object): object {
     (TABLES[table].columns as Record<string, readonly [string, string]>)[column]![0].endsWith('?');
   const other = Object.entries(row).map(([column, value]) => [column, isOptional(column) ? null : value]);
   const first = TABLES[table].key[0]!;
-  return { ...Object.fromEntries(other), [first]: `other ${randomUUID()}` };
+  return { ...Object.fromEntries(other), [first]: first === 'shard' ? 1 : `other ${randomUUID()}` };
 }

@@ -38,6 +38,22 @@ export class ActiveLogs {
     return rows.map(({ topic, tier }) => ({ topic: topic as string, tier: numberOf(tier) }));
   }
 
+  /** The logs that have no pointer. It reads pointers by their keys, one shard after the other. */
+  async missing(logs: readonly Key[]): Promise<readonly Key[]> {
+    const query = `SELECT topic, tier FROM ${this.#cluster.keyspace}.active WHERE shard = ? AND topic IN ?`;
+    const byShard = new Map<number, Set<string>>();
+    for (const { topic } of logs) {
+      const shard = shardOf(topic, this.#write.length);
+      byShard.set(shard, (byShard.get(shard) ?? new Set<string>()).add(topic));
+    }
+    const found = new Set<string>();
+    for (const [shard, topics] of byShard) {
+      for (const row of await this.#cluster.rows(query, [shard, [...topics]]))
+        found.add(`${numberOf(row.tier)}/${row.topic}`);
+    }
+    return logs.filter(({ topic, tier }) => !found.has(`${tier}/${topic}`));
+  }
+
   write({ cells, time }: Extract<Write, { kind: 'pointer' }>): Promise<void> {
     const { topic, tier } = cells as unknown as Key;
     const table = `${this.#cluster.keyspace}.active`;

@@ -49,6 +49,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   topic: { name: 'checkpoint', partition: OF_TOPIC, within: ['tier'], order: [] },
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
+  scanner: { name: 'scanner', partition: ['part'], within: [], order: ['shard'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
   apiKey: { name: 'api_key', partition: ['shard'], within: [], order: ['id'] },
 };
@@ -64,6 +65,7 @@ const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
   bucket: ({ key }) => bucketOf(keyIn((key as string).slice(1))?.key ?? (key as string), BUCKETS),
   tier: () => -1,
   shard: () => 0,
+  part: () => 0,
 };
 
 /** The computed columns in the key of a table. */

@@ -8,7 +8,7 @@
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import type { CheckpointRow, Table } from '../tables.ts';
+import { type CheckpointRow, isActive, type Table } from '../tables.ts';
 import { type Cells, partitionName, type Row, rowName } from './layout.ts';
 import { difference, keyOf, pointerOf, type Write } from './record.ts';
 
@@ -31,6 +31,8 @@ export interface Entry {
   missedBy: number;
   /** About how much memory the unwritten changes take. */
   bytes: number;
+  /** The index lacks the pointer of this checkpoint, so each write of the row includes the pointer. */
+  lacksPointer: boolean;
   /** Large content with its own rows, by column. `name` is the name of these rows. Null: there is none. */
   parts: Map<string, { readonly content: unknown; readonly name: string }> | null;
 }
@@ -111,6 +113,10 @@ export class WriteBehind {
     if (partition === undefined) return undefined;
     if (table === 'task' && partition.trims.some(({ range }) => isWithin(range, { table, key }))) return null;
     return partition.entries.get(rowName(table, key))?.latest;
+  }
+
+  entry(table: Table, key: object): Entry | undefined {
+    return this.partition(table, key)?.entries.get(rowName(table, key));
   }
 
   partition(table: Table, key: object): Partition | undefined {
@@ -313,6 +319,7 @@ export class WriteBehind {
       sentNth: 0,
       missedBy: 0,
       bytes: 0,
+      lacksPointer: false,
       parts: null,
     };
     partition.entries.set(name, entry);
@@ -347,8 +354,9 @@ function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row
   const { table, key } = entry;
   if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
   else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
-  const pointer =
-    table === 'checkpoint' ? pointerOf(before as CheckpointRow | null, after as CheckpointRow | null, time) : null;
+  if (table !== 'checkpoint') return;
+  const indexed = entry.lacksPointer && after !== null && isActive(after as CheckpointRow) ? null : before;
+  const pointer = pointerOf(indexed as CheckpointRow | null, after as CheckpointRow | null, time);
   if (pointer !== null) writes.push(pointer);
 }
 

@@ -14,7 +14,7 @@ const ONE_PARTITION: ColumnDefinition = ['part', 'text', 'Always "all": the tabl
 
 function aboutComputed(table: Table, column: string): string {
   if (column === 'bucket') return 'A hash of the key. It spreads a topic over partitions.';
-  if (column === 'shard') return 'Always 0: the table is one partition.';
+  if (column === 'shard' || column === 'part') return 'Always 0: the table is one partition.';
   return table === 'task'
     ? `id / ${SEGMENT_SIZE}. It bounds the size of a partition.`
     : 'Always 0, so that the row has the same replicas as the first tasks.';

@@ -21,6 +21,7 @@ import {
 } from '../store.ts';
 import { type CheckpointRow, isActive, type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { compareLogs } from './active-logs.ts';
+import { TokenRangeWalk } from './checkpoint-walk.ts';
 import { type Journal, RECORDS } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
@@ -69,6 +70,7 @@ export class CassandraStore implements ScannedStore {
   readonly shardTable: Shards;
   /** Called at the end of `close`. */
   onClose = async (): Promise<void> => {};
+  readonly checkpoints: TokenRangeWalk;
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
   readonly #large: LargeContent;
@@ -90,6 +92,7 @@ export class CassandraStore implements ScannedStore {
     this.shards = keyspace.shards;
     this.#keyspace = keyspace;
     this.#journal = journal;
+    this.checkpoints = new TokenRangeWalk(keyspace, this.#unwritten, this);
     this.#large = new LargeContent(keyspace.tables);
     this.shardTable = new Shards(keyspace, journal, () => this.commit([], []));
     this.#timer = setInterval(() => this.#writeBehind(performance.now() - WRITE_AFTER_MS), CHECK_MS).unref();
@@ -224,12 +227,6 @@ export class CassandraStore implements ScannedStore {
   async scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
     await this.#flush();
     return (await this.#keyspace.tables.scan(table, after, limit)) as unknown as readonly Rows[T][];
-  }
-
-  async reindex(log: CheckpointRow): Promise<void> {
-    // The commit of a new row includes its pointer. Memory must not know the row for that.
-    await this.#flush();
-    await this.commit([{ table: 'checkpoint', before: null, after: log }], []);
   }
 
   async *logsOfTasks(): AsyncGenerator<KeyOf<'checkpoint'>> {

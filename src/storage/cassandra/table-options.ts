@@ -38,6 +38,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   ],
   checkpoint: OVERWRITTEN,
   prefix_count: OVERWRITTEN,
+  scanner: OVERWRITTEN,
   shard: OVERWRITTEN,
   meta: OVERWRITTEN,
   prefix: LISTED,

@@ -5,6 +5,7 @@
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { afterTopic, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
 import { logsInOrder, type ScannedStore } from '../scanned-store.ts';
 import type { StoreFile } from '../store.ts';
 import {
@@ -15,7 +16,7 @@ import {
   StoreUnavailableError,
   type TrimmedRange,
 } from '../store.ts';
-import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
+import { type ContentRow, isActive, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { isDamage, isOfDisk, isUnconfirmed, storeError } from './driver-errors.ts';
 import { SCHEMA } from './format.ts';
 import { Journal } from './journal.ts';
@@ -233,9 +234,23 @@ export class SqliteStore implements ScannedStore, Writes {
     });
   }
 
-  reindex(): Promise<void> {
-    return this.#do(() => void this.#db.exec('REINDEX checkpoint_active'));
-  }
+  readonly checkpoints: CheckpointWalk = {
+    page: async (_slice, after, limit) => wholeTopics(await this.scan('checkpoint', afterTopic(after), limit), limit),
+    unindexed: (logs) =>
+      this.#read('checkpoint', (rows) =>
+        logs.flatMap(({ topic, tier }) => {
+          // `page` reads through the index, as a start does. `find` reads the table.
+          const [listed] = rows.page({ topic, tier: tier - 1 }, 1);
+          const row = listed?.topic === topic && listed.tier === tier ? null : rows.find({ topic, tier });
+          return row !== null && isActive(row) ? [row] : [];
+        }),
+      ),
+    reindex: () =>
+      this.#do(() => {
+        this.#prepareWrite();
+        this.#db.exec('REINDEX checkpoint_active');
+      }),
+  };
 
   logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>> {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);

@@ -4,6 +4,7 @@
  *
  * A commit is sent, arrives, becomes durable, and is answered. A refused commit takes all later commits with it.
  */
+import { afterTopic, type CheckpointWalk, wholeTopics } from '../../../src/storage/checkpoint-walk.ts';
 import { MemoryTables } from '../../../src/storage/memory.ts';
 import {
   type Change,
@@ -146,6 +147,16 @@ export class SimulatedStore implements Store {
     const { tables } = this.#database;
     return this.#read(`readPage ${table}`, () => tables.page(table, after, limit) as readonly Rows[T][]);
   }
+
+  readonly checkpoints: CheckpointWalk = {
+    page: (_slice, after, limit) =>
+      this.#read('walk checkpoints', () => {
+        const rows = this.#database.tables.page('checkpoint', afterTopic(after), limit, true);
+        return wholeTopics(rows as readonly Rows['checkpoint'][], limit);
+      }),
+    unindexed: () => this.#read('check the index', () => []),
+    reindex: () => this.#read('reindex', () => {}),
+  };
 
   #read<T>(what: string, run: () => T): Promise<T> {
     if (this.isInstant) return Promise.resolve(run());

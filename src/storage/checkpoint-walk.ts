@@ -1,0 +1,37 @@
+/** The part of the store port that the completion scanner uses: a walk over all checkpoints, and a check of the index. */
+import type { CheckpointRow, KeyOf } from './tables.ts';
+
+export interface CheckpointPage {
+  /** The checkpoints of whole topics, idle ones included. They may lack the changes of the last second. */
+  readonly rows: readonly CheckpointRow[];
+  /** The topic after which the next page begins. Null: this page is the last one. */
+  readonly next: string | null;
+}
+
+export interface CheckpointWalk {
+  /**
+   * Reads the checkpoint table itself, without an index. The table has one slice for each shard. A slice can hold topics of
+   * any shard.
+   * @param after `next` of the previous page. Null: the first page
+   * @param limit the maximum number of rows. It must exceed the 13 rows that one topic can have
+   */
+  page(slice: number, after: string | null, limit: number): Promise<CheckpointPage>;
+  /**
+   * Of these logs, the active ones that the index of active logs lacks. Only the owner of a log gets a reliable answer. Other
+   * servers can mistake a pointer that is not written yet for a missing one.
+   */
+  unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly KeyOf<'checkpoint'>[]>;
+  /** Adds an active log to the index. Only the owner of the log may call this. */
+  reindex(log: KeyOf<'checkpoint'>): Promise<void>;
+}
+
+/** The key that sorts after all checkpoints of a topic. */
+export const afterTopic = (topic: string | null): KeyOf<'checkpoint'> | null =>
+  topic === null ? null : { topic, tier: Number.MAX_SAFE_INTEGER };
+
+/** Makes a page of a read with a limit. If the read reached its limit, its last topic may be incomplete, and is left out. */
+export function wholeTopics(read: readonly CheckpointRow[], limit: number): CheckpointPage {
+  if (read.length < limit) return { rows: read, next: null };
+  const rows = read.filter(({ topic }) => topic !== read.at(-1)!.topic);
+  return { rows, next: rows.at(-1)!.topic };
+}
