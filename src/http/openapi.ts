@@ -1,3 +1,4 @@
+/** Builds the OpenAPI document from the routes, and adds each route's error answers and security requirements. */
 import swagger from '@fastify/swagger';
 import swaggerUi from '@fastify/swagger-ui';
 import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
@@ -7,7 +8,7 @@ import { PROBLEM_TYPE } from './errors/problem.ts';
 import { STATUS_OF } from './errors/status-codes.ts';
 import { VERSION } from './version.ts';
 
-/** Error codes of all calls. */
+/** The error codes that any route can answer with. */
 const ANY_CALL: readonly ErrorCode[] = [
   'invalid-input',
   'request-timeout',
@@ -16,13 +17,12 @@ const ANY_CALL: readonly ErrorCode[] = [
   'internal',
 ];
 const ANY_QUEUE_CALL: readonly ErrorCode[] = ['store-unavailable', 'busy'];
-/** Error codes of all calls that need a key. */
 const ANY_KEYED_CALL: readonly ErrorCode[] = ['unauthenticated', 'forbidden', 'rate-limited'];
 const ANY_BODY: readonly ErrorCode[] = ['body-too-large', 'unsupported-media-type', 'unsupported-encoding'];
 
 /**
- * Of the pages under /docs. Without `upgrade-insecure-requests`, which the package's own has: on an address that is not
- * loopback, a browser would then ask for everything by HTTPS.
+ * The content security policy of /docs. The package's default has `upgrade-insecure-requests`, which breaks the page on a
+ * plain HTTP address other than loopback.
  */
 const DOCS_CSP =
   "default-src 'self'; base-uri 'self'; frame-ancestors 'self'; img-src 'self' data:; object-src 'none'; script-src-attr 'none'; style-src 'self'";
@@ -49,7 +49,7 @@ export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
         { name: 'topics', description: 'Counts and settings of topics' },
         { name: 'schedules', description: 'Enqueue tasks at the times of a cron pattern' },
         { name: 'admin', description: 'Calls for operators' },
-        { name: 'keys', description: 'Make, list and revoke API keys' },
+        { name: 'keys', description: 'Create, list and revoke API keys' },
         { name: 'service', description: 'Health, metrics and state of the server' },
       ],
       components: {
@@ -91,7 +91,7 @@ export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
   await app.register(swaggerUi, { routePrefix: '/docs', staticCSP: DOCS_CSP });
 }
 
-/** Whether a call needs a key, and what kind of one. */
+/** The security requirement of a route, and a sentence about it for the route's description. */
 function securityOf(access: Access, needsKeys: boolean, description = ''): object {
   if (typeof access === 'string') return { security: [] };
   const kind = access.allTopics ? ' for all topics' : '';
@@ -102,7 +102,7 @@ function securityOf(access: Access, needsKeys: boolean, description = ''): objec
   };
 }
 
-/** Success answers, each with a description: that of its schema, or the summary of the call. */
+/** OpenAPI requires a description for each answer. The route's summary is the default. */
 function described(responses: unknown, summary: string): object {
   const entries = Object.entries((responses ?? {}) as Record<string, { readonly description?: string }>);
   return Object.fromEntries(

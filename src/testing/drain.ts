@@ -3,14 +3,14 @@ import { type CheckedLease, checkLease } from '../api/validate.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { optionalInteger } from '../core/numbers.ts';
-import { timedOut, timeOf } from './left-over.ts';
-import { allTopics, unsettledOf } from './look.ts';
+import { allTopics, unsettledOf } from './listing.ts';
 import { type Pace, Patience } from './pace.ts';
+import { timedOut, timeOf } from './timeout-error.ts';
 import { type WaitOptions, waitLimits } from './wait-for.ts';
 
 /**
- * Works on a task. If it returns, the task is completed, and the returned value is the result: any JSON value, or undefined
- * for none. If it throws, the attempt has failed.
+ * Works on a task. A handler that returns completes the task, with the returned JSON value as its result. A handler that
+ * throws fails the attempt.
  */
 export type DrainHandler = (task: LeasedTask) => unknown;
 
@@ -21,7 +21,7 @@ export interface DrainOptions extends WaitOptions {
   readonly concurrency?: number;
 }
 
-/** What happened during a drain, in all topics and by all workers. */
+/** The counts of a drain. They cover all topics and all workers. */
 export interface DrainReport {
   readonly delivered: number;
   readonly succeeded: number;
@@ -50,8 +50,8 @@ export class Drain {
   readonly #patience: Patience;
   readonly #errors: unknown[] = [];
   #running = 0;
-  /** The error if a task could not be settled after its handler had run. */
-  #trouble: unknown = null;
+  /** The first failure to settle a task after its handler had run. */
+  #settleError: unknown = null;
 
   /**
    * @param queue must report every change to `pace`
@@ -75,26 +75,26 @@ export class Drain {
     const began = this.#pace.clock.now;
     const latest = began + this.#withinMs;
     for (;;) {
-      if (this.#trouble !== null) throw this.#trouble;
+      if (this.#settleError !== null) throw this.#settleError;
       const { changes } = this.#pace;
-      await this.#workOn();
+      await this.#leaseMore();
       await this.#pace.settle();
-      // The clock moves only if nothing else can happen.
+      // After a write, more tasks may be ready, so the clock must not move yet.
       if (this.#pace.changes !== changes) continue;
       const { ready, delayed, leased } = await this.#counts();
-      const isInHand = this.#running > 0 || leased > 0;
-      if (!isInHand && ready === 0 && delayed === 0) return this.#report(before, began);
-      const isNobodyThere = this.#handler === null && ready > 0 && this.#queue.status().waiting === 0;
-      if (!isInHand && !isNobodyThere && this.#pace.clock.now < latest) {
+      const isLeased = this.#running > 0 || leased > 0;
+      if (!isLeased && ready === 0 && delayed === 0) return this.#report(before, began);
+      const hasNoWorker = this.#handler === null && ready > 0 && this.#queue.status().waiting === 0;
+      if (!isLeased && !hasNoWorker && this.#pace.clock.now < latest) {
         await this.#pace.step(latest);
       } else if (!this.#patience.isOver) {
         await this.#patience.wait();
-      } else if (isInHand) {
+      } else if (isLeased) {
         throw await this.#timedOut(
           'a worker has a task and did not settle it in time (realMs). The clock stands still meanwhile. ' +
             'To let the lease run out, move the clock: await queue.advance(30_000)',
         );
-      } else if (isNobodyThere) {
+      } else if (hasNoWorker) {
         throw await this.#timedOut(
           'tasks are ready, but no worker leases them. Pass a handler to drain, or start a worker before: ' +
             'await queue.drain(async (task) => …)',
@@ -109,7 +109,7 @@ export class Drain {
   }
 
   /** Leases as many tasks as the handler can take. */
-  async #workOn(): Promise<void> {
+  async #leaseMore(): Promise<void> {
     const free = this.#concurrency - this.#running;
     if (this.#handler === null || free === 0) return;
     const tasks = await this.#queue.lease({ ...this.#selectors, max: free, worker: 'drain' });
@@ -117,7 +117,7 @@ export class Drain {
       this.#running++;
       this.#work(this.#handler, task)
         .catch((error: unknown) => {
-          this.#trouble ??= error;
+          this.#settleError ??= error;
         })
         .finally(() => {
           this.#running--;
@@ -139,7 +139,7 @@ export class Drain {
     }
     const { ack } = await this.#queue.settle({ ack: [result === undefined ? { leaseId } : { leaseId, result }] });
     const answer = ack[0]!;
-    // If the lease is lost, the task was cancelled, or the queue delivers it again. Both are fine.
+    // A lost lease is no error: the task was cancelled, or the queue will deliver it again.
     if (!answer.ok && answer.code !== 'lease-lost') {
       throw new QueueError('invalid-input', `what the handler returned for ${task.topic} ${task.id}: ${answer.detail}`);
     }
@@ -147,7 +147,7 @@ export class Drain {
 
   async #counts(): Promise<{ readonly ready: number; readonly delayed: number; readonly leased: number }> {
     const sum = { ready: 0, delayed: 0, leased: 0 };
-    for await (const { counts } of this.#asked()) {
+    for await (const { counts } of this.#selectedTopics()) {
       sum.ready += counts.ready;
       sum.delayed += counts.delayed;
       sum.leased += counts.leased;
@@ -155,7 +155,7 @@ export class Drain {
     return sum;
   }
 
-  async *#asked() {
+  async *#selectedTopics() {
     const { names, prefixes } = this.#topics;
     for await (const summary of allTopics(this.#queue)) {
       const { topic } = summary;
@@ -178,7 +178,7 @@ export class Drain {
 
   async #timedOut(why: string) {
     const left: TaskInfo[] = [];
-    for await (const { topic } of this.#asked()) left.push(...(await unsettledOf(this.#queue, topic)));
+    for await (const { topic } of this.#selectedTopics()) left.push(...(await unsettledOf(this.#queue, topic)));
     return timedOut(this.#queue, `drain: ${why}`, left);
   }
 }

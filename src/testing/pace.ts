@@ -1,34 +1,29 @@
 import * as timers from 'node:timers';
 import type { VirtualClock } from './virtual-clock.ts';
 
-// The real timers of Node. A test may replace them with fake ones later.
+// Captured at load, so that a test's fake timers do not affect this file.
 const { clearTimeout, setTimeout } = timers;
 
-/**
- * While a worker has a task, the clock moves only after this many turns of the event loop without a change of the
- * queue.
- */
-const TURNS_IN_HAND = 10;
+/** While a task is leased, the clock moves only after this many turns of the event loop without a write to the queue. */
+const QUIET_TURNS = 10;
 /** How often a wait checks for changes outside the queue, in milliseconds of real time. */
-const LOOK_EVERY_MS = 5;
+const POLL_MS = 5;
 
-/**
- * Decides when the virtual clock of a queue may move. Before each step, workers can finish the work that needs no time.
- */
+/** Decides when the virtual clock of a queue may move. Before each step, it lets pending promises and writes finish. */
 export class Pace {
   readonly clock: VirtualClock;
-  readonly #isInHand: () => boolean;
+  readonly #isLeased: () => boolean;
   #changes = 0;
   readonly #waiting = new Set<() => void>();
   #moving: Promise<void> = Promise.resolve();
 
-  /** @param isInHand whether a worker has a task */
-  constructor(clock: VirtualClock, isInHand: () => boolean) {
+  /** @param isLeased tells whether any task is leased */
+  constructor(clock: VirtualClock, isLeased: () => boolean) {
     this.clock = clock;
-    this.#isInHand = isInHand;
+    this.#isLeased = isLeased;
   }
 
-  /** How often the queue has changed. */
+  /** The number of writes to the queue so far. */
   get changes(): number {
     return this.#changes;
   }
@@ -54,17 +49,17 @@ export class Pace {
     return this.moveTo(() => Math.min(this.clock.nextAt ?? latest, latest));
   }
 
-  /** Waits until nothing changes any more without moving the clock. */
+  /** Waits until the writes to the queue stop. The clock does not move. */
   async settle(): Promise<void> {
     let quiet = 0;
     do {
       const seen = this.#changes;
       await this.clock.turn();
       quiet = this.#changes === seen ? quiet + 1 : 0;
-    } while (quiet < (this.#isInHand() ? TURNS_IN_HAND : 1));
+    } while (quiet < (this.#isLeased() ? QUIET_TURNS : 1));
   }
 
-  /** Whether the queue changes within a short real time. */
+  /** Waits up to `POLL_MS` of real time for a write to the queue. @returns whether one came */
   change(): Promise<boolean> {
     return new Promise((resolve) => {
       const end = (isChanged: boolean): void => {
@@ -73,13 +68,13 @@ export class Pace {
         resolve(isChanged);
       };
       const wake = (): void => end(true);
-      const timer = setTimeout(() => end(false), LOOK_EVERY_MS);
+      const timer = setTimeout(() => end(false), POLL_MS);
       this.#waiting.add(wake);
     });
   }
 }
 
-/** Limits how long to wait in real time without a change of the queue. */
+/** A time-out in real time. Each write to the queue restarts it. */
 export class Patience {
   readonly #pace: Pace;
   readonly #realMs: number;
@@ -95,9 +90,9 @@ export class Patience {
     return this.#waitedMs >= this.#realMs;
   }
 
-  /** Waits for a short time, or until something changes. The clock does not move. */
+  /** Waits briefly for a write to the queue. The virtual clock does not move. */
   async wait(): Promise<void> {
     const isChanged = await this.#pace.change();
-    this.#waitedMs = isChanged ? 0 : this.#waitedMs + LOOK_EVERY_MS;
+    this.#waitedMs = isChanged ? 0 : this.#waitedMs + POLL_MS;
   }
 }

@@ -20,7 +20,7 @@ export class SeededRandom {
     for (let warm = 0; warm < 12; warm++) this.next();
   }
 
-  /** From 0 up to 1. */
+  /** A number from 0 inclusive to 1 exclusive. */
   next(): number {
     const sum = (this.#a + this.#b + this.#counter) | 0;
     this.#counter = (this.#counter + 1) | 0;

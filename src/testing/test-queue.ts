@@ -9,23 +9,23 @@ import { integer, optionalInteger } from '../core/numbers.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import { MemoryStore, MemoryTables } from '../storage/memory.ts';
 import { Drain, type DrainHandler, type DrainOptions, type DrainReport } from './drain.ts';
-import { allTopics, unsettledOf } from './look.ts';
+import { allTopics, unsettledOf } from './listing.ts';
 import { Pace } from './pace.ts';
 import { VirtualClock } from './virtual-clock.ts';
 import { type TaskFilter, TaskSearch, type WaitOptions, waitUntil } from './wait-for.ts';
 
 export interface TestQueueOptions {
-  /** The start time of its clock: a Date, or milliseconds since 1970. Default: 1 January 2024, UTC. */
+  /** The start time of the queue's clock: a Date, or milliseconds since 1970. Default: 1 January 2024, UTC. */
   readonly now?: Date | number;
   /** Settings by topic, as for `configure`. */
   readonly settings?: Readonly<Record<string, SettingsPatch>>;
-  /** An integer from which all ids and all jitter follow. The same seed and calls give the same ids. Default 1. */
+  /** The integer seed of all ids and all jitter. The same seed and calls give the same ids. Default 1. */
   readonly seed?: number;
 }
 
 const OPTIONS: ReadonlySet<string> = new Set<keyof TestQueueOptions>(['now', 'settings', 'seed']);
 const BEGINNING = Date.UTC(2024, 0, 1);
-/** The latest time. A Date could hold more, but times are added to it. */
+/** The clock's upper bound. It leaves room to add delays without leaving the range of a Date. */
 const LAST_TIME = Date.UTC(9999, 0, 1);
 
 /**
@@ -66,7 +66,7 @@ export class TestQueue extends QueueBase implements Queue {
     return testQueue;
   }
 
-  /** The time of its clock, in milliseconds since 1970. */
+  /** The time of the queue's clock, in milliseconds since 1970. */
   get now(): number {
     return this.#pace.clock.now;
   }
@@ -77,10 +77,10 @@ export class TestQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Moves the clock. On the way everything happens at its time, in order: delayed tasks, back-offs, waits, leases that run
-   * out. Promises go on in between, but `advance` does not wait for files or connections. Parallel calls run one by one.
+   * Moves the clock. Timers fire in order on the way: for delayed tasks, back-offs, waits, and leases that run
+   * out. Pending promises continue between timers, but `advance` does not wait for files or connections. Parallel calls run one by one.
    *
-   * @param ms a whole number of milliseconds. With 0 the clock stands still, and only promises go on
+   * @param ms a whole number of milliseconds. With 0, only pending promises continue
    * @throws QueueError `invalid-input`
    */
   async advance(ms: number): Promise<void> {

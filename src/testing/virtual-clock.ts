@@ -4,11 +4,11 @@ import type { Environment } from '../api/environment.ts';
 import { SeededRandom } from './seeded-random.ts';
 import { VirtualTime } from './virtual-time.ts';
 
-// The real timer of Node. A test may replace it with a fake one later.
+// Captured at load, so that a test's fake timers do not affect this file.
 const { setImmediate } = timers;
 
 /**
- * An environment for a queue whose clock moves only on command, and whose randomness follows from a seed. Its timers do not keep the
+ * An environment for a queue, with a clock that moves only on command and with seeded randomness. Its timers do not keep the
  * process alive.
  *
  * A timer of 0 ms does not need the clock. It runs in the next turn of the event loop.
@@ -18,7 +18,7 @@ export class VirtualClock {
   readonly #start: number;
   readonly #time = new VirtualTime();
   /** Timers of 0 ms that have not run yet. */
-  #atOnce = 0;
+  #immediates = 0;
 
   /** @param start milliseconds since 1970 */
   constructor(start: number, seed: number) {
@@ -37,7 +37,7 @@ export class VirtualClock {
         }
       },
       ulid: monotonicFactory(() => digits.next()),
-      // Rounded up to whole milliseconds, like `now`. So a timer has run when the clock shows its time.
+      // Rounds up, because the clock shows only whole milliseconds.
       timer: (ms, call) => (ms <= 0 ? this.#inNextTurn(call) : this.#time.after(Math.ceil(ms), call)),
     };
   }
@@ -55,11 +55,11 @@ export class VirtualClock {
 
   #inNextTurn(call: () => void): () => void {
     let isOver = false;
-    this.#atOnce++;
+    this.#immediates++;
     const end = (): boolean => {
       if (isOver) return false;
       isOver = true;
-      this.#atOnce--;
+      this.#immediates--;
       return true;
     };
     setImmediate(() => {
@@ -78,9 +78,9 @@ export class VirtualClock {
     await settle();
   }
 
-  /** Waits for one turn of the event loop. All promises that need no time continue meanwhile. */
+  /** Waits for one turn of the event loop, and then until all timers of 0 ms have run. */
   async turn(): Promise<void> {
     do await new Promise<void>((resolve) => setImmediate(resolve));
-    while (this.#atOnce > 0);
+    while (this.#immediates > 0);
   }
 }

@@ -7,11 +7,11 @@ interface Step {
 }
 
 /**
- * A clock that jumps from one event to the next on command. So an hour takes only as long as its events. Events of the
+ * A clock that jumps from one event to the next on command. An hour of virtual time costs only the work of its events. Events of the
  * same time run in the order in which they were added.
  */
 export class VirtualTime {
-  /** Milliseconds since it began. */
+  /** Milliseconds since the start. */
   now = 0;
   /** The number of events that have run. */
   steps = 0;

@@ -1,17 +1,17 @@
 import { type Queue, TASK_STATES, type TaskInfo, type TaskState } from '../api/queue.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { optionalInteger } from '../core/numbers.ts';
-import { nameOf, timedOut, timeOf } from './left-over.ts';
-import { allTasks, allTopics, unsettledOf } from './look.ts';
+import { allTasks, allTopics, unsettledOf } from './listing.ts';
 import { type Pace, Patience } from './pace.ts';
+import { nameOf, timedOut, timeOf } from './timeout-error.ts';
 
-/** How long to wait. */
+/** The time limits of `waitFor` and `drain`. */
 export interface WaitOptions {
   /** How far the clock of the queue may move, in milliseconds. Default: an hour. */
   readonly withinMs?: number;
   /**
-   * How long to wait in real time while the clock of the queue stands still, in milliseconds. Each change of the queue starts
-   * this time again. Default 4,000, less than the default time limit of most test runners.
+   * How long to wait in real time while the clock of the queue stands still, in milliseconds. Each write to the queue restarts
+   * this time. Default 4,000, less than the default time limit of most test runners.
    */
   readonly realMs?: number;
 }
@@ -62,20 +62,20 @@ export class TaskSearch {
     }
   }
 
-  /** A task that matches the filter. Null: there is none. */
+  /** @returns a task that matches the filter, or null */
   async find(queue: Queue): Promise<TaskInfo | null> {
     const { topic, messageId, id } = this.#filter;
-    if (messageId !== undefined) return this.#fitting(queue.taskByMessageId(topic, messageId));
-    if (id !== undefined) return this.#fitting(queue.task(topic, id));
+    if (messageId !== undefined) return this.#ifMatching(queue.taskByMessageId(topic, messageId));
+    if (id !== undefined) return this.#ifMatching(queue.task(topic, id));
     for (const state of this.#states) {
       for await (const task of allTasks(queue, topic, state)) return task;
     }
     return null;
   }
 
-  async #fitting(look: Promise<TaskInfo>): Promise<TaskInfo | null> {
+  async #ifMatching(check: Promise<TaskInfo>): Promise<TaskInfo | null> {
     try {
-      this.seen = await look;
+      this.seen = await check;
     } catch (error) {
       if (error instanceof QueueError && error.code === 'task-not-found') return null;
       throw error;
@@ -89,7 +89,7 @@ export class TaskSearch {
   }
 }
 
-/** The limits of a wait. @throws QueueError `invalid-input` */
+/** Validates the limits of a wait, and applies the defaults. @throws QueueError `invalid-input` */
 export function waitLimits(options: WaitOptions, withinMs: number): Required<WaitOptions> {
   return {
     withinMs: optionalInteger(options.withinMs, '/withinMs', 0, LONGEST_MS) ?? withinMs,
@@ -98,15 +98,15 @@ export function waitLimits(options: WaitOptions, withinMs: number): Required<Wai
 }
 
 /**
- * Repeats a check until it succeeds. In between, it moves the clock if no worker has a task.
- * @param look returns a truthy value on success
+ * Repeats a check until it succeeds. Between checks, moves the clock unless a task is leased.
+ * @param check returns a truthy value on success
  * @throws TestTimeoutError
  */
 export async function waitUntil<T>(
   queue: Queue,
   pace: Pace,
   what: () => string,
-  look: () => T | Promise<T>,
+  check: () => T | Promise<T>,
   options: WaitOptions,
 ): Promise<T> {
   const { withinMs, realMs } = waitLimits(options, WAIT_WITHIN_MS);
@@ -114,17 +114,17 @@ export async function waitUntil<T>(
   const patience = new Patience(pace, realMs);
   for (;;) {
     await pace.settle();
-    const found = await look();
+    const found = await check();
     if (found) return found;
-    const isInHand = queue.status().leased > 0;
-    if (!isInHand && pace.clock.now < latest) {
+    const isLeased = queue.status().leased > 0;
+    if (!isLeased && pace.clock.now < latest) {
       await pace.step(latest);
     } else if (!patience.isOver) {
       await patience.wait();
     } else {
       const left: TaskInfo[] = [];
       for await (const { topic } of allTopics(queue)) left.push(...(await unsettledOf(queue, topic)));
-      const why = isInHand
+      const why = isLeased
         ? 'a worker has a task and did not settle it in time (realMs). The clock stands still meanwhile. ' +
           'To let the lease run out, move the clock: await queue.advance(30_000)'
         : `it did not happen until ${timeOf(latest)} (withinMs: ${withinMs}). To allow more time: { withinMs: ${2 * withinMs} }`;

@@ -3,7 +3,7 @@ import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.
 import type { App, RouteContext } from '../app.ts';
 import { readsBytes } from '../parsing/body.ts';
 
-/** Calls from other servers on the same keyspace. */
+/** The route for peers, the other servers on the same keyspace. */
 export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peers: PeerAnswers): void {
   app.register(async (scope) => {
     readsBytes(scope, PEER_CONTENT_TYPE);
@@ -12,7 +12,7 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
       {
         schema: { hide: true },
         config: { access: 'servers' },
-        // Before the body is read.
+        // Checks the secret before the server reads the body.
         onRequest: ({ headers: { authorization } }, _reply, done) => {
           const isServer = authorization?.startsWith('Bearer ') && peers.knows(authorization.slice('Bearer '.length));
           if (isServer) done();

@@ -22,7 +22,7 @@ export function statusRoute(app: App, desk: StatusDesk): void {
         },
       },
       config: { access: { roles: OBSERVERS, allTopics: true }, docs: { codes: ['busy'] }, budget: 'service' },
-      // Counted from here until the answer is sent, so that slow readers count as well.
+      // The request keeps its slot until the answer is sent, so that slow readers count against the limit.
       onRequest: (_request, reply, done) => {
         reply.raw.once('close', desk.enter());
         done();

@@ -22,7 +22,7 @@ export async function* allTasks(queue: Queue, topic: string, state: TaskState): 
   }
 }
 
-/** If a test asks for a topic before its first task, the topic is empty. */
+/** Treats an unknown topic as empty, because a test may ask before the first enqueue. */
 async function pageOf(queue: Queue, topic: string, request: ListRequest): Promise<TaskPage> {
   try {
     return await queue.tasks(topic, request);
@@ -32,7 +32,7 @@ async function pageOf(queue: Queue, topic: string, request: ListRequest): Promis
   }
 }
 
-/** The open tasks of a topic: leased, then ready, then delayed ones. */
+/** Lists the unsettled tasks of a topic: leased, then ready, then delayed ones. */
 export async function unsettledOf(queue: Queue, topic: string): Promise<readonly TaskInfo[]> {
   const found: TaskInfo[] = [];
   for (const state of ['leased', 'ready', 'delayed'] as const) {

@@ -1,9 +1,9 @@
 import type { Queue, TaskInfo } from '../api/queue.ts';
 
 /** An error lists at most this many tasks. */
-const NAMED = 20;
+const MAX_LISTED = 20;
 
-/** `waitFor` or `drain` took too long. The message lists the tasks that are left, and why they are. */
+/** `waitFor` or `drain` took too long. The message lists the unsettled tasks and their blockers. */
 export class TestTimeoutError extends Error {
   override readonly name = 'TestTimeoutError';
   /** The tasks that were not settled. */
@@ -15,12 +15,12 @@ export class TestTimeoutError extends Error {
   }
 }
 
-/** Makes the error for a wait that took too long. It lists the open tasks, and why they are open. */
+/** Makes the error for a wait that took too long. @param left the unsettled tasks */
 export async function timedOut(queue: Queue, what: string, left: readonly TaskInfo[]): Promise<TestTimeoutError> {
   if (left.length === 0) return new TestTimeoutError(`${what}\nAll tasks in the queue are settled.`, left);
-  const lines = left.slice(0, NAMED).map((task) => `  ${nameOf(task)}`);
-  if (left.length > NAMED) lines.push(`  … and ${left.length - NAMED} more`);
-  const topics = [...new Set(left.map(({ topic }) => topic))].slice(0, NAMED);
+  const lines = left.slice(0, MAX_LISTED).map((task) => `  ${nameOf(task)}`);
+  if (left.length > MAX_LISTED) lines.push(`  … and ${left.length - MAX_LISTED} more`);
+  const topics = [...new Set(left.map(({ topic }) => topic))].slice(0, MAX_LISTED);
   const blockers = (await Promise.all(topics.map((topic) => blockerOf(queue, topic)))).flat();
   const unsettled = left.length === 1 ? '1 task is not settled:' : `${left.length} tasks are not settled:`;
   return new TestTimeoutError([what, unsettled, ...lines, ...blockers].join('\n'), left);
@@ -29,8 +29,8 @@ export async function timedOut(queue: Queue, what: string, left: readonly TaskIn
 async function blockerOf(queue: Queue, topic: string): Promise<readonly string[]> {
   const { blockers } = await queue.why(topic);
   // The lines of the tasks already say that they are delayed or leased.
-  const inTheWay = blockers.filter(({ code }) => code !== 'no-ready-task');
-  return inTheWay.map(({ detail, remedy }) => `  ${topic}: ${detail} What you can do: ${remedy}`);
+  const relevant = blockers.filter(({ code }) => code !== 'no-ready-task');
+  return relevant.map(({ detail, remedy }) => `  ${topic}: ${detail} What you can do: ${remedy}`);
 }
 
 /** Describes a task in one line. */
