@@ -41,6 +41,7 @@ import { checkFields } from '../core/fields.ts';
 import { checkSelector, checkTopic, isWellFormed, utf8Bytes } from '../core/names.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
 import { type Environment, within } from './environment.ts';
+import type { Args, Output } from './operations/index.ts';
 import { checkCount } from './validate.ts';
 
 /** How often a server checks whether the keys have changed. */
@@ -57,47 +58,14 @@ const ATTEMPTS = 20;
 /** One change deletes at most this many ended keys. */
 const DROPPED_AT_ONCE = 100;
 
-/** A new API key. */
-export interface KeyInput {
-  /** Whose key it is, for people to read. At most 128 bytes. */
-  readonly name: string;
-  /** At most 1,024 bytes. */
-  readonly description?: string;
-  /** At least one. */
-  readonly roles: readonly Role[];
-  /** The key works only for topics whose names begin with one of these, at most 100. Default: all topics. */
-  readonly prefixes?: readonly string[];
-  /** How many requests each server accepts. Default: no limit. The default of `burst` is `perSecond`. */
-  readonly rate?: { readonly perSecond: number; readonly burst?: number };
-  /** How long the key is valid, in milliseconds. Default: for ever. */
-  readonly ttlMs?: number;
-}
+export type KeyInput = Args<'createKey'>[0];
+export type NewKey = Output<'createKey'>;
+export type KeyList = Output<'listKeys'>;
 
-/** The answer to a call that creates a key. */
-export interface NewKey extends ApiKey {
-  /** The text of the key. This is the only time that the server shows it. */
-  readonly key: string;
-}
-
-export interface KeyList {
-  /** The oldest keys first. */
-  readonly keys: readonly ApiKey[];
-  /** Pass it to the next call. Absent on the last page. */
-  readonly after?: string;
-}
-
-/** Creates, lists and revokes API keys. */
-export interface KeyCalls {
-  /** @throws QueueError `invalid-input`, `topic-invalid`, `too-many-keys`, `outcome-unknown` */
-  createKey(input: KeyInput): Promise<NewKey>;
-  /**
-   * Lists keys, including those that ended within the last 30 days. `after` is the last id of the page before. The
-   * default of `limit` is 100.
-   */
-  listKeys(request?: { readonly after?: string; readonly limit?: number }): Promise<KeyList>;
-  /** Revokes a key: on this server at once, on others within five seconds. @throws QueueError `key-not-found` */
-  revokeKey(id: string): Promise<ApiKey>;
-}
+/** The operations on API keys. A keyring has them, and so has the client of a server. */
+export type KeyCalls = {
+  readonly [N in 'createKey' | 'listKeys' | 'revokeKey']: (...args: Args<N>) => Promise<Output<N>>;
+};
 
 /** All API keys of a store. Each change raises the version by one. */
 export interface StoredKeys {
