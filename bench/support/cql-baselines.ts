@@ -4,7 +4,6 @@
  */
 import { monotonicFactory } from 'ulid';
 import type { Cluster } from '../../src/storage/cassandra/client.ts';
-import { built } from './build.ts';
 import { PAYLOAD } from './payload.ts';
 import { together } from './rounds.ts';
 
@@ -18,7 +17,6 @@ export interface CqlBaselines {
 }
 
 export async function cqlBaselines(cluster: Cluster): Promise<CqlBaselines> {
-  const { bigint } = await built<typeof import('../../src/storage/cassandra/values.ts')>('storage/cassandra/values.js');
   const ulid = monotonicFactory();
   const payload = Buffer.from(JSON.stringify(PAYLOAD));
   const define = (name: string) =>
@@ -39,7 +37,7 @@ export async function cqlBaselines(cluster: Cluster): Promise<CqlBaselines> {
     await together(CALLERS, async () => {
       while (left-- > 0) {
         const at = Date.now();
-        await write([ulid(at), 'bench', 5, bigint(at), payload]);
+        await write([ulid(at), 'bench', 5, at, payload]);
       }
     });
     return (tasks * 1000) / (performance.now() - start);

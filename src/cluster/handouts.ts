@@ -1,11 +1,11 @@
 /**
- * A handout is the list of leases that this server gave to one lease call of a peer. The answer may be lost on its way. Then the
- * peer abandons the call, and this server releases the leases. Otherwise each task would lose an attempt that no worker saw.
+ * A handout is the list of leases that this server gave to one lease call of a peer. If the response is lost, the peer
+ * abandons the call, and this server releases the leases. Otherwise each task would lose an attempt that no worker saw.
  */
 import { LRUCache } from 'lru-cache';
 import type { LeasedTask } from '../api/queue.ts';
 
-/** The server remembers this many of the latest leases. An older one that is abandoned runs out. */
+/** The maximum of cached leases. If a peer abandons an evicted lease, the lease simply expires. */
 const LEASES = 50_000;
 const ABANDONED: readonly string[] = [];
 
@@ -21,7 +21,7 @@ export class Handouts {
     this.#release = release;
   }
 
-  /** @returns the tasks, or none if the peer has abandoned the call already */
+  /** Records a handout. @returns the tasks, or none if the peer has already abandoned the call */
   add(callId: string, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
     if (tasks.length === 0) return tasks;
     const leaseIds = tasks.map(({ leaseId }) => leaseId);

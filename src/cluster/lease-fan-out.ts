@@ -1,49 +1,50 @@
 /**
- * Leases tasks from all servers that may have some. Each call begins with a different server, so that the work is taken
- * evenly. If no server has a task, the call waits at all of them. The first server with a task says so, and the call leases
- * there.
+ * The lease fan-out collects tasks from all owners of the requested topics. Each call begins at the next owner, so
+ * workers drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports
+ * a ready task.
  *
- * A server that fails or hangs costs no task of another server: the call answers with the tasks that it has.
+ * If an owner fails or hangs, the call returns the tasks that it already has. Otherwise those tasks would lose an
+ * attempt.
  */
 
 import { type Environment, pause, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ANSWER_BYTES, LEASE_TASKS, TIERS } from '../core/bounds.ts';
-import { PATIENCE_MS } from './peer-client.ts';
+import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './retry.ts';
 
-/** Another server that may have tasks. */
+/** A server that may have tasks for a lease call. */
 export interface Source {
-  /** Differs between servers. */
+  /** Unique among the sources. */
   readonly name: string;
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
-  /** How many tasks are ready by priority; an empty list if the server does not answer soon. */
+  /** The number of ready tasks in each tier. An empty list: the server did not answer in time. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
-  /** Waits until tasks are ready, and tells how many by priority. An empty list: the time is over. */
+  /** Waits for ready tasks, and returns their number in each tier. An empty list: the wait timed out. */
   ready(request: LeaseRequest): Promise<readonly number[]>;
 }
 
-/** The servers that may have tasks of some topics. */
+/** The owners of some topics. */
 export interface Sources {
   readonly isHere: boolean;
   readonly others: readonly Source[];
 }
 
 export interface LeaseHere {
-  /** Waits no longer once it is interrupted, and then answers with what it has. */
+  /** Leases from this server's engine. `interrupt` ends the wait early. */
   lease(request: LeaseRequest, interrupt?: AbortSignal): Promise<readonly LeasedTask[]>;
   ready(request: LeaseRequest): Promise<readonly number[]>;
   /** Releases leases at their owners, in the background. */
   release(leaseIds: readonly string[]): void;
 }
 
-/** A question stays open for so long. */
+/** The duration of one long poll at a peer. */
 const WAIT_MS = 20_000;
-/** The least time between two questions to a server. */
-const AGAIN_MS = 250;
-/** A call that has tasks spends at most this share of their lease on asking further servers. */
-const ASKING_SHARE = 0.25;
+/** The minimum pause between two long polls of one watch. */
+const REPOLL_MS = 250;
+/** A call that holds tasks spends at most this fraction of their lease on further servers. */
+const FAN_OUT_SHARE = 0.25;
 /** The name of this server as a source. */
 const HERE = '';
 
@@ -60,8 +61,8 @@ interface Round {
   bytes: number;
 }
 
-/** Calls that wait at one server for the same topics and priorities. They share one question. */
-interface Question {
+/** A long poll at one peer. All waiting calls for the same topics and priorities share it. */
+interface Watch {
   readonly wakes: Set<() => void>;
   readonly ending: AbortController;
 }
@@ -70,12 +71,12 @@ export class Leasing {
   readonly #env: Env;
   readonly #here: LeaseHere;
   readonly #sourcesOf: (topics: readonly string[] | undefined) => Sources;
-  readonly #questions = new Map<string, Question>();
-  /** Calls that wait. */
+  readonly #watches = new Map<string, Watch>();
+  /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
-  #turn = 0;
+  #rotation = 0;
 
-  /** @param sourcesOf finds the servers that hold these topics; without topics: all owners */
+  /** @param sourcesOf returns the owners of these topics, or all owners if `topics` is undefined */
   constructor(env: Env, here: LeaseHere, sourcesOf: (topics: readonly string[] | undefined) => Sources) {
     this.#env = env;
     this.#here = here;
@@ -88,26 +89,26 @@ export class Leasing {
 
   async lease(request: LeaseRequest, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
     checkLease(request);
-    const { signal, waitMs = 0, ...atOnce } = request;
+    const { signal, waitMs = 0, ...immediate } = request;
     const deadline = this.#env.monotonic() + waitMs;
     for (;;) {
       const { isHere, others } = this.#sourcesOf(request.topics);
       const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
-      if (others.length > 0) await this.#take(round, { isHere, others }, atOnce);
+      if (others.length > 0) await this.#take(round, { isHere, others }, immediate);
       const { tasks: found, errors } = round;
       if (found.length > 0 || signal?.aborted || isStopped()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
       if (errors.size > 0 && !healthy.isHere && healthy.others.length === 0) throw [...errors.values()][0];
       const leftMs = Math.max(0, Math.ceil(deadline - this.#env.monotonic()));
       if (leftMs === 0 && others.length > 0) return [];
-      // The next round asks the failed sources again.
-      const ms = errors.size > 0 ? Math.min(leftMs, PATIENCE_MS) : leftMs;
-      const tasks = await this.#wait(healthy, { ...atOnce, waitMs: ms }, signal);
+      // After an error, the wait is short, so that the next round retries the failed sources.
+      const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
+      const tasks = await this.#wait(healthy, { ...immediate, waitMs: ms }, signal);
       if (tasks.length > 0 || leftMs === 0) return tasks;
     }
   }
 
-  /** Shards have changed hands: calls that wait ask the new owners. */
+  /** Wakes all waiting calls after shards have moved, so that they ask the new owners. */
   changed(): void {
     for (const wake of [...this.#waiting]) wake();
   }
@@ -118,24 +119,24 @@ export class Leasing {
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
     if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, sources, request);
-    const first = this.#turn++;
+    const first = this.#rotation++;
     for (let index = 0; index < sources.length; index++) {
       if (await this.#takeFrom(round, sources[(first + index) % sources.length]!, request)) return;
     }
   }
 
-  /** The highest priority of all servers comes first. */
+  /** Leases tier by tier across all servers, highest tier first. */
   async #takeByTier(round: Round, sources: readonly Source[], request: LeaseRequest): Promise<void> {
     const ready = await Promise.all(sources.map((source) => source.readyNow(request)));
-    const givers = new Set<Source>();
+    const leasedFrom = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       for (const [index, source] of sources.entries()) {
         if (!ready[index]![tier] || round.errors.has(source.name)) continue;
-        // A server counts the tasks of a topic for each call. A second call could exceed the limit.
-        if (request.maxPerTopic !== undefined && givers.has(source)) return;
+        // A server applies `maxPerTopic` to each call separately, so a second call could exceed it.
+        if (request.maxPerTopic !== undefined && leasedFrom.has(source)) return;
         const before = round.tasks.length;
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
-        if (round.tasks.length > before) givers.add(source);
+        if (round.tasks.length > before) leasedFrom.add(source);
       }
     }
   }
@@ -174,12 +175,12 @@ export class Leasing {
       round.tasks.push(task);
     }
     const leaseMs = Math.min(...tasks.map(({ leaseUntil }) => leaseUntil)) - env.now();
-    const answerBy = env.monotonic() + Math.min(PATIENCE_MS, leaseMs * ASKING_SHARE);
+    const answerBy = env.monotonic() + Math.min(PEER_TIMEOUT_MS, leaseMs * FAN_OUT_SHARE);
     round.answerBy = Math.min(round.answerBy ?? answerBy, answerBy);
     return round.tasks.length >= max || round.answerBy <= env.monotonic();
   }
 
-  /** Leases what comes up here, until another server has something, or the time is over. */
+  /** Waits for this server's tasks until a peer reports ready tasks, or the time is over. */
   async #wait(
     { isHere, others }: Sources,
     request: LeaseRequest,
@@ -188,7 +189,7 @@ export class Leasing {
     const ending = new AbortController();
     const wake = (): void => ending.abort();
     this.#waiting.add(wake);
-    const cancels = others.map((source) => this.#ask(source, request, wake));
+    const cancels = others.map((source) => this.#watch(source, request, wake));
     cancels.push(whenOver(this.#env, null, signal, wake));
     try {
       if (isHere) return await this.#here.lease(request, ending.signal);
@@ -200,33 +201,33 @@ export class Leasing {
     }
   }
 
-  /** @returns ends the wait */
-  #ask(source: Source, { topics, priorities }: LeaseRequest, wake: () => void): () => void {
+  /** Adds a waiting call to the watch at a peer. @returns a function that removes the call */
+  #watch(source: Source, { topics, priorities }: LeaseRequest, wake: () => void): () => void {
     const key = JSON.stringify([source.name, topics ?? null, priorities ?? null]);
-    let question = this.#questions.get(key);
-    if (question === undefined) {
-      question = { wakes: new Set(), ending: new AbortController() };
-      this.#questions.set(key, question);
-      void this.#answer(key, question, source, {
+    let watch = this.#watches.get(key);
+    if (watch === undefined) {
+      watch = { wakes: new Set(), ending: new AbortController() };
+      this.#watches.set(key, watch);
+      void this.#poll(key, watch, source, {
         ...(topics === undefined ? {} : { topics }),
         ...(priorities === undefined ? {} : { priorities }),
       });
     }
-    const { wakes, ending } = question;
+    const { wakes, ending } = watch;
     wakes.add(wake);
     return () => {
       wakes.delete(wake);
-      if (wakes.size === 0 && this.#questions.get(key)?.ending === ending) {
-        this.#questions.delete(key);
+      if (wakes.size === 0 && this.#watches.get(key)?.ending === ending) {
+        this.#watches.delete(key);
         ending.abort();
       }
     };
   }
 
-  /** Wakes as many calls as there are tasks, and asks again for the others. */
-  async #answer(key: string, question: Question, source: Source, request: LeaseRequest): Promise<void> {
-    const { wakes, ending } = question;
-    for (let failures = 0; this.#questions.get(key) === question; ) {
+  /** Polls the peer while the watch has waiting calls. It wakes one call for each ready task. */
+  async #poll(key: string, watch: Watch, source: Source, request: LeaseRequest): Promise<void> {
+    const { wakes, ending } = watch;
+    for (let failures = 0; this.#watches.get(key) === watch; ) {
       const askedAt = this.#env.monotonic();
       try {
         const counts = await source.ready({ ...request, max: LEASE_TASKS, waitMs: WAIT_MS, signal: ending.signal });
@@ -236,11 +237,11 @@ export class Leasing {
           wakes.delete(wake);
           wake();
         }
-        if (this.#questions.get(key) !== question) return;
-        if (wakes.size === 0) this.#questions.delete(key);
-        else if (ready > 0 || this.#env.monotonic() - askedAt < AGAIN_MS) await pause(this.#env, AGAIN_MS);
+        if (this.#watches.get(key) !== watch) return;
+        if (wakes.size === 0) this.#watches.delete(key);
+        else if (ready > 0 || this.#env.monotonic() - askedAt < REPOLL_MS) await pause(this.#env, REPOLL_MS);
       } catch {
-        // The pings of `links.ts` log a peer that stays away.
+        // No log line is needed here: the link monitor reports a peer that stays unreachable.
         if (!ending.signal.aborted) await pause(this.#env, retryMs(this.#env, ++failures));
       }
     }

@@ -1,89 +1,103 @@
 /**
- * A link is the connection from this server to a peer. A peer can be alive, and commit to the database, while its link is cut.
- * So the server pings each live peer once a second.
+ * A link is the connection between this server and a peer. A peer can send heartbeats to the database while its link is cut.
+ * So the link monitor pings each live peer, one ping at a time.
+ *
+ * A link counts as cut if either direction fails. The answer to a ping says whether the peer's own pings to the caller fail.
+ * So a server behind a firewall learns that its peers cannot reach it.
  */
 import type { Environment } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
-import type { Server } from '../storage/cassandra/shard-table.ts';
-import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError } from './peer-client.ts';
 
-/** A link is cut after pings have failed for this time. It is longer than the time after which a frozen peer is presumed dead. */
+/** A link is cut after pings have failed for this time. It exceeds the time after which a frozen peer is presumed dead. */
 const CUT_MS = 8_000;
-/** Fewer failures may come from a pause of this server. */
+/** A cut also needs this many failed pings, because a pause of this server can make one or two fail. */
 const CUT_PINGS = 3;
 
 interface Link {
-  readonly address: string;
+  readonly peer: Peer;
   isPinging: boolean;
-  /** Failed pings in a row. */
+  /** The peer did not answer the last ping. */
+  isUnreachable: boolean;
+  /** Consecutive pings that showed a failure in either direction. */
   failures: number;
-  answeredAt: number;
+  workedAt: number;
   isCut: boolean;
 }
 
-export class Links {
+export class LinkMonitor {
+  readonly #self: string;
   readonly #env: Pick<Environment, 'monotonic'>;
   readonly #peers: Peers;
   readonly #log: QueueLogger;
   readonly #links = new Map<string, Link>();
 
-  constructor(env: Pick<Environment, 'monotonic'>, peers: Peers, log: QueueLogger) {
+  /** @param self the name of this server */
+  constructor(self: string, env: Pick<Environment, 'monotonic'>, peers: Peers, log: QueueLogger) {
+    this.#self = self;
     this.#env = env;
     this.#peers = peers;
     this.#log = log;
   }
 
-  /** Pings these peers in the background, and forgets all others. */
-  ping(servers: readonly Server[]): void {
+  /** Monitors these peers from now on, and drops the links to all others. */
+  watch(peers: readonly Peer[]): void {
     for (const name of this.#links.keys()) {
-      if (!servers.some((server) => server.name === name)) this.#links.delete(name);
+      if (!peers.some((peer) => peer.name === name)) this.#links.delete(name);
     }
-    for (const server of servers) {
-      const fresh = { isPinging: false, failures: 0, answeredAt: this.#env.monotonic(), isCut: false };
-      const link = this.#links.get(server.name) ?? { address: server.address!, ...fresh };
-      this.#links.set(server.name, link);
-      if (!link.isPinging) void this.#ping(server, link);
+    for (const peer of peers.filter(({ name }) => !this.#links.has(name))) {
+      const workedAt = this.#env.monotonic();
+      this.#links.set(peer.name, { peer, isPinging: false, isUnreachable: false, failures: 0, workedAt, isCut: false });
     }
   }
 
-  /** Whether the last ping has failed. */
-  isFailing(name: string): boolean {
-    return (this.#links.get(name)?.failures ?? 0) > 0;
+  /** Pings each peer that has no ping in flight. It never rejects. */
+  async pingAll(): Promise<void> {
+    await Promise.all([...this.#links.values()].filter((link) => !link.isPinging).map((link) => this.#ping(link)));
+  }
+
+  /** Whether the peer left the last ping unanswered. This is also this server's answer to a ping from that peer. */
+  isUnreachable(name: string): boolean {
+    return this.#links.get(name)?.isUnreachable ?? false;
   }
 
   isCut(name: string): boolean {
     return this.#links.get(name)?.isCut ?? false;
   }
 
-  /** The addresses of peers whose links are cut. */
+  /** The addresses of the peers whose links are cut. */
   get cut(): readonly string[] {
-    return [...this.#links.values()].filter(({ isCut }) => isCut).map(({ address }) => address);
+    return [...this.#links.values()].filter(({ isCut }) => isCut).map(({ peer }) => peer.address!);
   }
 
-  /** Whether this server reaches less than half of all servers. Of two halves, the one with the first name counts as larger. */
-  isInMinority(self: string): boolean {
-    const names = [self, ...this.#links.keys()].sort();
-    const lead = names.length - 2 * this.cut.length;
-    return lead < 0 || (lead === 0 && this.isCut(names[0]!));
+  /** Whether this server is connected to less than half of all servers. In a tie, the half with the first name wins. */
+  get isInMinority(): boolean {
+    const names = [this.#self, ...this.#links.keys()].sort();
+    const margin = names.length - 2 * this.cut.length;
+    return margin < 0 || (margin === 0 && this.isCut(names[0]!));
   }
 
-  async #ping(server: Server, link: Link): Promise<void> {
-    const { address } = link;
+  async #ping(link: Link): Promise<void> {
+    const { name, address } = link.peer;
     link.isPinging = true;
-    const error = await this.#peers.call(server, 'ping', [], PATIENCE_MS).catch((error: unknown) => error);
+    const answer = await this.#peers
+      .call(link.peer, 'ping', [this.#self], PEER_TIMEOUT_MS)
+      .catch((error: unknown) => error);
     link.isPinging = false;
-    if (this.#links.get(server.name) !== link) return;
+    if (this.#links.get(name) !== link) return;
     const now = this.#env.monotonic();
-    // A refusal is an answer too.
-    if (!(error instanceof PeerUnreachableError)) {
+    // Any other error came from the peer, so the link works.
+    link.isUnreachable = answer instanceof PeerUnreachableError;
+    if (!link.isUnreachable && answer !== true) {
       if (link.isCut) this.#log.info({ address }, 'reached a peer again');
-      Object.assign(link, { failures: 0, answeredAt: now, isCut: false });
+      Object.assign(link, { failures: 0, workedAt: now, isCut: false });
       return;
     }
     link.failures++;
-    if (link.isCut || link.failures < CUT_PINGS || now - link.answeredAt < CUT_MS) return;
+    if (link.isCut || link.failures < CUT_PINGS || now - link.workedAt < CUT_MS) return;
     link.isCut = true;
-    this.#peers.giveUp(server.name);
-    this.#log.warn({ err: error, address }, 'failed to reach a peer that is alive; will retry. Check the network');
+    this.#peers.disconnect(name);
+    const err = link.isUnreachable ? answer : new PeerUnreachableError(`${address} cannot call this server`, true);
+    this.#log.warn({ err, address }, 'failed to reach a peer that is alive; will retry. Check the network');
   }
 }

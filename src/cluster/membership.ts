@@ -1,4 +1,9 @@
-/** Connects this server to a keyspace, and keeps it a member. If peers presume it dead and take its shards, it joins again. */
+/**
+ * The membership is this server's life cycle in a cluster. It opens the keyspace, and starts a session: a journal, an
+ * engine and a shard manager. If peers fence the server, the membership discards the session and starts a new one.
+ *
+ *     opening ──▶ in session ──fenced──▶ rejoining ──▶ in session ──stop──▶ stopped
+ */
 
 import { type Environment, pause, within } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
@@ -13,104 +18,105 @@ import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
 import { Peers } from './peer-client.ts';
 import { retryMs } from './retry.ts';
-import { Ownership } from './shard-manager.ts';
+import { ShardManager } from './shard-manager.ts';
 
 const OPEN_AGAIN_MS = 1_000;
-/** A start waits this long until all topics have a owner. After that, calls wait for it. */
+/** A start waits at most this long for all shards to have an owner. */
 const START_MS = 10_000;
-/** A server is not ready if its store takes longer to answer. */
+/** The time-out of the store's answer to a readiness check. */
 const READY_MS = 3_000;
 
-/** The parts that this server has from one join until it loses its shards. */
+/** The parts that live from one join until the server is fenced or stops. */
 export interface Session {
   readonly keyspace: Keyspace;
   readonly store: CassandraStore;
   readonly queue: EngineQueue;
-  readonly members: Ownership;
+  readonly members: ShardManager;
 }
 
 export class Membership {
   readonly env: Environment;
   readonly peers: Peers;
-  /** Logs a warning that may come with each call. */
+  /** Logs a throttled warning. */
   readonly warn: QueueLogger['warn'];
-  /** Null: the database was not reached yet. */
+  /** Null: the server has not reached the database yet. */
   session: Session | null = null;
   isStopped = false;
   readonly #log: QueueLogger;
   readonly #everywhere: Queue;
-  readonly #changed: () => void;
-  #unreached = '';
+  readonly #onOwnersChanged: () => void;
+  #openFailure = '';
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param changed is called when shards have changed hands */
-  constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Queue, changed: () => void) {
-    // One clock for all servers: the database's.
+  /** @param everywhere the queue of the whole cluster, through which schedules enqueue */
+  constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Queue, onOwnersChanged: () => void) {
+    // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
     this.peers = new Peers(env, tls, log);
     this.warn = throttledWarnings(log, env.monotonic);
     this.#log = log;
     this.#everywhere = everywhere;
-    this.#changed = changed;
+    this.#onOwnersChanged = onOwnersChanged;
   }
 
   /**
-   * @param reachMs how long to wait for the database. After that, the server keeps trying in the background, and calls fail
-   * with `store-unavailable`. Absent: the database must answer at once
+   * Opens the keyspace, and joins the cluster.
+   * @param reachMs how long to wait for the database. After that, the server retries in the background, and calls fail
+   * with `store-unavailable`. Undefined: the first attempt must succeed
    */
   async start(open: () => Promise<Keyspace>, reachMs: number | undefined): Promise<void> {
     const deadline = this.env.monotonic() + (reachMs ?? 0);
     for (let isLate = false; !isLate; ) {
       try {
-        await this.#begin(open);
+        await this.#openAndJoin(open);
         await this.#untilComplete(START_MS);
         return;
       } catch (error) {
         isLate = this.env.monotonic() >= deadline;
-        const isAway = error instanceof StoreUnavailableError;
-        if (!isAway || (isLate && reachMs === undefined)) throw error;
-        this.#tellUnreached(error);
+        const isUnavailable = error instanceof StoreUnavailableError;
+        if (!isUnavailable || (isLate && reachMs === undefined)) throw error;
+        this.#logOpenFailure(error);
         if (!isLate) await pause(this.env, OPEN_AGAIN_MS);
       }
     }
-    void this.#reach(open);
+    void this.#retryOpen(open);
   }
 
-  /** Waits for all shards, so that a call right after the start finds all tasks. */
+  /** Waits until all shards have an owner, so that the first call finds all tasks. */
   async #untilComplete(ms: number): Promise<void> {
     const deadline = this.env.monotonic() + ms;
     const { members } = this.joined;
     while (!members.isComplete && this.env.monotonic() < deadline) {
-      await within(this.env, deadline - this.env.monotonic(), members.look(), undefined);
+      await within(this.env, deadline - this.env.monotonic(), members.refresh(), undefined);
     }
   }
 
-  /** Tries until the database answers. An operator may mend the cause of any error meanwhile. */
-  async #reach(open: () => Promise<Keyspace>): Promise<void> {
+  /** Retries after any error, because an operator may fix its cause meanwhile. */
+  async #retryOpen(open: () => Promise<Keyspace>): Promise<void> {
     for (let failures = 1; !this.isStopped; failures++) {
       await pause(this.env, retryMs(this.env, failures));
       try {
-        await this.#begin(open);
+        await this.#openAndJoin(open);
         return;
       } catch (error) {
-        this.#tellUnreached(error);
+        this.#logOpenFailure(error);
       }
     }
   }
 
-  #tellUnreached(error: unknown): void {
-    this.#unreached = `the server has not reached its store yet: ${reasonOf(error)}`;
+  #logOpenFailure(error: unknown): void {
+    this.#openFailure = `the server has not reached its store yet: ${reasonOf(error)}`;
     this.#log.warn({ err: error }, 'failed to open the store; will retry');
   }
 
   /** @throws QueueError `store-unavailable` */
   get joined(): Session {
-    if (this.session === null) throw new QueueError('store-unavailable', this.#unreached);
+    if (this.session === null) throw new QueueError('store-unavailable', this.#openFailure);
     return this.session;
   }
 
-  async #begin(open: () => Promise<Keyspace>): Promise<void> {
+  async #openAndJoin(open: () => Promise<Keyspace>): Promise<void> {
     const keyspace = await open();
     await this.#join(keyspace).catch(async (error: unknown) => {
       await keyspace.close();
@@ -125,12 +131,12 @@ export class Membership {
       store.close().catch(() => {});
       throw error;
     });
-    const members = new Ownership({
+    const members = new ShardManager({
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
       enter: (shards) => queue.enter(shards),
-      leave: (letGo) => queue.leave(letGo),
-      changed: this.#changed,
-      deposed: () => void this.#renew(members),
+      leave: (release) => queue.leave(release),
+      onOwnersChanged: this.#onOwnersChanged,
+      onFenced: () => void this.#rejoin(members),
     });
     try {
       await members.start();
@@ -145,10 +151,10 @@ export class Membership {
     if (this.isStopped) await this.#leave();
   }
 
-  /** Another server has taken the shards of this one, which forgets all and takes part again. */
-  async #renew(members: Ownership): Promise<void> {
-    const { keyspace, queue, members: present } = this.joined;
-    if (members !== present || this.isStopped) return;
+  /** Replaces the session after a peer has fenced this server. */
+  async #rejoin(members: ShardManager): Promise<void> {
+    const { keyspace, queue, members: current } = this.joined;
+    if (members !== current || this.isStopped) return;
     this.#isRejoining = true;
     members.stop();
     this.#log.warn({}, 'other servers presumed this one dead and took its topics; joining again');
@@ -164,34 +170,33 @@ export class Membership {
     }
   }
 
-  /** Other servers reach this one here from now on. */
+  /** Sets the address at which peers can call this server, for this session and all later ones. */
   async reachableAt(address: string): Promise<void> {
     this.#address = address;
     await this.session?.members.reachableAt(address);
   }
 
-  /** The shards that this server holds. */
-  held(): readonly number[] {
+  ownedShards(): readonly number[] {
     const { store } = this.joined;
     return Array.from({ length: store.shards }, (_, shard) => shard).filter((shard) => store.owns(shard));
   }
 
   async readiness(): Promise<Readiness> {
-    const not = (reason: string): Readiness => ({ ready: false, reasons: [reason] });
-    if (this.isStopped) return not('the server is shutting down');
-    if (this.session === null) return not(this.#unreached);
-    if (this.#isRejoining) return not('other servers presumed this one dead; it is joining again');
+    const unready = (reason: string): Readiness => ({ ready: false, reasons: [reason] });
+    if (this.isStopped) return unready('the server is shutting down');
+    if (this.session === null) return unready(this.#openFailure);
+    if (this.#isRejoining) return unready('other servers presumed this one dead; it is joining again');
     const { queue, members } = this.session;
-    const late = not(`the store does not answer: no answer within ${READY_MS} ms`);
+    const late = unready(`the store does not answer: no answer within ${READY_MS} ms`);
     const readiness = await within(this.env, READY_MS, queue.readiness(), late);
-    const { trouble } = members;
-    return readiness.ready && trouble !== null ? not(trouble) : readiness;
+    const { unreadyReason } = members;
+    return readiness.ready && unreadyReason !== null ? unready(unreadyReason) : readiness;
   }
 
   async stop(): Promise<void> {
     this.isStopped = true;
     await Promise.resolve();
-    this.#changed();
+    this.#onOwnersChanged();
     if (this.session !== null) await this.#leave();
     await this.peers.close();
   }
@@ -201,7 +206,7 @@ export class Membership {
     members.stop();
     await queue.stop();
     await store.shardTable.announce(null, '').catch(() => {});
-    members.tellOthers();
+    members.notifyPeers();
     await keyspace.close();
   }
 }

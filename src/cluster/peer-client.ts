@@ -1,4 +1,4 @@
-/** Calls other servers on the same keyspace, over HTTP, or over HTTPS if their address says so. */
+/** A peer is another server on the same keyspace. This client makes RPCs to peers, over HTTP or HTTPS. */
 import { Agent, buildConnector } from 'undici';
 import { type Environment, whenOver } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
@@ -8,13 +8,13 @@ import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
 
-/** The time-out of a call that a peer has to answer at once. */
-export const PATIENCE_MS = 2_000;
+/** The time-out of an RPC that needs no long work or wait. */
+export const PEER_TIMEOUT_MS = 2_000;
 
-/** Another server gave no answer. */
+/** An RPC got no valid response. */
 export class PeerUnreachableError extends Error {
   override readonly name = 'PeerUnreachableError';
-  /** Whether the server may have carried the call out. */
+  /** Whether the peer may have executed the call. */
   readonly wasSent: boolean;
 
   constructor(message: string, wasSent: boolean, cause?: unknown) {
@@ -23,21 +23,21 @@ export class PeerUnreachableError extends Error {
   }
 }
 
-/** Another server, as far as a call needs it. */
+/** The fields of a server that an RPC needs. */
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
 
 export class Peers {
   readonly #env: Pick<Environment, 'timer'>;
   readonly #tls: TlsSource;
-  /** The connections to each server, by its name. */
+  /** The connection pool of each peer, by its name. */
   readonly #agents = new Map<string, Agent>();
   readonly #log: QueueLogger;
-  /** Certificates that were not accepted. A server that is called every second would fill the log. */
-  readonly #told = new Set<string>();
-  /** Addresses that have answered. */
+  /** The TLS failures that were already logged. Without this set, each ping would log one again. */
+  readonly #loggedFaults = new Set<string>();
+  /** The addresses that have answered at least once, and so accept this server's certificate. */
   readonly #admittedBy = new Set<string>();
 
-  /** @param tls the certificate of this server, and the authorities that it trusts */
+  /** @param tls this server's certificate, and the CA certificates that it trusts */
   constructor(env: Pick<Environment, 'timer'>, tls: TlsSource, log: QueueLogger) {
     this.#env = env;
     this.#tls = tls;
@@ -45,8 +45,8 @@ export class Peers {
   }
 
   /**
-   * @param timeoutMs for the whole call, from connecting to the last byte of the answer
-   * @throws QueueError what the other server threw; PeerUnreachableError
+   * @param timeoutMs bounds the whole call, from connecting to the last byte of the response
+   * @throws the peer's QueueError, or PeerUnreachableError
    */
   async call(
     peer: Peer,
@@ -59,7 +59,7 @@ export class Peers {
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
     const sent = toWire(args);
     const ending = new AbortController();
-    // Undici does not abort a request while it connects.
+    // Undici ignores an abort while it connects, so the call also races against this promise.
     const ended = new Promise<never>((_, reject) =>
       ending.signal.addEventListener('abort', () => reject(ending.signal.reason)),
     );
@@ -82,7 +82,7 @@ export class Peers {
       this.#admittedBy.add(address);
     } catch (error) {
       const code = String((error as NodeJS.ErrnoException).code ?? '');
-      this.#tell(address, code);
+      this.#logTlsFault(address, code);
       throw new PeerUnreachableError(`${address} gave no answer`, !NEVER_SENT.test(code), error);
     } finally {
       cancel();
@@ -99,8 +99,10 @@ export class Peers {
     throw new QueueError(code as ErrorCode, detail, errors);
   }
 
-  /** Ends all calls to a server that is presumed dead, or cut off. A process that stands still gives no answer, and no error. */
-  giveUp(name: string): void {
+  /**
+   * Aborts all RPCs to a dead or unreachable peer. A frozen process would otherwise hold them until their time-outs.
+   */
+  disconnect(name: string): void {
     this.#agents
       .get(name)
       ?.destroy()
@@ -115,17 +117,17 @@ export class Peers {
   #agentOf(name: string): Agent {
     const known = this.#agents.get(name);
     if (known !== undefined) return known;
-    // Each call has its own time-out.
+    // Disables undici's time-outs, because each call has its own.
     const agent = new Agent({ connect: connectorOf(this.#tls), headersTimeout: 0, bodyTimeout: 0 });
     this.#agents.set(name, agent);
     return agent;
   }
 
-  #tell(address: string, code: string): void {
-    // With TLS 1.3, a server that does not admit a caller only closes the connection.
+  #logTlsFault(address: string, code: string): void {
+    // With TLS 1.3, a peer that rejects this server's certificate only closes the connection.
     const isRefused = code === 'UND_ERR_SOCKET' && address.startsWith('https:') && !this.#admittedBy.has(address);
-    if ((!isRefused && !TLS_FAULT.test(code)) || this.#told.has(`${address} ${code}`)) return;
-    this.#told.add(`${address} ${code}`);
+    if ((!isRefused && !TLS_FAULT.test(code)) || this.#loggedFaults.has(`${address} ${code}`)) return;
+    this.#loggedFaults.add(`${address} ${code}`);
     this.#log.warn({ address, code }, 'failed to call a peer; check the certificates of both servers');
   }
 }
@@ -145,10 +147,10 @@ function problemIn(body: Uint8Array): Problem {
 }
 
 const NEVER_SENT = /^(?:ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
-/** Codes of OpenSSL's checks and of Node's. */
+/** The error codes of failed certificate checks, from OpenSSL and Node. */
 const TLS_FAULT = /^(?:ERR_TLS_|ERR_SSL_|CERT_|UNABLE_TO_|SELF_SIGNED_|DEPTH_ZERO_|INVALID_CA|INVALID_PURPOSE|EPROTO)/;
 
-/** Makes connections with the certificates of the moment. */
+/** Makes a connector that uses the current certificates, also after their renewal. */
 function connectorOf(source: TlsSource): buildConnector.connector {
   let known: TlsCredentials | null = null;
   let connector = buildConnector({});

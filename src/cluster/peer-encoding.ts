@@ -1,14 +1,15 @@
 /**
- * Encodes calls between servers. The format is JSON, like the stored form of a payload, so a peer changes no string or number.
+ * The encoding of RPCs between servers. It is JSON, like a stored payload, so forwarding a call changes no string or
+ * number.
  *
- * Values that JSON cannot hold travel in a list beside it. These are bytes, and invalid input such as NaN or a Map. The owner
- * must refuse invalid input with the same error as for its own callers.
+ * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
+ * list. So the owner refuses invalid input with the same error as for its own callers.
  */
 
-/** Where a value belongs, its kind, and its text. */
+/** An extra's path in the value, its kind, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
 
-/** Makes a value of each kind from its text. The content of a refused value does not matter. */
+/** Rebuilds an extra of each kind. Most invalid kinds come back empty, because the owner refuses them anyway. */
 const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Uint8Array: (text) => new Uint8Array(Buffer.from(text, 'base64')),
   Undefined: () => undefined,

@@ -5,7 +5,7 @@ import { QueueError } from '../core/errors.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Handouts } from './handouts.ts';
 import type { Membership } from './membership.ts';
-import { PATIENCE_MS, type Peer } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, type Peer } from './peer-client.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
 import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
 import type { Router } from './router.ts';
@@ -42,12 +42,12 @@ export class PeerHandler implements PeerAnswers {
     const unsent = (): void => {
       if (method === 'lease') this.#handouts.abandon(args[0] as string);
     };
-    if (method === 'look') void members.look();
+    if (method === 'refresh') void members.refresh();
     return { body: toWire(value), unsent };
   }
 
   async #answer(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
-    if (method === 'ping' || method === 'look') return null;
+    if (method === 'ping' || method === 'refresh') return null;
     if (method === 'lease') {
       const [callId, request] = args as readonly [string, LeaseRequest];
       return this.#handouts.add(callId, await this.#self.joined.queue.lease({ ...request, signal }));
@@ -59,7 +59,7 @@ export class PeerHandler implements PeerAnswers {
     if (method === 'status') return this.#status();
     if (method === 'isPresent') return this.present.includes(args[0] as string);
     if (method === 'greet') {
-      await this.#self.peers.call(args[0] as Peer, 'ping', [], PATIENCE_MS, signal).catch((error: unknown) => {
+      await this.#self.peers.call(args[0] as Peer, 'ping', [], PEER_TIMEOUT_MS, signal).catch((error: unknown) => {
         throw new QueueError('invalid-input', `this server cannot reach it: ${(error as Error).message}`);
       });
       return null;

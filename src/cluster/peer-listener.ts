@@ -1,11 +1,14 @@
-/** Answers calls of other servers if the queue is embedded in a program, and no HTTP server of Ebbmark runs. */
+/**
+ * The peer listener is a minimal HTTP server for calls from peers. An embedded queue needs it, because it has no HTTP
+ * API.
+ */
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
 
-/** @returns the address, and what stops to listen */
+/** @returns the listener's URL, and a function that closes it */
 export async function listenForPeers(
   queue: PeerAnswers,
   host: string,
@@ -14,7 +17,7 @@ export async function listenForPeers(
   const server = createServer((request, response) => void answer(queue, request, response));
   server.listen(port, host);
   await once(server, 'listening');
-  // The program may end without a call of `stop`.
+  // The listener must not keep a program alive that never calls `stop`.
   server.unref();
   const url = `http://${host.includes(':') ? `[${host}]` : host}:${(server.address() as AddressInfo).port}`;
   const close = (): void => {

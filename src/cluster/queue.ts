@@ -220,7 +220,7 @@ export class ClusterQueue extends QueueBase implements Queue {
     const { queue, members, store } = this.#self.joined;
     return {
       ...queue.status(),
-      shards: { owned: this.#self.held().length, total: store.shards },
+      shards: { owned: this.#self.ownedShards().length, total: store.shards },
       servers: members.servers.length,
       waiting: this.#leasing.waiting,
     };

@@ -11,7 +11,7 @@ import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
-import { PATIENCE_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
 import {
   type AnswerOf,
   type ArgsOf,
@@ -109,9 +109,9 @@ export class Router {
   async share(method: Method, args: readonly unknown[]): Promise<Share<unknown>> {
     // While topics are loading, counts are too low, and a crawl would look finished.
     if (this.#self.joined.members.isLoading) throw new QueueError('not-owner');
-    const before = this.#self.held().join();
+    const before = this.#self.ownedShards().join();
     const answer = await this.here(method, args);
-    const owned = this.#self.held();
+    const owned = this.#self.ownedShards();
     return { shards: owned.join() === before ? owned : [], answer };
   }
 
@@ -133,8 +133,8 @@ export class Router {
       // The deadline counts from the first failure, because a long poll may have waited before it failed.
       deadline ??= env.monotonic() + OWNER_MS;
       const { members } = this.#self.joined;
-      if (env.monotonic() >= deadline) throw new QueueError('not-owner', members.trouble ?? undefined);
-      await within(env, PATIENCE_MS, members.look(), undefined);
+      if (env.monotonic() >= deadline) throw new QueueError('not-owner', members.unreadyReason ?? undefined);
+      await within(env, PEER_TIMEOUT_MS, members.refresh(), undefined);
     }
   }
 
@@ -194,7 +194,7 @@ export class Router {
 
   /** Calls a peer with a short time-out. @returns null if the call fails */
   askSoon<A>(server: Peer, method: string, args: readonly unknown[]): Promise<A | null> {
-    return (this.#self.peers.call(server, method, args, PATIENCE_MS) as Promise<A>).catch(() => null);
+    return (this.#self.peers.call(server, method, args, PEER_TIMEOUT_MS) as Promise<A>).catch(() => null);
   }
 
   /** Finds the owners of these topics. For a prefix, or without topics, that is every owner. */
@@ -203,7 +203,7 @@ export class Router {
     const isAny = topics === undefined || topics.some((name) => String(name).endsWith('*'));
     const all = isAny ? members.owners : topics.map((name) => members.ownerOf(shardOf(String(name), store.shards)));
     const owners = new Set(all.filter((owner) => owner !== null));
-    const others = [...owners].filter(({ name }) => name !== members.name && !members.isSilent(name));
+    const others = [...owners].filter(({ name }) => name !== members.name && !members.detector.isSuspect(name));
     return {
       // Without any other owner, the local engine validates the call and lets it wait.
       isHere: owners.size > others.length || others.length === 0,
@@ -219,9 +219,9 @@ export class Router {
   /** Calls a peer with a short time-out. Later lease calls skip a peer that times out, so that it cannot delay workers. */
   async #callSoon<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<A> {
     try {
-      return (await this.#send(owner, method, args, PATIENCE_MS)) as A;
+      return (await this.#send(owner, method, args, PEER_TIMEOUT_MS)) as A;
     } catch (error) {
-      if (error instanceof PeerUnreachableError) this.#self.joined.members.silent(owner.name);
+      if (error instanceof PeerUnreachableError) this.#self.joined.members.detector.suspect(owner.name);
       throw error;
     }
   }
@@ -255,7 +255,8 @@ export class Router {
       return await lease();
     } catch (error) {
       this.#throwUnlessRetryable(error, true);
-      if (!this.#self.isStopped) await within(this.#self.env, PATIENCE_MS, this.#self.joined.members.look(), undefined);
+      if (!this.#self.isStopped)
+        await within(this.#self.env, PEER_TIMEOUT_MS, this.#self.joined.members.refresh(), undefined);
       return [];
     }
   }

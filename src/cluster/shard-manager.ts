@@ -1,351 +1,241 @@
 /**
- * Decides which shards this server holds. Once a second, the server shows by a commit that it is alive, and looks at the others:
+ * The shard manager decides which shards this server owns. The cluster has no leader: once a second, each server polls the shard
+ * table and the heartbeats, and acts on them.
  *
- * - A server is presumed dead when its journal is closed, or has had no commit for some time. The others take its shards.
- * - If this server has more than its share, it gives shards away (`plan.ts`).
- * - A server may hold shards only if the others can reach it. So a new server first asks the others to call it. Then it
- *   publishes its address.
- * - If the links between live servers are cut (`links.ts`), those in the minority withdraw their addresses. So they give all their
- *   shards away through the database, and the majority serves all topics. They join again like new servers.
+ * - **Join.** Only a server that all peers can call may own shards. So a new server asks each peer to call it, and then
+ *   announces its address.
+ * - **Failover.** The live servers take the shards of a server that the failure detector presumes dead.
+ * - **Rebalancing.** A server with more than an even share gives shards away (`shard-plan.ts`).
+ * - **Withdrawal.** After a cut between live servers, each server in the minority withdraws its address. It then gives all its
+ *   shards away through the database, and tries to join again.
+ *
+ * The poll never waits for these jobs. A job may hang on a dead peer, and only a later poll can detect that death.
  */
 import { randomUUID } from 'node:crypto';
-import { type Environment, pause } from '../api/environment.ts';
+import type { Environment } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
-import type { Server, Shard, View } from '../storage/cassandra/shard-table.ts';
-import type { CassandraStore } from '../storage/cassandra/store.ts';
+import { PeriodicJob } from '../engine/services/periodic-job.ts';
+import type { Service } from '../engine/services/service.ts';
+import type { Server, View } from '../storage/cassandra/shard-table.ts';
 import { FencedError } from '../storage/store.ts';
-import { Links } from './link-monitor.ts';
-import { PATIENCE_MS, type Peers, PeerUnreachableError } from './peer-client.ts';
-import { retryMs } from './retry.ts';
+import { FailureDetector, HEARTBEAT_MS } from './failure-detector.ts';
+import { LinkMonitor } from './link-monitor.ts';
+import { PEER_TIMEOUT_MS, type Peers } from './peer-client.ts';
+import { TriggeredJob } from './retry.ts';
+import { ShardMover, type ShardMoverContext } from './shard-mover.ts';
 import { plan } from './shard-plan.ts';
 
-const LOOK_MS = 1_000;
-/** If a call waits for the next look, it comes after so long. */
-const SOON_MS = 50;
-/** A server that makes no commit for so long is presumed dead. An idle one makes one each second. */
-const DEAD_MS = 6_000;
-/** The same, if nothing listens at its address any more. */
-const GONE_MS = 2_500;
-const TIDY_MS = 60_000;
-/** A take-over does not make servers unready, unless a shard has no owner for this time. */
+const POLL_MS = 1_000;
+/** The delay of a poll that a call waits for. Calls that arrive meanwhile share the poll. */
+const REFRESH_MS = 50;
+const PING_MS = 1_000;
+const CLEAN_UP_MS = 60_000;
+/** A failover makes the server unready only if a shard has had no live owner for this time. */
 const ORPHANED_MS = 10_000;
 
-const JOIN =
-  'failed to join the other servers, so this one holds no topics; will retry. Each server must reach the addresses of all others (--advertise)';
+const JOIN_FAILED =
+  'failed to join the other servers, so this one owns no topics; will retry. Each server must reach the addresses of all others (--advertise)';
 
-/** How long the revision of a server has stood still, as far as this one could see. */
-interface Pulse {
-  revision: number;
-  stillMs: number;
-  isGone: boolean;
-  /** It has left a call without an answer since. */
-  isSilent: boolean;
-}
-
-export interface OwnershipContext {
-  readonly store: CassandraStore;
-  readonly env: Pick<Environment, 'monotonic' | 'timer' | 'random'>;
+export interface ShardManagerContext extends ShardMoverContext {
+  readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
   readonly peers: Peers;
-  readonly log: QueueLogger;
-  /** Takes up the topics of shards that are this server's now. */
-  enter(shards: readonly number[]): Promise<void>;
-  /** Stops to decide about topics, and then calls back. */
-  leave<T>(letGo: () => T): T;
-  /** Other servers hold some shards now. */
-  changed(): void;
-  /** Another server has taken all shards of this one. */
-  deposed(): void;
+  /** Runs when a shard has a new owner, or a suspect peer has recovered. */
+  onOwnersChanged(): void;
+  /** Runs when a peer has closed this server's journal. */
+  onFenced(): void;
 }
 
-export class Ownership {
+export class ShardManager {
+  readonly name: string;
+  /** Peers must send this secret with each call. */
   readonly secret = randomUUID();
-  readonly links: Links;
-  readonly #context: OwnershipContext;
+  readonly links: LinkMonitor;
+  readonly detector: FailureDetector;
+  readonly #context: ShardManagerContext;
   readonly #warn: QueueLogger['warn'];
-  readonly #pulses = new Map<string, Pulse>();
+  readonly #mover: ShardMover;
+  readonly #services: Readonly<Record<string, Service>>;
+  readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], shards: [] };
-  /** Servers that are alive, this one included. */
-  #alive: readonly Server[] = [];
   #address: string | null = null;
   #isAnnounced = false;
-  /** The server has withdrawn its address at some time. */
   #hasWithdrawn = false;
+  /** Whether `isComplete` has held since the server joined. */
   #wasComplete = false;
-  /** When all shards last had a live owner, and when this server last saw a new commit of its own. */
-  #heldAt: number;
-  #committed: { readonly revision: number | null; readonly at: number };
-  /** Shards whose last load has failed. */
-  readonly #unloadable = new Set<number>();
-  /** The trouble that was logged last. */
-  #logged: string | null = null;
-  /** Background jobs that run, or wait for their next attempt. */
-  readonly #jobs = new Map<string, { failures: number; notBefore: number; running: Promise<void> | null }>();
-  #isChanging = false;
-  /** Shards of this server whose topics are not all in memory yet. */
-  readonly #loading = new Set<number>();
-  /** How often shards have changed hands because of this server. */
-  #changes = 0;
-  #lookedAt = Number.NEGATIVE_INFINITY;
-  #tidiedAt: number;
-  #cancel = (): void => {};
-  /** The next look, if a call waits for it and it has not begun. */
-  #looking: Promise<void> | null = null;
-  /** They come one after the other. */
-  #lastLook: Promise<void> = Promise.resolve();
+  /** When all shards last had a live owner. */
+  #allOwnedAt: number;
+  #loggedReason: string | null = null;
+  #cancelPoll = (): void => {};
+  /** The poll that `refresh` has scheduled, until it begins. */
+  #refreshing: Promise<void> | null = null;
+  /** Each poll waits for the previous one. */
+  #lastPoll: Promise<void> = Promise.resolve();
   #isStopped = false;
 
-  constructor(context: OwnershipContext) {
+  constructor(context: ShardManagerContext) {
+    const { store, env, peers, log } = context;
+    this.name = store.shardTable.name;
+    this.links = new LinkMonitor(this.name, env, peers, log);
+    this.detector = new FailureDetector(this.name, env, peers, this.links);
     this.#context = context;
-    this.#tidiedAt = this.#heldAt = context.env.monotonic();
-    this.#committed = { revision: null, at: this.#heldAt };
-    this.links = new Links(context.env, context.peers, context.log);
-    this.#warn = throttledWarnings(context.log, context.env.monotonic);
+    this.#warn = throttledWarnings(log, env.monotonic);
+    this.#mover = new ShardMover(context, this.#warn);
+    this.#allOwnedAt = env.monotonic();
+    const every = (pauseMs: number, action: string, step: () => Promise<unknown>): Service =>
+      new PeriodicJob({ pauseMs, action, step }, env, (fields, line) =>
+        this.#fail((fields as { err: unknown }).err, line),
+      );
+    this.#services = {
+      heartbeat: every(HEARTBEAT_MS, 'commit a heartbeat', () => store.heartbeat(HEARTBEAT_MS)),
+      // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
+      pinger: every(PING_MS, 'ping the peers', async () => void this.links.pingAll()),
+      journalCleaner: every(CLEAN_UP_MS, 'delete the journals of former servers', () => store.shardTable.cleanUp()),
+    };
+    const job = (run: () => Promise<void>, line: string) =>
+      new TriggeredJob(env, run, (error) => this.#fail(error, line));
+    this.#jobs = {
+      join: job(() => this.#join(), JOIN_FAILED),
+      withdraw: job(() => this.#withdraw(), 'failed to withdraw from the other servers; will retry'),
+      rebalance: job(() => this.#rebalance(), 'failed to take topics over, or to give them away; will retry'),
+    };
   }
 
-  /** Takes part from now on. Resolves after the first look. */
+  /** Registers the server without an address, and starts the services. Resolves after the first poll. */
   async start(): Promise<void> {
     await this.#context.store.shardTable.announce(null, this.secret);
-    await this.#look();
-    this.#lookLater(LOOK_MS);
-  }
-
-  /** Where others reach this server, once it listens. */
-  async reachableAt(address: string): Promise<void> {
-    this.#address = address;
-    await this.look();
-    await this.#jobs.get(JOIN)?.running;
-  }
-
-  get name(): string {
-    return this.#context.store.shardTable.name;
-  }
-
-  get servers(): readonly Server[] {
-    return this.#alive;
-  }
-
-  /** The server that holds a shard. Null: this server knows none that is alive. */
-  ownerOf(shard: number): Server | null {
-    const owner = this.#view.shards[shard]?.owner;
-    return this.#alive.find(({ name }) => name === owner) ?? null;
-  }
-
-  /** Servers that hold shards. */
-  get owners(): readonly Server[] {
-    const names = new Set(this.#view.shards.map(({ owner }) => owner));
-    return this.#alive.filter(({ name }) => names.has(name));
-  }
-
-  /** This server has left a call without an answer. It is not asked for tasks until it commits and answers pings again. */
-  silent(name: string): void {
-    const pulse = this.#pulses.get(name);
-    if (pulse !== undefined) pulse.isSilent = true;
-  }
-
-  isSilent(name: string): boolean {
-    return this.#pulses.get(name)?.isSilent ?? false;
-  }
-
-  get isLoading(): boolean {
-    return this.#loading.size > 0;
-  }
-
-  /** Whether every shard has a owner, and this server has loaded its own. */
-  get isComplete(): boolean {
-    if (this.#isChanging || this.isLoading) return false;
-    return this.#view.shards.length > 0 && this.#view.shards.every(({ shard }) => this.ownerOf(shard) !== null);
-  }
-
-  /** Why this server cannot serve all topics. Null: it can. */
-  get trouble(): string | null {
-    const now = this.#context.env.monotonic();
-    const { cut } = this.links;
-    if (now - this.#committed.at > DEAD_MS) return 'the store does not confirm the commits of this server';
-    if (cut.length > 0) return `this server cannot reach other servers: ${cut.join(', ')}`;
-    if (this.#address !== null && !this.#isAnnounced) return 'this server has not joined the other servers yet';
-    if (this.#unloadable.size > 0) return 'this server failed to load some of its topics';
-    this.#wasComplete ||= this.isComplete;
-    return this.#wasComplete && now - this.#heldAt <= ORPHANED_MS ? null : 'some topics have no server yet';
-  }
-
-  /** Looks soon. Resolves when that is done, also if it failed. */
-  look(): Promise<void> {
-    this.#looking ??= new Promise((resolve) => {
-      this.#cancel();
-      this.#context.env.timer(SOON_MS, () => {
-        this.#looking = null;
-        void this.#look().then(resolve);
-        this.#lookLater(LOOK_MS);
-      });
-    });
-    return this.#looking;
+    for (const service of Object.values(this.#services)) service.start();
+    await this.#poll();
+    this.#schedulePoll();
   }
 
   stop(): void {
     this.#isStopped = true;
-    this.links.ping([]);
-    this.#cancel();
+    for (const service of Object.values(this.#services)) service.stop();
+    this.#mover.stop();
+    this.links.watch([]);
+    this.#cancelPoll();
   }
 
-  /** Tells all others that shards have changed hands. */
-  tellOthers(): void {
-    for (const server of this.#alive) {
-      if (server.name !== this.name) this.#context.peers.call(server, 'look', [], PATIENCE_MS).catch(() => {});
-    }
+  /** Sets the address at which peers can call this server, and makes the first attempt to join. */
+  async reachableAt(address: string): Promise<void> {
+    this.#address = address;
+    await this.refresh();
+    await this.#jobs.join.running;
   }
 
-  #lookLater(ms: number): void {
-    this.#cancel();
-    if (this.#isStopped) return;
-    this.#cancel = this.#context.env.timer(ms, () => void this.#look().then(() => this.#lookLater(LOOK_MS)));
+  /** The live servers, including this one. */
+  get servers(): readonly Server[] {
+    return this.detector.alive;
   }
 
-  #look(): Promise<void> {
-    this.#lastLook = this.#lastLook.then(() => this.#lookNow());
-    return this.#lastLook;
+  /** Null: the shard has no live owner. */
+  ownerOf(shard: number): Server | null {
+    const owner = this.#view.shards[shard]?.owner;
+    return this.servers.find(({ name }) => name === owner) ?? null;
   }
 
-  async #lookNow(): Promise<void> {
-    if (this.#isStopped) return;
-    const { store, env } = this.#context;
-    const changes = this.#changes;
-    try {
-      // Not awaited: a database that does not answer a commit may still answer reads, and the other way round.
-      store
-        .showLife(LOOK_MS)
-        .catch((error: unknown) => this.#failed(error, 'failed to commit a heartbeat; will retry'));
-      const before = this.#view;
-      const view = await store.shardTable.look();
-      const isBack = await this.#feelPulses(view);
-      if (this.#isStopped) return;
-      this.#view = view;
-      this.links.ping(this.#others);
-      if (view.shards.every(({ shard }) => this.ownerOf(shard) !== null)) this.#heldAt = env.monotonic();
-      const given = store.shardTable.accept(view);
-      if (given.length > 0) void this.#enter(given);
-      const haveMoved = before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner);
-      if (haveMoved || isBack) this.#context.changed();
-      if (!this.#isAnnounced) this.#job(JOIN, () => this.#announce());
-      else if (this.links.isInMinority(this.name))
-        this.#job('failed to withdraw from the other servers; will retry', () => this.#withdraw());
-      // A view from before the last change must not cause another one.
-      if (changes === this.#changes)
-        this.#job('failed to take topics over, or to give them away; will retry', () => this.#change());
-      if (env.monotonic() - this.#tidiedAt > TIDY_MS) {
-        this.#tidiedAt = env.monotonic();
-        this.#job('failed to delete the journals of former servers; will retry', () => store.shardTable.tidy(view));
-      }
-    } catch (error) {
-      this.#failed(error, 'failed to read the table of shards; will retry');
-    }
-    this.#logTrouble();
+  /** The live servers that own shards. */
+  get owners(): readonly Server[] {
+    const names = new Set(this.#view.shards.map(({ owner }) => owner));
+    return this.servers.filter(({ name }) => names.has(name));
   }
 
-  /** Live peers that have an address. */
-  get #others(): readonly Server[] {
-    return this.#alive.filter(({ name, address }) => name !== this.name && address !== null);
+  get isLoading(): boolean {
+    return this.#mover.isLoading;
   }
 
-  /**
-   * Starts a job, unless it runs already or backs off after a failure. The look does not wait for it, because only looks can find
-   * out that a peer is dead.
-   * @param failure the log line for a failure. It also names the job
-   */
-  #job(failure: string, work: () => Promise<void>): void {
-    const { env } = this.#context;
-    const job = this.#jobs.get(failure) ?? { failures: 0, notBefore: 0, running: null };
-    if (job.running !== null || (job.failures > 0 && env.monotonic() < job.notBefore)) return;
-    this.#jobs.set(failure, job);
-    job.running = work().then(
-      () => void this.#jobs.delete(failure),
-      (error: unknown) => {
-        job.running = null;
-        job.notBefore = env.monotonic() + retryMs(env, ++job.failures);
-        this.#failed(error, failure);
-      },
-    );
+  /** Whether each shard has a live owner, and this server has loaded its own shards. */
+  get isComplete(): boolean {
+    return !this.#mover.isMoving && !this.isLoading && this.#isAllOwned;
   }
 
-  #failed(error: unknown, message: string): void {
-    if (this.#isStopped) return;
-    if (error instanceof FencedError) this.#context.deposed();
-    else this.#warn({ err: error }, message);
+  /** Why this server cannot serve all topics. Null: it can. */
+  get unreadyReason(): string | null {
+    const { cut } = this.links;
+    if (this.detector.isSelfOverdue) return 'the store does not confirm the commits of this server';
+    if (cut.length > 0) return `this server cannot reach other servers: ${cut.join(', ')}`;
+    if (this.#address !== null && !this.#isAnnounced) return 'this server has not joined the other servers yet';
+    if (this.#mover.hasFailedLoads) return 'this server failed to load some of its topics';
+    this.#wasComplete ||= this.isComplete;
+    const orphanedMs = this.#context.env.monotonic() - this.#allOwnedAt;
+    return this.#wasComplete && orphanedMs <= ORPHANED_MS ? null : 'some topics have no server yet';
   }
 
-  /** Logs each change of readiness after the start. */
-  #logTrouble(): void {
-    const { log } = this.#context;
-    const reason = this.trouble;
-    const isStarting = !this.#wasComplete || (!this.#isAnnounced && !this.#hasWithdrawn && this.#address !== null);
-    if (reason === this.#logged || isStarting || this.#isStopped) return;
-    this.#logged = reason;
-    if (reason === null) log.info({}, 'ready again');
-    else log.warn({ reason }, 'not ready');
-  }
-
-  /**
-   * Only time in which this server could read the journals counts. So an outage of the database makes no server look dead.
-   * @returns whether a silent server shows life again
-   */
-  async #feelPulses({ servers }: View): Promise<boolean> {
-    const { env } = this.#context;
-    const now = env.monotonic();
-    const sinceMs = Math.min(now - this.#lookedAt, 2 * LOOK_MS);
-    this.#lookedAt = now;
-    for (const name of this.#pulses.keys()) {
-      if (!servers.some((server) => server.name === name)) this.#pulses.delete(name);
-    }
-    let isBack = false;
-    const alive = servers.map(async (server) => {
-      const { name, revision } = server;
-      if (name === this.name) {
-        if (revision !== this.#committed.revision) this.#committed = { revision, at: now };
-        return [server];
-      }
-      if (revision === null) return [];
-      const pulse = this.#pulses.get(name) ?? { revision: 0, stillMs: 0, isGone: false, isSilent: false };
-      this.#pulses.set(name, pulse);
-      if (pulse.revision !== revision) {
-        const isSilent = this.links.isFailing(name);
-        isBack ||= pulse.isSilent && !isSilent;
-        Object.assign(pulse, { revision, stillMs: 0, isGone: false, isSilent });
-      } else pulse.stillMs += sinceMs;
-      const silentMs = this.#context.store.now() - revision / 1_000;
-      if (silentMs > GONE_MS && !pulse.isGone) pulse.isGone = await this.#isGone(server);
-      return pulse.isGone || pulse.stillMs > DEAD_MS ? [] : [server];
+  /** Polls soon. Resolves after that poll, also if it failed. */
+  refresh(): Promise<void> {
+    this.#refreshing ??= new Promise((resolve) => {
+      this.#cancelPoll();
+      this.#context.env.timer(REFRESH_MS, () => {
+        this.#refreshing = null;
+        void this.#poll().then(resolve);
+        this.#schedulePoll();
+      });
     });
-    const before = this.#alive;
-    this.#alive = (await Promise.all(alive)).flat();
-    const names = new Set(this.#alive.map(({ name }) => name));
-    for (const { name } of before) if (!names.has(name)) this.#context.peers.giveUp(name);
-    return isBack;
+    return this.#refreshing;
   }
 
-  /** Whether nothing listens at the server's address, or another server does. */
-  async #isGone(server: Server): Promise<boolean> {
-    if (server.address === null) return false;
-    try {
-      await this.#context.peers.call(server, 'ping', [], SOON_MS);
-      return false;
-    } catch (error) {
-      return error instanceof PeerUnreachableError && !error.wasSent;
+  /** Asks all peers to poll now, because shards have moved. */
+  notifyPeers(): void {
+    for (const server of this.servers) {
+      if (server.name !== this.name) this.#context.peers.call(server, 'refresh', [], PEER_TIMEOUT_MS).catch(() => {});
     }
   }
 
-  /** Publishes the address of this server, after the other servers have called it there. A server that is alone need not wait. */
-  async #announce(): Promise<void> {
+  get #isAllOwned(): boolean {
+    return this.#view.shards.length > 0 && this.#view.shards.every(({ shard }) => this.ownerOf(shard) !== null);
+  }
+
+  get #announcedPeers(): readonly Server[] {
+    return this.servers.filter(({ name, address }) => name !== this.name && address !== null);
+  }
+
+  #schedulePoll(): void {
+    this.#cancelPoll();
+    if (this.#isStopped) return;
+    this.#cancelPoll = this.#context.env.timer(POLL_MS, () => void this.#poll().then(() => this.#schedulePoll()));
+  }
+
+  #poll(): Promise<void> {
+    this.#lastPoll = this.#lastPoll.then(async () => {
+      if (this.#isStopped) return;
+      await this.#readAndAct().catch((error) => this.#fail(error, 'failed to read the table of shards; will retry'));
+      this.#logReadiness();
+    });
+    return this.#lastPoll;
+  }
+
+  async #readAndAct(): Promise<void> {
+    const { store, env, onOwnersChanged } = this.#context;
+    const [before, moves] = [this.#view, this.#mover.moves];
+    const view = await store.shardTable.view();
+    const hasRecovered = await this.detector.observe(view.servers);
+    if (this.#isStopped) return;
+    this.#view = view;
+    this.links.watch(this.#announcedPeers);
+    if (this.#isAllOwned) this.#allOwnedAt = env.monotonic();
+    const received = store.shardTable.accept(view);
+    if (received.length > 0) void this.#mover.load(received);
+    if (hasRecovered || before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner))
+      onOwnersChanged();
+    if (!this.#isAnnounced) this.#jobs.join.trigger();
+    else if (this.links.isInMinority) this.#jobs.withdraw.trigger();
+    // If a move ended during the read, the view may be older than that move.
+    if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
+  }
+
+  async #join(): Promise<void> {
     const { store, peers } = this.#context;
-    const others = this.#others;
-    // If all servers have withdrawn, only one may come back unasked.
+    const others = this.#announcedPeers;
+    // If all servers have withdrawn, only the owner of shard 0 may join alone. Otherwise they would all join at once.
     if (this.#address === null || (this.#hasWithdrawn && others.length === 0 && !store.owns(0))) return;
     const self = { name: this.name, address: this.#address, secret: this.secret };
-    await Promise.all(others.map((other) => peers.call(other, 'greet', [self], 2 * PATIENCE_MS)));
+    await Promise.all(others.map((other) => peers.call(other, 'greet', [self], 2 * PEER_TIMEOUT_MS)));
     if (this.#isStopped) return;
     await store.shardTable.announce(this.#address, this.secret);
     this.#isAnnounced = true;
-    // The former owners may have been presumed dead meanwhile. Then a new server is ready only after the take-over.
+    // The owners may have died during the join. This server is then ready only after the failover.
     this.#wasComplete = false;
-    void this.look();
+    void this.refresh();
   }
 
   async #withdraw(): Promise<void> {
@@ -356,65 +246,26 @@ export class Ownership {
     this.#hasWithdrawn = true;
   }
 
-  /** Takes shards that have no owner, or gives some away. */
-  async #change(): Promise<void> {
-    const { store, leave, log } = this.#context;
-    const { take, give } = plan(this.name, this.#view.shards, this.#alive);
-    if (take.length + give.size === 0) return;
-    this.#isChanging = true;
-    try {
-      for (const shards of take) {
-        const from = shards[0]!.owner;
-        if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
-        const taken = await store.shardTable.take(shards);
-        if (taken.length > 0) await this.#enter(taken);
-      }
-      for (const [heir, shards] of give) {
-        // To leave a shard discards all reads that are under way. Their topics would never be served.
-        if (this.isLoading) return;
-        const left = leave(() => store.shardTable.leave(shards));
-        if (left.length === 0) continue;
-        log.info({ shards, heir }, 'giving topics to another server');
-        await this.#give(left, heir);
-      }
-      this.tellOthers();
-      void this.look();
-    } finally {
-      this.#isChanging = false;
-      this.#changes++;
-    }
+  async #rebalance(): Promise<void> {
+    if (!(await this.#mover.move(plan(this.name, this.#view.shards, this.servers)))) return;
+    this.notifyPeers();
+    void this.refresh();
   }
 
-  /** These shards have no owner until the row names the heir. So this is repeated until it is certain. */
-  async #give(left: readonly Shard[], heir: string): Promise<void> {
-    const { store, env } = this.#context;
-    for (let failures = 1; !this.#isStopped; failures++) {
-      try {
-        await store.give(left, heir);
-        return;
-      } catch (error) {
-        if (error instanceof FencedError) throw error;
-        this.#failed(error, 'failed to give topics to another server; will retry');
-        await pause(env, retryMs(env, failures));
-      }
-    }
+  #fail(error: unknown, line: string): void {
+    if (this.#isStopped) return;
+    if (error instanceof FencedError) this.#context.onFenced();
+    else this.#warn({ err: error }, line);
   }
 
-  async #enter(shards: readonly number[], failures = 0): Promise<void> {
-    const { enter, env, log } = this.#context;
-    for (const shard of shards) this.#loading.add(shard);
-    try {
-      await enter(shards);
-      for (const shard of shards) {
-        this.#loading.delete(shard);
-        this.#unloadable.delete(shard);
-      }
-      log.info({ shards }, 'serving more topics');
-    } catch (error) {
-      if (this.#isStopped) return;
-      log.warn({ err: error, shards }, 'failed to load topics; will retry');
-      for (const shard of shards) this.#unloadable.add(shard);
-      env.timer(retryMs(env, failures + 1), () => void this.#enter(shards, failures + 1));
-    }
+  /** Logs each change of readiness after the start. */
+  #logReadiness(): void {
+    const { log } = this.#context;
+    const reason = this.unreadyReason;
+    const isStarting = !this.#wasComplete || (!this.#isAnnounced && !this.#hasWithdrawn && this.#address !== null);
+    if (reason === this.#loggedReason || isStarting || this.#isStopped) return;
+    this.#loggedReason = reason;
+    if (reason === null) log.info({}, 'ready again');
+    else log.warn({ reason }, 'not ready');
   }
 }

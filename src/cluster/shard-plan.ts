@@ -1,24 +1,24 @@
 /**
- * Decides which server should hold which shard. Each server does this for itself, from the same rows, and normally all come
- * to the same result. If two servers want the same shard, the first one gets it, because the write of its row is conditional.
+ * A shard plan lists the shards that one server should take or give away. Each server computes its own plan from the
+ * same rows, so the plans normally agree. If two servers want the same shard, the conditional write of its row decides.
  */
 import type { Server, Shard } from '../storage/cassandra/shard-table.ts';
 
 export interface Plan {
-  /** Shards to take, by their former owners. */
+  /** The shards to take, grouped by their former owner. */
   readonly take: readonly (readonly Shard[])[];
-  /** Shards to give away, by the heir. */
+  /** The shards to give away, by recipient. */
   readonly give: ReadonlyMap<string, readonly number[]>;
 }
 
 /**
- * Shards of dead servers are dealt out in turn. Once all have a owner, a server with more than an even share gives the rest
- * to those with the least.
- * @param alive all servers that are alive, this one included
+ * Deals ownerless shards out round-robin. When all shards have an owner, a server with more than an even share gives
+ * shards to the servers with the fewest.
+ * @param alive the live servers, including this one
  */
 export function plan(self: string, shards: readonly Shard[], alive: readonly Server[]): Plan {
   const names = new Set(alive.map(({ name }) => name));
-  const owners = ownersAmong(alive, shards);
+  const owners = eligibleOwners(alive, shards);
   const free = shards.filter(({ owner }) => owner === null || !names.has(owner));
   if (free.length > 0) {
     const mine = free.filter((_, index) => owners[index % owners.length] === self);
@@ -30,19 +30,19 @@ export function plan(self: string, shards: readonly Shard[], alive: readonly Ser
   const give = new Map<string, number[]>();
   for (const { shard, owner } of shards) {
     if (owner !== self) continue;
-    const [heir, least] = [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
-    // A server that others cannot reach gives all away.
+    const [recipient, least] = [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
+    // A server without an address has no count, and so gives all its shards away.
     const own = counts.get(self) ?? Number.POSITIVE_INFINITY;
     if (own <= least + 1) break;
     if (counts.has(self)) counts.set(self, own - 1);
-    counts.set(heir, least + 1);
-    give.set(heir, [...(give.get(heir) ?? []), shard]);
+    counts.set(recipient, least + 1);
+    give.set(recipient, [...(give.get(recipient) ?? []), shard]);
   }
   return { take: [], give };
 }
 
-/** Others must be able to reach a owner. If no server can be reached, one serves itself. */
-function ownersAmong(alive: readonly Server[], shards: readonly Shard[]): readonly string[] {
+/** The servers that may own shards: those with an address. If none has an address, a single server owns all shards. */
+function eligibleOwners(alive: readonly Server[], shards: readonly Shard[]): readonly string[] {
   const inOrder = [...alive].sort((a, b) => (a.name < b.name ? -1 : 1));
   const reachable = inOrder.filter(({ address }) => address !== null);
   if (reachable.length > 0) return reachable.map(({ name }) => name);

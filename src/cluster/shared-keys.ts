@@ -1,7 +1,7 @@
 /**
- * The API keys of a keyspace, as each server reads and changes them. The owner of shard 0 has the latest keys. If it does not
- * answer soon, the server reads the tables. A revocation is confirmed only when the tables have it. So a server that reaches
- * the database learns of each revocation, also without its peers.
+ * The store of API keys in a cluster. A server reads the keys from the owner of shard 0, and from the tables if that
+ * owner is slow. A revocation succeeds only when the tables have it. So a server that is cut off from its peers still
+ * learns of each revocation.
  */
 
 import { pause, within } from '../api/environment.ts';
@@ -12,16 +12,18 @@ import { forCallers } from '../engine/errors.ts';
 import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 
-/** A refresh makes up to two reads, and the keyring waits two seconds for both. */
+/**
+ * The time-out of a read from the owner. A refresh makes up to two reads, and the keyring allows two seconds for both.
+ */
 const OWNER_MS = 400;
-/** The tables get a change after about a second. */
+/** The time-out for a revocation to reach the tables. The write-behind usually needs about a second. */
 const WRITTEN_MS = 15_000;
 const POLL_MS = 100;
 
 export function sharedKeys(self: Membership, router: Router): KeyStore {
   const { env } = self;
   const storedVersion = async (): Promise<number> => {
-    const [row] = await self.joined.keyspace.tables.find('apiKey', [KEYS_VERSION]);
+    const [row] = await self.joined.keyspace.reader.find('apiKey', [KEYS_VERSION]);
     return (row as { readonly version: number } | undefined)?.version ?? 0;
   };
   const read = async <T>(fromOwner: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {

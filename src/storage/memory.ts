@@ -1,4 +1,4 @@
-/** A store in memory, for tests, the simulator, and `ebbmark/testing`. Its content ends with the process. */
+/** The store in memory, for tests, the simulator and `ebbmark/testing`. Its content ends with the process. */
 import { SEGMENT_SIZE } from '../core/bounds.ts';
 import { afterTopic, type CheckpointWalk, wholeTopics } from './checkpoint-walk.ts';
 import { logsInOrder, type ScannedStore } from './scanned-store.ts';
@@ -28,14 +28,14 @@ const LARGE_BYTES = 4_096;
 type Row = Rows[Table];
 type Value = string | number;
 
-/** Rows with the same first parts of the key, ordered by the other parts. */
+/** The rows that agree in the first `within` key columns, sorted by the other key columns. */
 type Partition = Row[];
 
 /**
- * The content of the store. It outlives the stores that are opened on it. The one that was opened last holds the shard.
+ * The rows of a store in memory. They survive a simulated restart: opening a new store on them fences the previous one.
  */
 export class MemoryTables {
-  holder: MemoryStore | null = null;
+  owner: MemoryStore | null = null;
   readonly #tables = Object.fromEntries(Object.keys(TABLES).map((table) => [table, new Map()])) as Record<
     Table,
     Map<string, Partition>
@@ -43,25 +43,25 @@ export class MemoryTables {
 
   find(table: Table, key: object): Row | null {
     const partition = this.#partition(table, key);
-    const row = partition[firstAtOrBehind(table, partition, key)];
+    const row = partition[lowerBound(table, partition, key)];
     return row !== undefined && compare(table, row, key) === 0 ? row : null;
   }
 
   from(table: Table, key: object, limit: number): readonly Row[] {
     const partition = this.#partition(table, key);
-    const first = firstAtOrBehind(table, partition, key);
+    const first = lowerBound(table, partition, key);
     return partition.slice(first, first + limit);
   }
 
-  /** Rows after a key, over all partitions. */
-  page(table: Table, after: object | null, limit: number, isWhole = false): readonly Row[] {
-    const isShown = (row: Row): boolean => isWhole || table !== 'checkpoint' || isActive(row as CheckpointRow);
+  /** The rows after a key, across partitions. It skips idle checkpoints unless `includesIdle` is set. */
+  page(table: Table, after: object | null, limit: number, includesIdle = false): readonly Row[] {
+    const isShown = (row: Row): boolean => includesIdle || table !== 'checkpoint' || isActive(row as CheckpointRow);
     const rows = [...this.#tables[table].values()].flat().filter(isShown);
-    const behind = after === null ? rows : rows.filter((row) => compareWhole(table, row, after) > 0);
-    return behind.sort((a, b) => compareWhole(table, a, b)).slice(0, limit);
+    const later = after === null ? rows : rows.filter((row) => compareWhole(table, row, after) > 0);
+    return later.sort((a, b) => compareWhole(table, a, b)).slice(0, limit);
   }
 
-  /** @throws StoreDamagedError if a row differs from what the engine expects. Then nothing is changed */
+  /** Applies all changes or none. @throws StoreDamagedError if a row has another version than `before` */
   apply(changes: readonly Change[]): void {
     for (const { table, before, after } of changes) {
       const key = (after ?? before)!;
@@ -72,15 +72,15 @@ export class MemoryTables {
     }
     for (const { table, before, after } of changes) {
       const partition = this.#partition(table, (after ?? before)!);
-      const at = firstAtOrBehind(table, partition, (after ?? before)!);
+      const at = lowerBound(table, partition, (after ?? before)!);
       partition.splice(at, before === null ? 0 : 1, ...(after === null ? [] : [after]));
     }
   }
 
   trim({ topic, tier, from, to }: TrimmedRange): void {
     const partition = this.#partition('task', { topic, tier });
-    const first = firstAtOrBehind('task', partition, { topic, tier, id: from });
-    const count = firstAtOrBehind('task', partition, { topic, tier, id: to }) - first;
+    const first = lowerBound('task', partition, { topic, tier, id: from });
+    const count = lowerBound('task', partition, { topic, tier, id: to }) - first;
     for (const { uid, payload, result } of partition.splice(first, count) as TaskRow[]) {
       if (isApart(payload) || isApart(result)) this.#partition('content', { topic, uid }).length = 0;
     }
@@ -112,7 +112,7 @@ function compare(table: Table, a: object, b: object, from = TABLES[table].within
   return 0;
 }
 
-function firstAtOrBehind(table: Table, partition: Partition, key: object): number {
+function lowerBound(table: Table, partition: Partition, key: object): number {
   let [low, high] = [0, partition.length];
   // New rows usually belong at the end.
   if (high > 0 && compare(table, partition[high - 1]!, key) < 0) return high;
@@ -139,7 +139,7 @@ export class MemoryStore implements ScannedStore {
     this.segmentSize = segmentSize;
     this.#tables = tables;
     this.now = now;
-    tables.holder = this;
+    tables.owner = this;
   }
 
   isFull(): boolean {
@@ -196,7 +196,7 @@ export class MemoryStore implements ScannedStore {
 
   async commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     this.#checkOpen();
-    if (this.#tables.holder !== this) throw new FencedError('the store in memory was opened again');
+    if (this.#tables.owner !== this) throw new FencedError('the store in memory was opened again');
     this.#tables.apply(changes);
     for (const range of trimmed) this.#tables.trim(range);
   }

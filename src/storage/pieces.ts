@@ -1,21 +1,24 @@
+/**
+ * A piece is a part of a large payload or result. Both drivers write such values piece by piece, before their commit.
+ */
 import type { Content } from './tables.ts';
 
-/** Cuts large content into pieces of at most this length. A surrogate pair stays together, so each piece is valid text. */
+/** Cuts content into pieces of at most `length`. It never splits a surrogate pair, so each piece is valid text. */
 export function* piecesOf<C extends Content>(content: C, length: number): Generator<C> {
   for (let [from, to] = [0, 0]; from < content.length; from = to) {
     to = from + length;
     if (typeof content !== 'string') yield content.subarray(from, to) as C;
     else {
-      if (isSecondUnit(content.charCodeAt(to))) to--;
+      if (isLowSurrogate(content.charCodeAt(to))) to--;
       yield content.slice(from, to) as C;
     }
   }
 }
 
-const isSecondUnit = (code: number): boolean => code >= 0xdc00 && code < 0xe000;
+const isLowSurrogate = (code: number): boolean => code >= 0xdc00 && code < 0xe000;
 
-/** A driver remembers so much content that it has written ahead, and for so long. These are options of `LRUCache`. */
-export const REMEMBERED = {
+/** The `LRUCache` options for content that a driver has written ahead, and that no commit refers to yet. */
+export const WRITTEN_AHEAD_CACHE = {
   maxSize: 256 * 1024 * 1024,
   sizeCalculation: ({ content }: { readonly content: Content }): number => content.length,
   ttl: 30_000,

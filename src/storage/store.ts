@@ -1,28 +1,27 @@
 /**
- * The port between the engine and a database. The engine decides everything in memory. A store only keeps rows.
+ * The store port is the interface between the engine and a database. The engine decides everything in memory, and a
+ * store only keeps rows.
  *
- * At any time, one server holds a shard, and only this holder changes its rows. How servers agree on holders is not part of
- * this port. The commits of a server are in order: the engine sends a commit without waiting for earlier ones, and may build on
- * them.
+ * Each shard has one owner, and only the owner changes its rows. How servers choose owners is not part of this port. A
+ * server's commits are ordered: the engine sends a commit without waiting for earlier ones, and may build on them.
  *
- * A commit resolves when it is durable. Then callers can get their answers, and no crash can undo it. Reads include all
- * commits that were sent before, even if these are not durable yet. If a driver writes its tables later, it must add the
- * unwritten rows to each read.
+ * A commit resolves when it is durable. Reads include all commits sent before, even those that are not durable yet. So
+ * a driver that writes its tables later must merge the unwritten rows into each read.
  *
- * A commit can fail in these ways:
+ * A commit can fail in three ways:
  *
- * - `StoreUnavailableError`: nothing was stored, and nothing will be. The store refuses all later commits that were already
- *   sent, and the engine undoes them all.
- * - `OutcomeUnknownError`: the disk failed during the commit. The engine undoes it, but a restart may find it again.
- * - `FencedError`: another server has taken the shards. The engine forgets everything about them.
+ * - `StoreUnavailableError`: the store has not applied the commit, and never will. It also refuses the later commits
+ *   that were already sent, and the engine rolls them all back.
+ * - `OutcomeUnknownError`: the disk failed during the commit. The engine rolls it back, but a restart may find it.
+ * - `FencedError`: another server has taken the shards. The engine drops all its state.
  *
- * If a store does not know whether a commit was stored, it does not answer until it knows. A read fails with
- * `StoreUnavailableError`, or with `StoreDamagedError` if the stored data makes no sense.
+ * After a time-out, a driver keeps the commit pending until it knows the outcome. A read fails with
+ * `StoreUnavailableError`, or with `StoreDamagedError` if the stored data is invalid.
  */
 import type { CheckpointWalk } from './checkpoint-walk.ts';
 import type { KeyOf, Rows, Table } from './tables.ts';
 
-/** The change of one row. `before` is its state in the store, `after` the new one. Null: the row does not exist. */
+/** The change of one row, from its stored state `before` to `after`. Null: the row does not exist. */
 export type Change = {
   readonly [T in Table]: {
     readonly table: T;
@@ -31,7 +30,7 @@ export type Change = {
   };
 }[Table];
 
-/** Consecutive tasks of a log that are deleted together: from the id `from` up to `to`, without `to` itself. */
+/** A range of tasks to delete from a log: the ids from `from` up to, but excluding, `to`. */
 export interface TrimmedRange {
   readonly topic: string;
   readonly tier: number;
@@ -39,7 +38,10 @@ export interface TrimmedRange {
   readonly to: number;
 }
 
-/** The rows of `readPage`. Of logs it has the keys: of all active ones (`isActive`), and perhaps of some that were active earlier. */
+/**
+ * The rows that `readPage` returns. For checkpoints it returns the keys of all active logs, and perhaps of some idle
+ * ones.
+ */
 export interface Listed extends Pick<Rows, 'prefix' | 'schedule' | 'apiKey'> {
   readonly checkpoint: KeyOf<'checkpoint'>;
 }
@@ -56,13 +58,13 @@ export interface Store {
   readonly description: string;
   /** The number of shards. 1: only one process can open the store. */
   readonly shards: number;
-  /** Whether this server holds a shard. Only then may it read and change rows there. Absent: it holds all. */
+  /** Whether this server owns a shard, and so may read and change its rows. Absent: the server owns all shards. */
   readonly owns?: (shard: number) => boolean;
-  /** The number of ids in a segment of a log. It is cheapest to delete a whole segment. */
+  /** The number of ids in one segment of a log. Deleting a whole segment is cheapest. */
   readonly segmentSize: number;
-  /** The most rows that one commit may delete. More would delay other calls. */
+  /** The maximum of rows that one commit may trim. More would delay other calls. */
   readonly trimRows: number;
-  /** For a store in a single file. Null: the database manages its files itself. */
+  /** The operations of a store in a single file. Null: the database manages its own files. */
   readonly file: StoreFile | null;
   /** Payloads and results above this size get their own row (`ContentRow`). Infinity: the driver handles them. */
   readonly largeBytes: number;
@@ -70,19 +72,19 @@ export interface Store {
   readonly checkpoints: CheckpointWalk;
   /** The time, in milliseconds since 1970. All servers of a store share this clock. It never goes back. */
   now(): number;
-  /** Whether the store has reached its size limit. Then the engine refuses new tasks, and does everything else. */
+  /** Whether the store has reached its size limit. The engine then refuses new tasks, but serves all other calls. */
   isFull(): boolean;
   /** Resolves if the database answers. */
   ping(): Promise<void>;
-  /** Finishes running work, and closes the database. It is safe to call it again. */
+  /** Finishes running work, and closes the database. A second call does no harm. */
   close(): Promise<void>;
 
   /** Reads rows by their keys. Null: the row does not exist. */
   read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]>;
 
   /**
-   * Reads at most `limit` rows from a key on, in the order of the table. All rows are in the same log (`task`) or topic
-   * (other tables) as the key. Fewer than `limit` rows mean the end.
+   * Reads at most `limit` rows from a key on, in key order. The read stays within the key's log for `task`, and within
+   * its topic for other tables. Fewer than `limit` rows mean the end.
    */
   readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
@@ -90,13 +92,13 @@ export interface Store {
     limit: number,
   ): Promise<readonly Rows[T][]>;
 
-  /** For `delayedPage`, if deleted tasks slow down the driver's reads. It stops after `limit` rows, deleted ones included. */
+  /** Implements `delayedPage` for a driver whose reads pass over deleted rows. These count towards `limit`. */
   readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
 
   /**
-   * Reads one page of the rows of a shard, in the order of the store. Prefixes, schedules and API keys are in shard 0. Fewer
-   * than `limit` rows mean the end.
-   * @param after the last row of the page before. Null: the first page
+   * Reads one page of a shard's rows, in the store's order. Prefixes, schedules and API keys are in shard 0. Fewer than
+   * `limit` rows mean the end.
+   * @param after the last row of the previous page. Null: the first page
    */
   readPage<T extends Paged>(
     table: T,
@@ -106,14 +108,15 @@ export interface Store {
   ): Promise<readonly Listed[T][]>;
 
   /**
-   * Stores all changes or none. Each row may occur only once, with its final state. A commit without changes also waits
-   * for earlier ones. So an answer that only needs reads can rely on them.
+   * Stores all changes or none. Each row may occur only once, with its final state. An empty commit is an ordering
+   * barrier: it resolves after all earlier commits.
    */
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void>;
 
   /**
-   * Lets a driver write the large content of a decision before its commit, so that other commits need not wait for it.
-   * @returns null if there is none. Otherwise the engine undoes the decision, waits for the promise, and decides again
+   * Writes the large content of a decision before its commit, so that other commits need not wait for it.
+   * @returns null if the changes have no large content. Otherwise the engine rolls back, awaits the promise, and
+   * decides again
    */
   readonly writeAhead?: ((changes: readonly Change[]) => Promise<unknown> | null) | undefined;
 }
@@ -132,13 +135,14 @@ export async function delayedPage(store: Store, from: KeyOf<'delayed'>, limit: n
   return { rows, next: rows.length < limit ? null : delayedAfter(rows.at(-1)!) };
 }
 
-/** All pages of `readPage`. */
+/** Yields all pages of `readPage`. */
 export async function* pagesOf<T extends Paged>(
   store: Store,
   table: T,
   shard = 0,
 ): AsyncGenerator<readonly Listed[T][]> {
-  // The engine loads the topics of a page together. On a shared store, calls wait behind those reads during a take-over.
+  // The engine loads a page's topics together. On a shared store, pages are small, so calls during a failover wait
+  // less.
   const limit = store.shards > 1 ? 100 : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
     const page: readonly Listed[T][] = await store.readPage(table, shard, after, limit);
@@ -148,7 +152,7 @@ export async function* pagesOf<T extends Paged>(
   }
 }
 
-/** The commit may or may not be stored. Only a restart of the process will tell. The engine assumes that it is not. */
+/** The disk failed during a commit. The engine assumes that the commit is lost, but a restart may find it. */
 export class OutcomeUnknownError extends Error {
   override readonly name = 'OutcomeUnknownError';
 }
@@ -170,11 +174,11 @@ export interface Migration {
 export interface StoreSpace {
   /** The size of the file, including free space in it. */
   readonly bytes: number;
-  /** Free space in the file. It is used again, or given back to the disk. */
+  /** The free space in the file. The store reuses it, or returns it to the disk. */
   readonly freeBytes: number;
-  /** The size of the log beside the file. It has writes that are not in the file yet. */
+  /** The size of the write-ahead log (`-wal`) beside the file. */
   readonly logBytes: number;
-  /** New tasks are refused above this size. Null: no limit. */
+  /** The queue refuses new tasks above this size. Null: no limit. */
   readonly limitBytes: number | null;
 }
 
@@ -186,19 +190,16 @@ export interface Snapshot {
    * @throws StoreUnavailableError if the snapshot was closed, or was cancelled because it took too long
    */
   read(): Promise<Uint8Array | null>;
-  /** Ends the snapshot. It is safe to call it again. */
+  /** Ends the snapshot. A second call does no harm. */
   close(): void;
 }
 
 /** Operations on a store that is a single file. */
 export interface StoreFile {
   space(): StoreSpace;
-  /** Gives free space back to the disk. It works in short steps, while there is nothing else to write. */
+  /** Returns free space to the disk, in short steps between commits. */
   reclaim(): Promise<void>;
-  /**
-   * Begins a snapshot. It has everything that was acknowledged before this call, and nothing later. Null: another one
-   * is open.
-   */
+  /** Begins a snapshot of all commits so far. Null: another snapshot is open. */
   snapshot(): Snapshot | null;
 }
 
@@ -207,7 +208,7 @@ export class StoreUnavailableError extends Error {
   override readonly name = 'StoreUnavailableError';
 }
 
-/** The content of the store makes no sense. It was not changed. */
+/** The store is corrupt, or has a format that this version cannot read. The server has not changed it. */
 export class StoreDamagedError extends Error {
   override readonly name = 'StoreDamagedError';
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { Write } from '../../src/storage/cassandra/record.ts';
-import { WriteBehind } from '../../src/storage/cassandra/row-buffer.ts';
+import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
 import type { TopicRow } from '../../src/storage/tables.ts';
 
 const RECORDS = 4;
@@ -14,19 +14,19 @@ const row = (topic: string, version: number): TopicRow => ({
 });
 
 test('rows that cannot be written move on to the record that takes the place of theirs', async () => {
-  const unwritten = new WriteBehind(() => 0);
+  const buffer = new RowBuffer(() => 0);
   const records: (readonly Write[])[] = [];
   const commit = (before: TopicRow | null, after: TopicRow): void => {
     const time = 10 * (records.length + 1);
-    const sent = unwritten.send([{ table: 'topic', before, after }], []);
-    const draft = unwritten.draft([sent], time, records.length - RECORDS);
-    unwritten.confirm(draft, time, records.push(draft.writes) - 1);
+    const sent = buffer.send([{ table: 'topic', before, after }], []);
+    const draft = buffer.draft([sent], time, records.length - RECORDS);
+    buffer.confirm(draft, time, records.push(draft.writes) - 1);
   };
   const written: string[] = [];
   let release = (): void => {};
   const writeBehind = (): void => {
-    for (const partition of unwritten.due(Number.POSITIVE_INFINITY, 0)) {
-      void unwritten.write(partition, async () => {
+    for (const partition of buffer.due(Number.POSITIVE_INFINITY, 0)) {
+      void buffer.write(partition, async () => {
         if (partition.name.endsWith('stuck')) await new Promise<void>((resolve) => (release = resolve));
         written.push(partition.name);
       });
@@ -43,60 +43,58 @@ test('rows that cannot be written move on to the record that takes the place of 
     expect(stuck, `after ${records.length} records`).toMatchObject({ time: 10, cells: { version: 1 } });
   }
   expect(new Set(written)).toEqual(new Set(['0/fine']));
-  expect(unwritten.find('topic', row('stuck', 0))).toEqual(row('stuck', 1));
+  expect(buffer.find('topic', row('stuck', 0))).toEqual(row('stuck', 1));
   release();
   await new Promise((resolve) => setImmediate(resolve));
-  expect(unwritten.isEmpty).toBe(true);
-  expect(unwritten.find('topic', row('stuck', 0))).toBeUndefined();
+  expect(buffer.isEmpty).toBe(true);
+  expect(buffer.find('topic', row('stuck', 0))).toBeUndefined();
 });
 
 /** Makes a change durable. */
-function change(unwritten: WriteBehind, before: TopicRow | null, after: TopicRow): void {
-  const sent = unwritten.send([{ table: 'topic', before, after }], []);
-  unwritten.confirm(unwritten.draft([sent], after.version, -1), after.version, after.version);
+function change(buffer: RowBuffer, before: TopicRow | null, after: TopicRow): void {
+  const sent = buffer.send([{ table: 'topic', before, after }], []);
+  buffer.confirm(buffer.draft([sent], after.version, -1), after.version, after.version);
 }
 
-const writeAll = (unwritten: WriteBehind, meanwhile = (): void => {}) =>
-  Promise.all(
-    [...unwritten.due(Number.POSITIVE_INFINITY, 0)].map((one) => unwritten.write(one, async () => meanwhile())),
-  );
+const writeAll = (buffer: RowBuffer, meanwhile = (): void => {}) =>
+  Promise.all([...buffer.due(Number.POSITIVE_INFINITY, 0)].map((one) => buffer.write(one, async () => meanwhile())));
 
 test('a row stays for a read that began before its last write, also when an earlier read ends', async () => {
-  const unwritten = new WriteBehind(() => 0);
+  const buffer = new RowBuffer(() => 0);
   const ends: (() => void)[] = [];
-  const read = () => unwritten.during(() => new Promise<void>((resolve) => ends.push(resolve)));
-  change(unwritten, null, row('t', 1));
+  const read = () => buffer.during(() => new Promise<void>((resolve) => ends.push(resolve)));
+  change(buffer, null, row('t', 1));
   const early = read();
-  await writeAll(unwritten);
-  change(unwritten, row('t', 1), row('t', 2));
+  await writeAll(buffer);
+  change(buffer, row('t', 1), row('t', 2));
   const late = read();
-  await writeAll(unwritten);
+  await writeAll(buffer);
   ends[0]!();
   await early;
-  expect(unwritten.find('topic', row('t', 0))).toEqual(row('t', 2));
+  expect(buffer.find('topic', row('t', 0))).toEqual(row('t', 2));
   ends[1]!();
   await late;
-  expect([unwritten.find('topic', row('t', 0)), unwritten.bytes]).toEqual([undefined, 0]);
+  expect([buffer.find('topic', row('t', 0)), buffer.bytes]).toEqual([undefined, 0]);
 });
 
 test('a record that takes over the rows of a write under way also undoes what that write changes', () => {
-  const unwritten = new WriteBehind(() => 0);
+  const buffer = new RowBuffer(() => 0);
   const purging = { ...row('t', 2), purging: 1 };
-  change(unwritten, row('t', 1), purging);
-  for (const one of unwritten.due(Number.POSITIVE_INFINITY, 0)) void unwritten.write(one, () => new Promise(() => {}));
-  change(unwritten, purging, row('t', 3));
-  expect(unwritten.draft([], 4, 3).writes).toMatchObject([
+  change(buffer, row('t', 1), purging);
+  for (const one of buffer.due(Number.POSITIVE_INFINITY, 0)) void buffer.write(one, () => new Promise(() => {}));
+  change(buffer, purging, row('t', 3));
+  expect(buffer.draft([], 4, 3).writes).toMatchObject([
     { time: 2, cells: { purging: 1 } },
     { time: 3, cells: { purging: 0 } },
   ]);
 });
 
 test('a partition that changes during each of its writes does not fill the store', async () => {
-  const unwritten = new WriteBehind(() => 0);
-  change(unwritten, null, row('t', 1));
-  const { bytes } = unwritten;
+  const buffer = new RowBuffer(() => 0);
+  change(buffer, null, row('t', 1));
+  const { bytes } = buffer;
   for (let version = 1; version < 10; version++) {
-    await writeAll(unwritten, () => change(unwritten, row('t', version), row('t', version + 1)));
+    await writeAll(buffer, () => change(buffer, row('t', version), row('t', version + 1)));
   }
-  expect(unwritten.bytes).toBe(bytes);
+  expect(buffer.bytes).toBe(bytes);
 });

@@ -17,7 +17,7 @@ function settle(shards: readonly Shard[], alive: readonly Server[]): readonly (s
     for (const { name } of alive) {
       const { take, give } = plan(name, seen, alive);
       for (const { shard } of take.flat()) owners[shard] = name;
-      for (const [heir, given] of give) for (const shard of given) owners[shard] = heir;
+      for (const [recipient, given] of give) for (const shard of given) owners[shard] = recipient;
     }
   }
   return owners;

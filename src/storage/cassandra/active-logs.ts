@@ -1,16 +1,17 @@
 /**
- * The index of active logs. A server that takes a shard reads only this index to find its work.
+ * The index of active logs lists the logs of each shard that have work. A new owner reads it instead of all
+ * checkpoints.
  *
- * A row of the index is a pointer. The commit that makes a log active adds its pointer, and the commit that brings the log
- * to rest deletes it (`writes.ts`). So pointers are in the journal, and have the time of their commit.
+ * A pointer is one row of the index. The commit that activates a log adds its pointer, and the commit that makes the
+ * log idle deletes it (`record.ts`). So a pointer is as durable as its checkpoint, and has the same timestamp.
  */
 import { shardOf } from '../../core/message.ts';
 import type { KeyOf } from '../tables.ts';
 import type { Cluster, Statement } from './client.ts';
+import { numberOf } from './client.ts';
 import { compareText } from './layout.ts';
 import type { Write } from './record.ts';
 import { batched } from './request-limits.ts';
-import { bigint, numberOf } from './values.ts';
 
 type Key = KeyOf<'checkpoint'>;
 
@@ -20,7 +21,7 @@ export const compareLogs = (a: Key, b: Key): number => compareText(a.topic, b.to
 
 export class ActiveLogs {
   readonly #cluster: Cluster;
-  /** One writer for each shard. Pointers that change at the same time share a batch. */
+  /** One writer for each shard, because a shard is one partition. Simultaneous changes share a batch. */
   readonly #write: readonly ((statement: Statement) => Promise<void>)[];
 
   constructor(cluster: Cluster, shards: number) {
@@ -32,7 +33,7 @@ export class ActiveLogs {
 
   async page(shard: number, after: Key | null, limit: number): Promise<readonly Key[]> {
     const start = after === null ? '' : ' AND (topic, tier) > (?, ?)';
-    const values = after === null ? [] : [after.topic, bigint(after.tier)];
+    const values = after === null ? [] : [after.topic, after.tier];
     const query = `SELECT topic, tier FROM ${this.#cluster.keyspace}.active WHERE shard = ?${start} LIMIT ?`;
     const rows = await this.#cluster.rows(query, [shard, ...values, limit]);
     return rows.map(({ topic, tier }) => ({ topic: topic as string, tier: numberOf(tier) }));
@@ -58,13 +59,11 @@ export class ActiveLogs {
     const { topic, tier } = cells as unknown as Key;
     const table = `${this.#cluster.keyspace}.active`;
     const shard = shardOf(topic, this.#write.length);
-    const key = [shard, topic, bigint(tier)];
+    const key = [shard, topic, tier];
     const insert = `INSERT INTO ${table} (shard, topic, tier) VALUES (?, ?, ?) USING TIMESTAMP ?`;
     const remove = `DELETE FROM ${table} USING TIMESTAMP ? WHERE shard = ? AND topic = ? AND tier = ?`;
     return this.#write[shard]!(
-      cells.isActive === 1
-        ? { query: insert, params: [...key, bigint(time)] }
-        : { query: remove, params: [bigint(time), ...key] },
+      cells.isActive === 1 ? { query: insert, params: [...key, time] } : { query: remove, params: [time, ...key] },
     );
   }
 }

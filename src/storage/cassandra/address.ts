@@ -12,16 +12,16 @@ import { invalid } from '../../core/errors.ts';
 export const DEFAULT_PORT = 9042;
 
 export interface CassandraAddress {
-  /** The first nodes to connect to. The driver finds the others through them. IPv6 addresses are in brackets. */
+  /** The contact points. The driver discovers the other nodes through them. IPv6 addresses are in brackets. */
   readonly hosts: readonly string[];
-  /** The CQL port of all nodes. Nodes tell only each other's addresses, not their ports. */
+  /** The CQL port of all nodes. Nodes publish their addresses, but not their ports. */
   readonly port: number;
   readonly keyspace: string;
-  /** The datacenter that this server connects to. Null: the only one. */
+  /** The datacenter that this server connects to. Null: the cluster's only datacenter. */
   readonly dc: string | null;
   /**
-   * Replicas in each datacenter, for a new keyspace. A number applies to `dc`. Null: three, or fewer if there are fewer
-   * nodes.
+   * The replication factor of a new keyspace: one number for `dc`, or one for each datacenter. Null: three, or the
+   * number of nodes if that is lower.
    */
   readonly replication: number | Readonly<Record<string, number>> | null;
   /**
@@ -35,7 +35,7 @@ export interface CassandraAddress {
 export interface CassandraCredentials {
   readonly user?: string;
   readonly password?: string;
-  /** A file with the password. A line break at its end is ignored. */
+  /** The path of a file with the password. A final line break is ignored. */
   readonly passwordFile?: string;
   /** A file with CA certificates (PEM) for the nodes. If set, connections are encrypted. */
   readonly tlsCa?: string;
@@ -114,20 +114,20 @@ function readReplication(text: string | null): CassandraAddress['replication'] {
       'a number of replicas from 1 to 99, or one number for each datacenter',
       'replication=dc1:3,dc2:3',
     );
-  if (!text.includes(':')) return readCopies(text) ?? fail(refuse());
-  const copies: Record<string, number> = {};
+  if (!text.includes(':')) return readFactor(text) ?? fail(refuse());
+  const factors: Record<string, number> = {};
   for (const part of text.split(',')) {
     const at = part.lastIndexOf(':');
     const name = part.slice(0, Math.max(at, 0));
-    const count = readCopies(part.slice(at + 1));
-    if (!isName(name) || count === null || name in copies) throw refuse();
-    copies[name] = count;
+    const count = readFactor(part.slice(at + 1));
+    if (!isName(name) || count === null || name in factors) throw refuse();
+    factors[name] = count;
   }
-  return copies;
+  return factors;
 }
 
-const readCopies = (text: string): number | null => (/^[1-9]\d?$/.test(text) ? Number(text) : null);
-/** Names that are safe between quotes in CQL. */
+const readFactor = (text: string): number | null => (/^[1-9]\d?$/.test(text) ? Number(text) : null);
+/** Whether a name is safe between quotes in CQL. */
 const isName = (text: string): boolean => /^[\w.-]{1,100}$/.test(text);
 
 function fail(error: Error): never {
@@ -180,7 +180,7 @@ function readTls(given: CassandraCredentials): ConnectionOptions | null {
   }
   const ca = readText('tlsCa', tlsCa)!;
   const own = tlsCert === undefined ? {} : { cert: readText('tlsCert', tlsCert)!, key: readText('tlsKey', tlsKey)! };
-  // The driver's default is to accept any certificate.
+  // Without `rejectUnauthorized`, the driver accepts any certificate.
   const names = given.tlsVerifyHost === false ? { checkServerIdentity: () => undefined } : {};
   return { ca, ...own, rejectUnauthorized: true, ...names };
 }

@@ -7,7 +7,7 @@ import { type Store, StoreUnavailableError } from '../store.ts';
 import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../tables.ts';
 import type { Keyspace } from './keyspace.ts';
 import { rowOf } from './layout.ts';
-import type { WriteBehind } from './row-buffer.ts';
+import type { RowBuffer } from './row-buffer.ts';
 
 type Key = KeyOf<'checkpoint'>;
 
@@ -17,10 +17,10 @@ const TOKENS = 2n ** 64n - 1n;
 
 export class TokenRangeWalk implements CheckpointWalk {
   readonly #keyspace: Keyspace;
-  readonly #buffer: WriteBehind;
+  readonly #buffer: RowBuffer;
   readonly #store: Pick<Store, 'read' | 'commit' | 'owns'>;
 
-  constructor(keyspace: Keyspace, buffer: WriteBehind, store: Pick<Store, 'read' | 'commit' | 'owns'>) {
+  constructor(keyspace: Keyspace, buffer: RowBuffer, store: Pick<Store, 'read' | 'commit' | 'owns'>) {
     this.#keyspace = keyspace;
     this.#buffer = buffer;
     this.#store = store;
@@ -42,7 +42,7 @@ export class TokenRangeWalk implements CheckpointWalk {
 
   unindexed(logs: readonly Key[]): Promise<readonly Key[]> {
     return this.#buffer.during(async () => {
-      const missing = await this.#keyspace.tables.active.missing(logs.filter((log) => this.#hasNoPendingPointer(log)));
+      const missing = await this.#keyspace.activeLogs.missing(logs.filter((log) => this.#hasNoPendingPointer(log)));
       const rows = await this.#store.read('checkpoint', missing);
       return missing.filter((log, index) => isActiveRow(rows[index]) && this.#hasNoPendingPointer(log));
     });

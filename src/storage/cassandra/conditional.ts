@@ -1,56 +1,54 @@
 /**
- * Conditional writes, and what their answers mean. A batch covers one partition of one table. It is applied as a whole
- * or not at all.
+ * A conditional write is a batch with an `IF` clause: a lightweight transaction on one partition of one table.
+ * Cassandra applies all of it or nothing.
+ *
+ * After a time-out, the outcome is unknown: the coordinator may still apply the batch. Repeating the identical batch
+ * settles it. If Cassandra refuses the repetition, a serial read tells whether the first attempt was applied.
  */
 import { setTimeout as wait } from 'node:timers/promises';
 import { backoffMs } from '../../core/backoff.ts';
 import { StoreUnavailableError } from '../store.ts';
-import type { Cluster, Row, Statement } from './client.ts';
+import type { Cluster, Statement } from './client.ts';
 import { storeError, verdictOf } from './driver-errors.ts';
 
 type Answer =
   | { readonly kind: 'applied' }
-  /** The existing rows that the conditions named. Each has its key and the columns of the conditions. */
-  | { readonly kind: 'refused'; readonly rows: readonly Row[] }
-  | { readonly kind: 'unknown' };
+  | { readonly kind: 'refused' }
+  | { readonly kind: 'unknown'; readonly error: unknown };
 
-/** A write fails if no node has accepted it for this time. */
+/** A write fails after this time, provided that no attempt can have been applied. */
 const GIVE_UP_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
-/** The column that says whether the write was applied. */
-const APPLIED_COLUMN = '[applied]';
-
-/** Sends conditional statements once. @throws StoreUnavailableError if nothing was written, and nothing will be */
-async function conditionally(cluster: Cluster, statements: readonly Statement[]): Promise<Answer> {
+/** @throws StoreUnavailableError if Cassandra has not applied the statements, and never will */
+async function sendOnce(cluster: Cluster, statements: readonly Statement[]): Promise<Answer> {
   try {
     const rows = await cluster.conditional(statements);
-    if (rows[0]?.[APPLIED_COLUMN] === true) return { kind: 'applied' };
-    // If none of the rows exists, the answer has one row with only this column.
-    return { kind: 'refused', rows: rows.filter((row) => Object.keys(row).length > 1) };
+    return { kind: rows[0]?.['[applied]'] === true ? 'applied' : 'refused' };
   } catch (error) {
     if (error instanceof StoreUnavailableError) throw error;
-    if (verdictOf(error) === 'unknown') return { kind: 'unknown' };
+    if (verdictOf(error) === 'unknown') return { kind: 'unknown', error };
     throw storeError(error, cluster.name);
   }
 }
 
 /**
- * Repeats a conditional write until it is certain whether it was applied. This may take long.
- * @param isThere reads whether an earlier attempt was applied. Called if a repetition is refused
- * @throws StoreUnavailableError if nothing was written, and nothing will be; or if the connection was closed meanwhile
+ * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
+ * @param wasApplied reads whether an earlier attempt was applied. It runs only after a refused repetition
+ * @returns whether Cassandra applied the write
+ * @throws StoreUnavailableError if no attempt was applied, or if the client was closed meanwhile
  */
-export async function definite(
+export async function writeIf(
   cluster: Cluster,
   statements: readonly Statement[],
-  isThere: () => Promise<boolean> = async () => false,
+  wasApplied: () => Promise<boolean> = async () => false,
 ): Promise<boolean> {
   const startedAt = performance.now();
   for (let [isUnknown, attempt] = [false, 1]; ; await wait(backoffMs(attempt++, RETRY, Math.random()))) {
     try {
-      const { kind } = await conditionally(cluster, statements);
+      const { kind } = await sendOnce(cluster, statements);
       if (kind === 'applied') return true;
-      if (kind === 'refused') return isUnknown && (await isThere());
+      if (kind === 'refused') return isUnknown && (await wasApplied());
       isUnknown = true;
     } catch (error) {
       if (!(error instanceof StoreUnavailableError) || cluster.isClosed) throw error;

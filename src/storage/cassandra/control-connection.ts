@@ -8,14 +8,14 @@
 import type { Client } from 'cassandra-driver';
 
 interface ControlConnection {
-  /** @param hosts present if a running refresh calls itself to try the next host */
+  /** @param hosts set when a running refresh calls itself to try the next host */
   _refresh(hosts?: unknown): Promise<void>;
 }
 
 const RETRY_MS = 500;
 
-/** Makes the refreshes of the control connection run one at a time, and repeats a refresh that throws. */
-export function serializeRefreshes(client: Client, failed: (error: unknown) => void): void {
+/** Runs the refreshes of the control connection one at a time, and retries a refresh that throws. */
+export function serializeRefreshes(client: Client, onError: (error: unknown) => void): void {
   const control = (client as unknown as { readonly controlConnection: ControlConnection }).controlConnection;
   const refresh = control._refresh.bind(control);
   let [isRunning, isWanted] = [false, false];
@@ -27,7 +27,7 @@ export function serializeRefreshes(client: Client, failed: (error: unknown) => v
     while (isWanted) {
       isWanted = false;
       await refresh().catch((error: unknown) => {
-        failed(error);
+        onError(error);
         setTimeout(() => void control._refresh(), RETRY_MS).unref();
       });
     }

@@ -1,35 +1,34 @@
 /**
- * Chooses the node that gets a statement. All servers send the writes of a partition to the same node, its coordinator. That is
- * the first replica in the order of the ring, or the next one that is up.
+ * The coordinator policy chooses the node that receives a statement. All servers choose the same node for a partition:
+ * its first live replica in token order. The driver's own policy begins at a random replica.
  *
- * Reason: if several coordinators write to one partition, their Paxos ballots collide. In a test with four writers on three
- * nodes, 13 % of the conditional writes timed out, and some of them were applied. With one coordinator, none of 3,700 did. The
- * driver's own policy begins at a random replica.
+ * With several coordinators for one partition, Paxos ballots collide. In a test with four writers on three nodes, 13 %
+ * of the conditional writes timed out. With one coordinator, none of 3,700 did.
  *
- * This only affects speed. Paxos keeps the data correct even if servers choose different coordinators.
+ * The policy affects only speed. Paxos stays correct if servers choose different coordinators.
  */
 import cassandra, { type Client, type ExecutionOptions, type Host, type HostMap } from 'cassandra-driver';
 import { invalid } from '../../core/errors.ts';
 
-/** The types of the driver require an error, even after success. */
+/** The driver's types require an error argument, even after success. */
 const NO_ERROR = null as unknown as Error;
 
-/** A node that left a request unanswered is asked last for this time. */
+/** After a time-out, a node comes last in each query plan for this time. */
 const SUSPECT_MS = 10_000;
 
 export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalancingPolicy {
   readonly #consistency: 'local' | 'global';
   readonly #monotonic: () => number;
-  /** For each suspected node, the time until which it is asked last. */
+  /** When the suspicion of each node ends, by its address. */
   readonly #suspects = new Map<string, number>();
   #dc: string | null;
   #client: Client | null = null;
   #hosts: HostMap | null = null;
 
   /**
-   * @param dc the datacenter of this server. Null: the only one
-   * @param consistency `local` never asks other datacenters. `global` treats their nodes like any other replica
-   * @param monotonic milliseconds since an arbitrary moment
+   * @param dc this server's datacenter. Null: the cluster's only datacenter
+   * @param consistency `local` ignores other datacenters. `global` treats their nodes like local replicas
+   * @param monotonic a clock that never goes back, in milliseconds
    */
   constructor(dc: string | null, consistency: 'local' | 'global', monotonic: () => number = () => performance.now()) {
     super();
@@ -38,7 +37,7 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
     this.#monotonic = monotonic;
   }
 
-  /** Null before the connection is made. */
+  /** Null: the address names no datacenter, and the client has not connected yet. */
   get dc(): string | null {
     return this.#dc;
   }
@@ -48,22 +47,19 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
     this.#hosts = hosts;
     const found = [...new Set(hosts.values().map((host) => host.datacenter))].sort();
     if (this.#dc === null && found.length === 1) this.#dc = found[0]!;
-    const isFine = this.#dc !== null && found.includes(this.#dc);
+    const isKnown = this.#dc !== null && found.includes(this.#dc);
     callback(
-      isFine ? NO_ERROR : invalid('dc', this.#dc, 'one of the datacenters that are there', `dc=${found.join(' or ')}`),
+      isKnown ? NO_ERROR : invalid('dc', this.#dc, 'one of the datacenters that are there', `dc=${found.join(' or ')}`),
     );
   }
 
   override getDistance(host: Host): cassandra.types.distance {
     const { distance } = cassandra.types;
     if (!this.#isUsed(host)) return distance.ignored;
-    return this.#isNear(host) ? distance.local : distance.remote;
+    return this.#isLocal(host) ? distance.local : distance.remote;
   }
 
-  /**
-   * Puts a node last, because it did not answer. The driver notices a paused or isolated node only when its connection
-   * breaks. That can take minutes.
-   */
+  /** Moves a node to the end of all plans. The driver itself can take minutes to notice a paused or isolated node. */
   suspect(address: string): void {
     this.#suspects.set(address, this.#monotonic() + SUSPECT_MS);
   }
@@ -77,10 +73,10 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
     callback(NO_ERROR, plan[Symbol.iterator]());
   }
 
-  readonly #isNear = (host: Host): boolean => host.datacenter === this.#dc;
-  readonly #isUsed = (host: Host): boolean => this.#consistency === 'global' || this.#isNear(host);
+  readonly #isLocal = (host: Host): boolean => host.datacenter === this.#dc;
+  readonly #isUsed = (host: Host): boolean => this.#consistency === 'global' || this.#isLocal(host);
 
-  /** The nodes to ask, in order. */
+  /** The nodes to try for a statement, in order. */
   plan(keyspace: string, routingKey: Buffer | Buffer[] | null): readonly Host[] {
     const replicas = routingKey === null ? [] : this.#replicas(keyspace, routingKey as Buffer);
     const others = this.#sorted().filter((host) => !replicas.includes(host));
@@ -93,15 +89,15 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
   }
 
   #replicas(keyspace: string, routingKey: Buffer): readonly Host[] {
-    // The driver returns null until it knows the ring and the keyspace.
+    // The driver returns null until it knows the tokens and the keyspace.
     const found = this.#client?.getReplicas(keyspace, routingKey) as readonly Host[] | null | undefined;
     return found ?? [];
   }
 
-  /** All nodes, near ones first. The order is always the same, also for statements without a partition. */
+  /** All nodes in a stable order, local ones first. */
   #sorted(): readonly Host[] {
     const hosts = [...(this.#hosts?.values() ?? [])];
-    const rank = (host: Host): string => `${this.#isNear(host) ? 0 : 1}${host.address}`;
+    const rank = (host: Host): string => `${this.#isLocal(host) ? 0 : 1}${host.address}`;
     return hosts.sort((a, b) => (rank(a) < rank(b) ? -1 : 1));
   }
 }

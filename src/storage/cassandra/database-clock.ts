@@ -1,18 +1,17 @@
 /**
- * The clock of the database. All servers use it for leases and due times, so their own clocks may differ.
+ * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore
+ * differ.
  *
- * A server asks the nodes for their time every few seconds and takes the median. So a single wrong node has no effect.
- * Between measurements, the time advances with this machine's monotonic clock. It never goes back.
+ * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node has no effect. Between
+ * measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
- *     unsure ──3 measurements within 2 s of each other──▶ sure
+ *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
- *
- * The first measurement is accepted at once.
  */
 export interface Measurement {
   /** The node's clock, in milliseconds since 1970. */
   readonly theirs: number;
-  /** This server's monotonic clock, in the middle between question and answer. */
+  /** This server's monotonic clock at the midpoint between request and response. */
   readonly ours: number;
 }
 
@@ -24,31 +23,31 @@ const PERIOD_MS = 3_000;
 export class DatabaseClock {
   readonly #measure: () => Promise<readonly Measurement[]>;
   readonly #monotonic: () => number;
-  readonly #spreadOut: (spreadMs: number) => void;
+  readonly #onSpread: (spreadMs: number) => void;
   #timer: NodeJS.Timeout | null = null;
   #offset = 0;
   #measuredAt = Number.NEGATIVE_INFINITY;
-  /** Offsets that agree with each other, but not with the offset in use. */
-  #doubts: number[] = [];
+  /** Recent offsets that agree with each other, but not with `#offset`. */
+  #outliers: number[] = [];
   #last = 0;
 
   /**
-   * @param measure asks the nodes. Rejects if none answers
-   * @param spreadOut called if the clocks of the nodes differ too much
+   * @param measure reads the nodes' clocks. It rejects if no node answers
+   * @param onSpread runs when the nodes' clocks differ by more than `JUMP_MS`
    */
   constructor(
     measure: () => Promise<readonly Measurement[]>,
-    spreadOut: (spreadMs: number) => void = () => {},
+    onSpread: (spreadMs: number) => void = () => {},
     monotonic: () => number = () => performance.now(),
   ) {
     this.#measure = measure;
-    this.#spreadOut = spreadOut;
+    this.#onSpread = onSpread;
     this.#monotonic = monotonic;
   }
 
-  /** Whether the time is certain enough to end leases by it. */
+  /** Whether the time is recent and undisputed. Otherwise the server is not ready. */
   get isSure(): boolean {
-    return this.#doubts.length === 0 && this.#monotonic() - this.#measuredAt < STALE_MS;
+    return this.#outliers.length === 0 && this.#monotonic() - this.#measuredAt < STALE_MS;
   }
 
   /** Milliseconds since 1970. Never goes back. */
@@ -73,28 +72,29 @@ export class DatabaseClock {
     const offsets = measured.map(({ theirs, ours }) => theirs - ours).sort((a, b) => a - b);
     if (offsets.length === 0) return;
     const spread = offsets.at(-1)! - offsets[0]!;
-    if (spread > JUMP_MS) this.#spreadOut(Math.round(spread));
-    this.#take(offsets[Math.floor((offsets.length - 1) / 2)]!);
+    if (spread > JUMP_MS) this.#onSpread(Math.round(spread));
+    this.#accept(offsets[Math.floor((offsets.length - 1) / 2)]!);
   }
 
-  #take(offset: number): void {
+  #accept(offset: number): void {
     const isFirst = this.#measuredAt === Number.NEGATIVE_INFINITY;
     this.#measuredAt = this.#monotonic();
     if (isFirst || Math.abs(offset - this.#offset) <= JUMP_MS) {
       this.#offset = offset;
-      this.#doubts = [];
+      this.#outliers = [];
       return;
     }
-    const isOld = this.#doubts.some((doubt) => Math.abs(offset - doubt) > JUMP_MS);
-    this.#doubts = isOld ? [offset] : [...this.#doubts, offset];
-    if (this.#doubts.length < AGREEING) return;
+    const disagrees = this.#outliers.some((outlier) => Math.abs(offset - outlier) > JUMP_MS);
+    this.#outliers = disagrees ? [offset] : [...this.#outliers, offset];
+    if (this.#outliers.length < AGREEING) return;
     this.#offset = offset;
-    this.#doubts = [];
+    this.#outliers = [];
   }
 
   #schedule(): void {
     this.#timer = setTimeout(() => {
-      // An error needs no action here: without measurements, the clock becomes unsure after a while.
+      // A failure needs no handling here. After `STALE_MS`, the clock is unsure and the server reports that it is not
+      // ready.
       void this.measure()
         .catch(() => {})
         .then(() => {

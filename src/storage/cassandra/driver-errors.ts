@@ -1,11 +1,12 @@
 /**
- * What an error of the driver means for a write:
+ * Classifies the driver's errors by the outcome of the failed write:
  *
- * - `unavailable`: nothing was written, and nothing will be. The request was refused early, or never sent.
- * - `unknown`: the write may be applied, now or later. There was a timeout, or the connection broke.
- * - `refused`: the statement is wrong, or its table does not exist.
+ * - `unavailable`: Cassandra has not applied the write, and never will. The request was refused early, or never sent.
+ * - `unknown`: Cassandra may apply the write, now or later. The request timed out, or its connection broke.
+ * - `refused`: the statement is invalid, or its table does not exist.
  *
- * In doubt, the answer is `unknown`. Then the write is repeated, which is safe. A wrong `unavailable` could lose a write.
+ * A doubtful error counts as `unknown`, which only causes a retry. A wrong `unavailable` would roll back a stored
+ * commit.
  *
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */
@@ -33,8 +34,7 @@ interface Details {
 const detailsOf = (error: unknown): Details => (typeof error === 'object' && error !== null ? error : {});
 
 export function verdictOf(error: unknown): Verdict {
-  // The driver throws this only if it sent no request, or if no request was executed. The retry policy never tries a
-  // second host after a request was sent.
+  // No host has executed the request, because the retry policy never tries a second host after sending.
   if (error instanceof cassandra.errors.NoHostAvailableError) return 'unavailable';
   if (error instanceof cassandra.errors.BusyConnectionError) return 'unavailable';
   if (error instanceof cassandra.errors.AuthenticationError) return 'unavailable';
@@ -50,11 +50,10 @@ export function verdictOf(error: unknown): Verdict {
 function verdictOfResponse({ code, message = '', consistencies: level }: Details): Verdict {
   switch (code) {
     case CODES.unavailableException:
-      // With a serial level, the error comes before Paxos proposes the write. With another level, it comes after (Paxos
-      // v1).
+      // At a serial level, this error precedes the Paxos proposal. At other levels, it follows the proposal (Paxos v1).
       return level === consistencies.serial || level === consistencies.localSerial ? 'unavailable' : 'unknown';
     case CODES.overloaded:
-      // A node refuses early if it is overloaded. Only "Too many in flight hints" comes after the write.
+      // An overloaded node refuses before it writes. Only "Too many in flight hints" comes after the write.
       return /hints/i.test(message) ? 'unknown' : 'unavailable';
     case CODES.isBootstrapping:
     case CODES.unauthorized:
@@ -72,16 +71,16 @@ function verdictOfResponse({ code, message = '', consistencies: level }: Details
   }
 }
 
-/** Whether the node gave no answer at all. */
+/** Whether the node sent no response at all. */
 export const wasSilent = (error: unknown): boolean => error instanceof cassandra.errors.OperationTimedOutError;
 
 export const coordinatorOf = (error: unknown): string | null => detailsOf(error).coordinator ?? null;
 
-/** Whether another node may answer now. For reads, and writes that are safe to repeat. */
+/** Whether a read or an idempotent write may succeed on another node. */
 export const isWorthAnotherTry = (error: unknown): boolean =>
   wasSilent(error) || detailsOf(error).isSocketError === true || detailsOf(error).code === CODES.readTimeout;
 
-/** Converts an error of the driver to an error of the port. Other errors are bugs, and stay as they are. */
+/** Converts a driver's error to the port's error. Any other error is a bug, and passes unchanged. */
 export function storeError(error: unknown, store: string): unknown {
   if (error instanceof StoreUnavailableError || error instanceof StoreDamagedError) return error;
   if (verdictOf(error) !== 'refused')
@@ -93,7 +92,7 @@ export function storeError(error: unknown, store: string): unknown {
   return error;
 }
 
-/** The message of an error. If no node answered, it has the reason of the first one. */
+/** The error's message. If all nodes failed, it gives the first node's reason. */
 function reasonOf(error: unknown): string {
   const { message = String(error), innerErrors } = detailsOf(error);
   const first = Object.entries(innerErrors ?? {})[0];

@@ -1,28 +1,28 @@
 /**
- * The journal of one server: a small partition of its own, with a header row and a ring of records. What a record holds is
- * durable, whether or not the tables have it yet.
+ * A journal is one server's write-ahead log: a small partition with a header row and 64 records, which are overwritten
+ * in turn. A change is durable as soon as a record has it.
  *
- * A commit is one conditional batch. It writes a record and raises the revision in the header. The condition: the journal is
- * open, and the revision is the one that this server wrote last. So commits are in order, and none follows the closing of the
- * journal. The condition names only the header, because Cassandra reads every column of a row that a condition names.
+ * This is the queue's conditional update. A commit is one conditional batch that writes a record and raises the
+ * header's revision. The batch applies only if the journal is open, and has the revision that this server wrote last.
+ * So commits are ordered, and closing the journal fences the server. The condition names only the header, because
+ * Cassandra reads all columns of each row in a condition.
  *
- * Each commit also notes the oldest record that the tables still need. A take-over skips older records: they could bring
- * back rows whose tombstones Cassandra has purged since.
+ * The header also names the oldest record that the tables still need. A failover skips older records. They could
+ * restore rows whose tombstones Cassandra has since purged.
  *
- * If a write has no clear answer, the server repeats exactly the same write. If the repetition is refused, the id of the record
- * tells whether the first attempt was applied.
+ * Each record has a random id. After a time-out, the id tells whether Cassandra applied the batch (`conditional.ts`).
  */
 import { randomUUID } from 'node:crypto';
 import { FencedError } from '../store.ts';
 import type { Cluster, Row, Statement } from './client.ts';
-import { definite } from './conditional.ts';
+import { numberOf, numberOrNull } from './client.ts';
+import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
-import { bigint, numberOf, numberOrNull } from './values.ts';
 
-/** The number of records. It is small, so that another server can read them all quickly. */
+/** A journal has few records, so that a failover can read them all quickly. */
 export const RECORDS = 64;
 const HEADER = -1;
-/** Records in one page of a read: a few megabytes at most. */
+/** The page size for reading a journal. Eight records have a few megabytes. */
 const PAGE_RECORDS = 8;
 
 export class Journal {
@@ -33,7 +33,7 @@ export class Journal {
   #revision = 0;
   /** The latest time that `nextTime` returned, in microseconds. */
   lastTime = 0;
-  /** Records written so far. */
+  /** The number of records that this server has written. */
   count = 0;
 
   private constructor(cluster: Cluster, now: () => number) {
@@ -46,45 +46,44 @@ export class Journal {
     const journal = new Journal(cluster, now);
     journal.#revision = journal.nextTime();
     const query = `INSERT INTO ${cluster.keyspace}.journal (server, slot, revision, open) VALUES (?, ?, ?, true) IF NOT EXISTS`;
-    // If this is refused, an earlier attempt has succeeded: no other server has this name.
-    await definite(cluster, [{ query, params: [journal.name, HEADER, bigint(journal.#revision)] }]);
+    // The name is random, so a refusal can only mean that an earlier attempt succeeded.
+    await writeIf(cluster, [{ query, params: [journal.name, HEADER, journal.#revision] }]);
     return journal;
   }
 
   /**
-   * The time for the rows of the next commit, in microseconds since 1970. It is later than all earlier times, also
-   * those of former owners. It follows the clock. Otherwise a manual deletion or a restored table could hide later
-   * writes.
+   * The timestamp for the next commit, in microseconds since 1970. It exceeds all earlier timestamps, also those of
+   * former owners. It follows the clock, so that a manual deletion or a restored table cannot shadow later writes.
    */
   nextTime(): number {
     this.lastTime = Math.max(Math.floor(this.#now() * 1_000), this.lastTime + 2);
     return this.lastTime;
   }
 
-  /** Makes all later times greater than this one. */
+  /** Makes `nextTime` return values above `time`. */
   advancePast(time: number): void {
     this.lastTime = Math.max(this.lastTime, time);
   }
 
   /**
-   * Makes a record durable. With null, it only checks that the journal is still open.
+   * Makes a record durable. A null record only raises the revision, which proves that the journal is open.
    * @param needed the number of the oldest record with a change that the tables lack
    * @throws FencedError if the journal is closed
-   * @throws StoreUnavailableError if nothing was written, and nothing will be
+   * @throws StoreUnavailableError if Cassandra has not applied the write, and never will
    */
   async append(record: string | null, time: number, needed: number): Promise<void> {
     const table = `${this.#cluster.keyspace}.journal`;
     const [id, slot] = [randomUUID(), this.count % RECORDS];
     const header: Statement = {
       query: `UPDATE ${table} SET revision = ?, number = ? WHERE server = ? AND slot = ? IF revision = ? AND open = true`,
-      params: [bigint(time), bigint(Math.min(needed, this.count)), this.name, HEADER, bigint(this.#revision)],
+      params: [time, Math.min(needed, this.count), this.name, HEADER, this.#revision],
     };
     const body: Statement = {
       query: `UPDATE ${table} SET id = ?, number = ?, record = ? WHERE server = ? AND slot = ?`,
-      params: [id, bigint(this.count), record, this.name, slot],
+      params: [id, this.count, record, this.name, slot],
     };
-    const isThere = () => (record === null ? this.#isAt(time) : this.#has(slot, id));
-    const isApplied = await definite(this.#cluster, record === null ? [header] : [header, body], isThere);
+    const wasApplied = () => (record === null ? this.#hasRevision(time) : this.#hasRecord(slot, id));
+    const isApplied = await writeIf(this.#cluster, record === null ? [header] : [header, body], wasApplied);
     if (!isApplied) throw new FencedError('another server has taken the shards of this one');
     this.#revision = time;
     if (record !== null) this.count++;
@@ -93,7 +92,7 @@ export class Journal {
   /** Closes the journal and deletes its records. Call it only when the tables have all of its rows. */
   async close(): Promise<void> {
     const table = `${this.#cluster.keyspace}.journal`;
-    await definite(this.#cluster, [
+    await writeIf(this.#cluster, [
       {
         query: `UPDATE ${table} SET open = false WHERE server = ? AND slot = ? IF open = true`,
         params: [this.name, HEADER],
@@ -105,13 +104,12 @@ export class Journal {
     ]);
   }
 
-  /** Whether an empty commit was applied. */
-  async #isAt(time: number): Promise<boolean> {
+  async #hasRevision(time: number): Promise<boolean> {
     const header = await this.#read(HEADER);
     return header?.open === true && numberOrNull(header.revision) === time;
   }
 
-  async #has(slot: number, id: string): Promise<boolean> {
+  async #hasRecord(slot: number, id: string): Promise<boolean> {
     return (await this.#read(slot))?.id === id;
   }
 
@@ -121,15 +119,13 @@ export class Journal {
   }
 }
 
-/**
- * Closes a journal, so that no commit can follow. A missing journal counts as closed, because nothing creates it again.
- */
+/** Fences a server by closing its journal. A missing journal counts as closed, because no server recreates one. */
 export async function closeJournal(cluster: Cluster, name: string): Promise<void> {
   const query = `UPDATE ${cluster.keyspace}.journal SET open = false WHERE server = ? AND slot = ? IF open = true`;
-  await definite(cluster, [{ query, params: [name, HEADER] }]);
+  await writeIf(cluster, [{ query, params: [name, HEADER] }]);
 }
 
-/** The revisions of the open journals among these. */
+/** The revision of each named journal that is open. */
 export async function readRevisions(cluster: Cluster, names: readonly string[]): Promise<ReadonlyMap<string, number>> {
   const query = `SELECT server, revision, open FROM ${cluster.keyspace}.journal WHERE server IN ? AND slot = ${HEADER}`;
   const rows = names.length === 0 ? [] : await cluster.rows(query, [names]);

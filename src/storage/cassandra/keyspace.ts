@@ -1,7 +1,11 @@
-/** Opens a keyspace: connects, creates missing tables, and starts the clock. All stores in a keyspace share these. */
+/**
+ * A `Keyspace` is an open connection with its clock and table access. It outlives a store: a fenced server opens a new
+ * store on the same keyspace.
+ */
 
 import { createTable } from '../definition.ts';
 import { type Migration, StoreDamagedError, StoreOutdatedError } from '../store.ts';
+import { ActiveLogs } from './active-logs.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from './address.ts';
 import { Cluster } from './client.ts';
 import { createKeyspace } from './create-keyspace.ts';
@@ -9,18 +13,16 @@ import type { DatabaseClock } from './database-clock.ts';
 import { initialise, readShardCount, SCHEMA } from './meta.ts';
 import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from './node-checks.ts';
 import { CQL_TABLES } from './schema.ts';
-import { Tables } from './table-reader.ts';
+import { TableReader } from './table-reader.ts';
+import { TableWriter } from './table-writer.ts';
 
-/**
- * Enough to spread topics evenly over a dozen servers. Few enough that index rows of one shard are often written
- * together.
- */
+/** 32 shards spread topics evenly over a dozen servers. With more, fewer index rows would share a batch. */
 const SHARDS = 32;
 
 export interface CassandraOptions extends CassandraCredentials {
   /** `cassandra://host1,host2:9042/keyspace?dc=…&replication=…&consistency=local|global` */
   readonly address: string;
-  /** `false`: refuse a keyspace that lacks tables or columns. Default: create them. */
+  /** `false`: refuse a keyspace without tables. Default: create them. */
   readonly migrate?: boolean;
   readonly log?: StoreLog;
 }
@@ -28,20 +30,22 @@ export interface CassandraOptions extends CassandraCredentials {
 export interface Keyspace {
   readonly cluster: Cluster;
   readonly clock: DatabaseClock;
-  readonly tables: Tables;
+  readonly reader: TableReader;
+  readonly writer: TableWriter;
+  readonly activeLogs: ActiveLogs;
   readonly log: StoreLog;
-  /** How many shards there are. */
+  /** The number of shards. */
   readonly shards: number;
-  /** The changes that brought the tables up to date. */
   readonly migration: Migration;
   close(): Promise<void>;
 }
 
 /**
- * @throws StoreUnavailableError if too few nodes can be reached. Another attempt may succeed
- * @throws StoreOutdatedError if tables or columns are missing, and `migrate` is off
- * @throws StoreDamagedError if the keyspace belongs to another application
- * @throws QueueError `invalid-input` if the address or a setting is wrong, or the cluster is too old
+ * Connects, creates the tables if they are missing, and starts the clock.
+ * @throws StoreUnavailableError if too few nodes are reachable. A retry may succeed
+ * @throws StoreOutdatedError if the tables are missing, and `migrate` is false
+ * @throws StoreDamagedError if the keyspace has another format
+ * @throws QueueError `invalid-input` if the address or a setting is wrong, or Cassandra is too old
  */
 export async function openKeyspace(options: CassandraOptions): Promise<Keyspace> {
   const { log = silentLog } = options;
@@ -71,8 +75,9 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
       return cluster.close();
     };
     const migration = { schema: SCHEMA, created: isMissing };
-    const tables = new Tables(cluster, shards, () => clock.now());
-    return { cluster, clock, tables, log, shards, migration, close };
+    const activeLogs = new ActiveLogs(cluster, shards);
+    const writer = new TableWriter(cluster, activeLogs, () => clock.now());
+    return { cluster, clock, reader: new TableReader(cluster), writer, activeLogs, log, shards, migration, close };
   } catch (error) {
     await cluster.close();
     throw error;

@@ -1,26 +1,28 @@
 /**
- * Writes large content to the tables before the journal refers to it. In the journal it would be stored twice.
+ * Large content is a payload, result or progress that bypasses the journal. The driver writes it to the tables in
+ * pieces, and the record holds only the name of the pieces. So Cassandra stores the content once, and records stay
+ * small.
  *
- * Content lies under the key of its task, and is deleted with the task that has this key. If it was written ahead for a
- * delayed task that never came to exist, it stays in the table, and nothing reads it.
+ * The pieces lie under their task's key, and are deleted with the task. If a delayed task is never committed, its
+ * pieces remain unread in the table.
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
-import { REMEMBERED } from '../pieces.ts';
+import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
+import type { Entry, PendingCommit } from './buffered-rows.ts';
 import { type Cells, contentText, hasParts, partitionName, rowName } from './layout.ts';
-import type { Entry, Sent } from './row-buffer.ts';
-import type { Tables } from './table-reader.ts';
+import type { TableWriter } from './table-writer.ts';
 
 const CONTENTS = ['payload', 'result', 'progress'] as const;
-/** Content of this size is written ahead of its decision. */
+/** The driver writes content of this size before the engine decides, so that it delays no other commit. */
 const AHEAD_BYTES = 128 * 1024;
 
 interface Ahead {
   readonly content: Content;
-  /** The name of its pieces. Null: they are not written yet. */
+  /** The name of the pieces. Null: their write has not finished. */
   name: string | null;
 }
 
@@ -28,11 +30,11 @@ const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
 
 export class LargeContent {
-  readonly #tables: Pick<Tables, 'writePart'>;
-  readonly #ahead = new LRUCache<string, Ahead>(REMEMBERED);
+  readonly #writer: TableWriter;
+  readonly #ahead = new LRUCache<string, Ahead>(WRITTEN_AHEAD_CACHE);
 
-  constructor(tables: Pick<Tables, 'writePart'>) {
-    this.#tables = tables;
+  constructor(writer: TableWriter) {
+    this.#writer = writer;
   }
 
   /** See `Store.writeAhead`. */
@@ -48,22 +50,25 @@ export class LargeContent {
     return writes.length === 0 ? null : Promise.allSettled(writes);
   }
 
-  /** Writes the content of commits that has at least `bytes`. If a write fails, that content goes into the journal. */
-  writeOf(commits: readonly Sent[], bytes: number, time: number): Promise<unknown> {
+  /**
+   * Writes each new value of at least `bytes` in these commits. If a write fails, the value goes into the record
+   * instead.
+   */
+  writeOf(commits: readonly PendingCommit[], bytes: number, time: number): Promise<unknown> {
     const writes: Promise<void>[] = [];
     for (const [entry, after] of commits.flatMap(({ changes }) => changes)) {
       if (!hasParts(entry.table)) continue;
-      if (after === null) this.#forget(entry);
+      if (after === null) this.#dropAhead(entry);
       else {
         for (const column of largeIn(entry.durable as Task | null, after as Task, bytes)) {
-          writes.push(this.#name(entry, column, (after as Task)[column]!, time));
+          writes.push(this.#writeColumn(entry, column, (after as Task)[column]!, time));
         }
       }
     }
     return Promise.allSettled(writes);
   }
 
-  async #name(entry: Entry, column: string, content: Content, time: number): Promise<void> {
+  async #writeColumn(entry: Entry, column: string, content: Content, time: number): Promise<void> {
     const { table, key, parts } = entry;
     if (parts?.get(column)?.content === content) return;
     const ahead = this.#ahead.get(cellOf(table, key, column));
@@ -73,15 +78,15 @@ export class LargeContent {
     entry.parts = new Map(entry.parts).set(column, { content, name });
   }
 
-  /** The deletion of a row also deletes pieces that were written ahead. A delayed task that comes back to its key needs new ones. */
-  #forget(entry: Entry): void {
+  /** Deleting a row also deletes its pieces. So a delayed task that returns to the same key must write new ones. */
+  #dropAhead(entry: Entry): void {
     if (this.#ahead.size > 0) for (const column of CONTENTS) this.#ahead.delete(cellOf(entry.table, entry.key, column));
   }
 
   /** @returns the name of the pieces */
   async #write(table: Table, key: object, content: Content, time: number): Promise<string> {
     const name = randomUUID();
-    await this.#tables.writePart(table, key as Cells, name, contentText(content), time);
+    await this.#writer.writePart(table, key as Cells, name, contentText(content), time);
     return name;
   }
 }

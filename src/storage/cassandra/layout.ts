@@ -1,40 +1,40 @@
 /**
- * How Cassandra stores the tables of the port. Rows of different tables can have the same partition key, and one statement
- * writes them all. So a topic that is used once costs one write: its task, its log and its message share a key.
+ * The layout maps the tables of the port to Cassandra's partitions. Rows of different tables can share a partition key,
+ * and then share a batch. So the first task of a topic and its checkpoint cost one write.
  *
- *     table      partition      | rows
- *     task       topic, segment | tier, id       a segment is a fixed range of ids, in all tiers
- *     log        topic, 0       | tier           the row of the topic has tier -1, so one read returns both
- *     delayed    topic, 0       | due_at, uid
- *     message    topic, bucket  | key
- *     prefix     0              | prefix
- *     folder     prefix         | shard
- *     schedule   0              | name
- *     api_key    0              | id
+ *     table         partition      | rows
+ *     task          topic, segment | tier, id      a segment is a fixed range of ids, in all tiers
+ *     checkpoint    topic, 0       | tier          tier -1 holds the port's table `topic`
+ *     message       topic, bucket  | key
+ *     delayed       topic, 0       | due_at, uid
+ *     prefix        0              | prefix
+ *     prefix_count  prefix         | shard
+ *     schedule      0              | name
+ *     api_key       0              | id
  *
- * Content is text: JSON as it is, and bytes as `=` and base64. Large content has its own rows after the row of its task.
- * It is cut into pieces (`part` is `NAME/PIECE`), and the row of the task has `@NAME` in its place.
+ * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The pieces of large content follow their
+ * task's row, with `NAME/N` in the column `part`. The task's row then holds `@NAME`.
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { bucketOf, keyIn } from '../../core/message.ts';
 import { type Column, type Content, type Rows, snakeCase, TABLES, type Table } from '../tables.ts';
-import { bigint, numberOrNull } from './values.ts';
+import { numberOrNull } from './client.ts';
 
 export type Value = string | number | null;
-/** Columns of a row with their values. Content is text. Missing columns stay unchanged. */
+/** The values of some columns of a row, with content as text. A write leaves all other columns unchanged. */
 export type Cells = Readonly<Record<string, Value>>;
 export type Row = Rows[Table];
 
-/** The message ids of a topic are spread over this many partitions. So each topic can keep hundreds of millions. */
+/** The number of partitions for a topic's message ids. With 64, a topic can keep hundreds of millions. */
 const BUCKETS = 64;
 
 interface Layout {
   /** The name of the CQL table. */
   readonly name: string;
   readonly partition: readonly string[];
-  /** Key columns after the partition that are the same for all rows of a range. */
+  /** The clustering columns that are equal in all rows of a range read. */
   readonly within: readonly string[];
-  /** Key columns that order the rows of a range. */
+  /** The clustering columns that order the rows of a range read. */
   readonly order: readonly string[];
 }
 
@@ -58,10 +58,10 @@ export const STORED = Object.keys(LAYOUT) as readonly Table[];
 
 export const layoutOf = (table: Table): Layout => LAYOUT[table as keyof typeof LAYOUT];
 
-/** Key columns that the port does not have. They follow from the others. */
+/** Computes the key columns that the port's rows lack. */
 const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
   segment: ({ id }) => (id === undefined ? 0 : Math.floor((id as number) / SEGMENT_SIZE)),
-  // The tasks of one idempotency key are read and written together.
+  // The message ids of one idempotency key share a bucket, because the engine reads and writes them together.
   bucket: ({ key }) => bucketOf(keyIn((key as string).slice(1))?.key ?? (key as string), BUCKETS),
   tier: () => -1,
   shard: () => 0,
@@ -75,14 +75,16 @@ export const computedOf = (table: Table): readonly string[] =>
 export const valueIn = (table: Table, key: object, column: string): Value =>
   column in columnsOf(table) ? (key as Cells)[column]! : COMPUTED[column]!(key as Cells);
 
-/** Tables in which large content has its own rows. */
+/** Whether a table stores large content in pieces. */
 export const hasParts = (table: Table): boolean => table === 'task' || table === 'delayed';
 
-/** The key values that all rows of a range share. */
+/** The values of the partition key and the `within` columns. */
 export const placeOf = (table: Table, key: object): readonly Value[] =>
   [...layoutOf(table).partition, ...layoutOf(table).within].map((column) => valueIn(table, key, column));
 
-/** A name for the partition of a row, the same in all tables. The number comes first, so names are unique. */
+/**
+ * Identifies a row's partition key, regardless of its table. The number precedes the topic, so names are unambiguous.
+ */
 export const partitionName = (table: Table, key: object): string => {
   const { partition } = layoutOf(table);
   const [first, second] = partition as [string, string?];
@@ -90,7 +92,7 @@ export const partitionName = (table: Table, key: object): string => {
   return second === undefined ? `${name}` : `${valueIn(table, key, second)}/${name}`;
 };
 
-/** A name for a row. It is unique in its partition. */
+/** Identifies a row within its partition. */
 export function rowName(table: Table, key: object): string {
   let name: string = table;
   for (const column of layoutOf(table).within) name += `/${valueIn(table, key, column)}`;
@@ -98,7 +100,7 @@ export function rowName(table: Table, key: object): string {
   return name;
 }
 
-/** Compares two rows of one range by their order. */
+/** Compares two rows of one range in clustering order. */
 export function compareRows(table: Table, a: object, b: object): number {
   for (const column of layoutOf(table).order) {
     const [one, other] = [(a as Cells)[column]!, (b as Cells)[column]!];
@@ -123,12 +125,9 @@ export function contentText(content: Content): string {
 export function contentOf(text: string): Content {
   if (!text.startsWith('=')) return text;
   const bytes = Buffer.from(text.slice(1), 'base64');
-  // A Buffer is not what the caller enqueued, and small ones share memory.
+  // Copies the bytes, because callers expect a plain Uint8Array, and small Buffers share their memory.
   return new Uint8Array(bytes);
 }
-
-/** Converts a value for the driver. `undefined` leaves the column unchanged. */
-export const parameter = (value: Value | undefined): unknown => (typeof value === 'number' ? bigint(value) : value);
 
 /** Converts a CQL row to a row of the port. */
 export function rowOf(table: Table, found: Readonly<Record<string, unknown>>): Row {

@@ -1,19 +1,18 @@
-/** Values that are fixed when a keyspace is created. The table `meta` has them. */
+/** The table `meta` holds the values that all servers of a keyspace must agree on. They never change. */
 import { invalid } from '../../core/errors.ts';
 import { StoreDamagedError } from '../store.ts';
 import type { CassandraAddress } from './address.ts';
 import type { Cluster } from './client.ts';
-import { definite } from './conditional.ts';
+import { writeIf } from './conditional.ts';
 
-/** New tables and columns leave this version as it is. It rises only if older servers must not use the keyspace. */
+/** The schema version. It rises only if older servers must not use the keyspace. */
 export const SCHEMA = 1;
 
 const VERSION = 'schema';
 const SHARDS = 'shards';
-/** All servers must use the same consistency. */
 const CONSISTENCY = 'consistency';
 
-/** Writes the values that are missing. */
+/** Writes each value, unless another server has written it first. */
 export async function initialise(cluster: Cluster, address: CassandraAddress, shards: number): Promise<void> {
   const query = `INSERT INTO ${cluster.keyspace}.meta (name, value) VALUES (?, ?) IF NOT EXISTS`;
   for (const params of [
@@ -21,13 +20,12 @@ export async function initialise(cluster: Cluster, address: CassandraAddress, sh
     [VERSION, String(SCHEMA)],
     [SHARDS, String(shards)],
   ]) {
-    await definite(cluster, [{ query, params }]);
+    await writeIf(cluster, [{ query, params }]);
   }
 }
 
 /**
- * With local quorums, the datacenter is part of the value. Servers in two datacenters would not see each other's writes
- * in time.
+ * With local quorums, the value includes the datacenter. Servers in another datacenter could miss the latest writes.
  */
 const consistencyOf = (cluster: Cluster, { consistency }: CassandraAddress): string =>
   consistency === 'local' ? `local ${cluster.dc}` : 'global';

@@ -12,23 +12,21 @@ export interface StoreLog {
 export const silentLog: StoreLog = { info: () => {}, warn: () => {} };
 
 const OLDEST = [4, 1] as const;
-/** A measurement of the clock asks at most this many nodes. */
+/** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
 
-/** The answer of one node. */
 interface NodeAnswer {
   readonly host: Host;
   readonly rows: readonly Row[];
-  /** The middle between question and answer, by this server's monotonic clock. */
+  /** The midpoint between request and response, by this server's monotonic clock. */
   readonly at: number;
 }
 
 /**
- * Asks each node separately. Nodes that do not answer are left out, so a dead node does not keep the server from
- * starting.
- * @throws the first error if no node answers
+ * Queries each node separately. It skips nodes that fail, so one dead node cannot block the start of a server.
+ * @throws the first error if all nodes fail
  */
-async function askEach(cluster: Cluster, hosts: readonly Host[], query: string): Promise<readonly NodeAnswer[]> {
+async function queryEach(cluster: Cluster, hosts: readonly Host[], query: string): Promise<readonly NodeAnswer[]> {
   const answers = await Promise.allSettled(
     hosts.map(async (host): Promise<NodeAnswer> => {
       const before = performance.now();
@@ -44,7 +42,7 @@ async function askEach(cluster: Cluster, hosts: readonly Host[], query: string):
 
 /** @throws QueueError `invalid-input` if a node is older than 4.1 */
 export async function checkVersions(cluster: Cluster): Promise<void> {
-  for (const { host, rows } of await askEach(cluster, cluster.hosts, 'SELECT release_version FROM system.local')) {
+  for (const { host, rows } of await queryEach(cluster, cluster.hosts, 'SELECT release_version FROM system.local')) {
     const version = String(rows[0]?.release_version ?? '');
     const [major = 0, minor = 0] = version.split('.').map(Number);
     if (major > OLDEST[0] || (major === OLDEST[0] && minor >= OLDEST[1])) continue;
@@ -52,17 +50,17 @@ export async function checkVersions(cluster: Cluster): Promise<void> {
   }
 }
 
-/** Warns about settings that cost speed, or could lose tasks. @param asked the number of replicas in the address */
+/** Warns about settings that cost speed, or could lose tasks. @param asked the replication factor in the address */
 export async function checkSettings(
   cluster: Cluster,
   asked: CassandraAddress['replication'],
   log: StoreLog,
 ): Promise<void> {
-  const copies = await copiesOf(cluster);
+  const replicas = await localReplicas(cluster);
   const wanted = typeof asked === 'number' ? asked : asked?.[cluster.dc];
-  if (wanted !== undefined && wanted !== copies) {
+  if (wanted !== undefined && wanted !== replicas) {
     log.warn(
-      { keyspace: cluster.keyspace, copies, asked: wanted },
+      { keyspace: cluster.keyspace, replicas, asked: wanted },
       'found another number of replicas than the address of the store says. To change it, use ALTER KEYSPACE, then nodetool repair --full',
     );
   }
@@ -76,7 +74,7 @@ export async function checkSettings(
         'found Paxos v2 switched off: each conditional write takes four round trips instead of two. Set paxos_variant: v2 in cassandra.yaml',
       );
     }
-    if (copies === 1 && settings.get('commitlog_sync') === 'periodic') {
+    if (replicas === 1 && settings.get('commitlog_sync') === 'periodic') {
       log.warn(
         { node, keyspace: cluster.keyspace },
         'found ONE replica of each task and a commit log that is synced periodically. If this node crashes, tasks acknowledged in the last seconds are lost. Set commitlog_sync: group, or add replicas',
@@ -88,45 +86,45 @@ export async function checkSettings(
 async function settingsOf(cluster: Cluster, log: StoreLog): Promise<readonly NodeAnswer[]> {
   const query = "SELECT name, value FROM system_views.settings WHERE name IN ('paxos_variant', 'commitlog_sync')";
   try {
-    return await askEach(cluster, cluster.hosts, query);
+    return await queryEach(cluster, cluster.hosts, query);
   } catch (error) {
     log.warn({ err: error }, 'failed to read system_views.settings, so the settings of the nodes were not checked');
     return [];
   }
 }
 
-/** The number of replicas of the keyspace in each datacenter. Null: the keyspace does not exist. */
+/** The keyspace's replication factor in each datacenter. Null: the keyspace does not exist. */
 export async function replicationOf(cluster: Cluster): Promise<ReadonlyMap<string, number> | null> {
   const [row] = await cluster.rows('SELECT replication FROM system_schema.keyspaces WHERE keyspace_name = ?', [
     cluster.keyspace,
   ]);
   if (row === undefined) return null;
-  const { class: _, ...copies } = row.replication as Readonly<Record<string, string>>;
-  return new Map(Object.entries(copies).map(([name, count]) => [name, Number.parseInt(count, 10)]));
+  const { class: _, ...replicas } = row.replication as Readonly<Record<string, string>>;
+  return new Map(Object.entries(replicas).map(([name, count]) => [name, Number.parseInt(count, 10)]));
 }
 
-/** The number of replicas in the datacenter of this server. */
-async function copiesOf(cluster: Cluster): Promise<number> {
+/** The replication factor in this server's datacenter. */
+async function localReplicas(cluster: Cluster): Promise<number> {
   const replication = await replicationOf(cluster);
   return replication?.get(cluster.dc) ?? replication?.get('replication_factor') ?? 0;
 }
 
-/** Asks the nodes for their time. @throws if no node answers */
+/** Reads the clock of each node. @throws the first error if all nodes fail */
 export async function measureClocks(cluster: Cluster): Promise<readonly Measurement[]> {
   const query = 'SELECT toUnixTimestamp(now()) AS now FROM system.local';
-  const answered = await askEach(cluster, cluster.hosts.slice(0, CLOCK_NODES), query);
+  const answered = await queryEach(cluster, cluster.hosts.slice(0, CLOCK_NODES), query);
   return answered.map(({ rows, at }) => ({ theirs: Number(String(rows[0]?.now)), ours: at }));
 }
 
-/** The clock of the database. Warns if the nodes' own clocks differ. */
+/** Creates the database's clock. It logs a warning when the nodes' clocks differ. */
 export function clockOf(cluster: Cluster, log: StoreLog): DatabaseClock {
-  let warned = 0;
+  let warnedSpreadMs = 0;
   return new DatabaseClock(
     () => measureClocks(cluster),
     (spreadMs) => {
-      // Warns again only if the difference has doubled.
-      if (spreadMs < 2 * warned) return;
-      warned = spreadMs;
+      // Warns again only after the spread has doubled.
+      if (spreadMs < 2 * warnedSpreadMs) return;
+      warnedSpreadMs = spreadMs;
       log.warn(
         { spreadMs },
         'found node clocks that differ by seconds. Leases may end early or late. Set up NTP on all nodes',

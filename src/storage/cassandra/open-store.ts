@@ -8,17 +8,17 @@ import { serversOf } from './shard-table.ts';
 import { CassandraStore } from './store.ts';
 
 const RETRY_MS = 500;
-/** Each server commits about once a second. Without a commit for this time, it is not running. */
+/** A server without a heartbeat for this time is not running. */
 const ALIVE_MS = 10_000;
 
-/** Opens a store that holds no shards yet. Many stores can share a keyspace. */
+/** Opens a store with a new journal and no shards. Several stores can share a keyspace. */
 export async function joinKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
   return new CassandraStore(keyspace, await Journal.open(keyspace.cluster, () => keyspace.clock.now()));
 }
 
 /**
- * Opens a store and takes all shards, even if another server holds them. Closing the store closes the keyspace. @throws
- * the errors of `openKeyspace`
+ * Opens a store and takes all shards, which fences their owners. Closing the store closes the keyspace.
+ * @throws the errors of `openKeyspace`
  */
 export async function openCassandraStore(options: CassandraOptions): Promise<CassandraStore> {
   const keyspace = await openKeyspace(options);
@@ -58,8 +58,8 @@ export async function openIdleStore(options: CassandraOptions): Promise<Cassandr
 
 async function takeAll({ shardTable }: CassandraStore): Promise<void> {
   for (;;) {
-    const all = (await shardTable.look()).shards;
-    const others = all.filter(({ shard }) => !shardTable.holds(shard));
+    const all = (await shardTable.view()).shards;
+    const others = all.filter(({ shard }) => !shardTable.owns(shard));
     if (others.length === 0) return;
     await shardTable.take(others.filter(({ owner }) => owner === others[0]!.owner));
   }

@@ -1,37 +1,38 @@
-/** Reads a range of one partition page by page, and combines the pages with the changes that the tables lack. */
+/** A range read fetches one partition page by page, and merges the pages with the unwritten rows of the row buffer. */
 import type { Table } from '../tables.ts';
+import { isWithin } from './buffered-rows.ts';
 import { compareRows, layoutOf, type Row, rowName, valueIn } from './layout.ts';
-import { isWithin, type WriteBehind } from './row-buffer.ts';
-import { checkContent, type Tables } from './table-reader.ts';
+import type { RowBuffer } from './row-buffer.ts';
+import { checkContent, type TableReader } from './table-reader.ts';
 
-/** Use it only inside `Unwritten.during`. Then memory has each row that changed since the first page. */
+/** Use it only inside `RowBuffer.during`, which keeps each row that changes after the first page. */
 export class RangeRead {
-  /** The last key that the pages cover. Null: they cover the whole range, or none was fetched yet. */
+  /** The last key that the fetched pages cover. Null: no page was fetched yet, or the last page was. */
   last: Row | null = null;
   isEnd = false;
-  readonly #tables: Tables;
-  readonly #unwritten: WriteBehind;
+  readonly #reader: TableReader;
+  readonly #buffer: RowBuffer;
   readonly #table: Table;
-  readonly #than: '>=' | '>';
+  readonly #operator: '>=' | '>';
   readonly #from: object | null;
   readonly #stored: Row[] = [];
 
   /** @param from null: from the beginning */
-  constructor(tables: Tables, unwritten: WriteBehind, table: Table, than: '>=' | '>', from: object | null) {
-    this.#tables = tables;
-    this.#unwritten = unwritten;
+  constructor(reader: TableReader, buffer: RowBuffer, table: Table, operator: '>=' | '>', from: object | null) {
+    this.#reader = reader;
+    this.#buffer = buffer;
     this.#table = table;
-    this.#than = than;
+    this.#operator = operator;
     this.#from = from;
   }
 
-  /** Reads the next page from the tables. It has no rows if all were deleted. */
+  /** Fetches the next page. A page of deletion markers adds no rows. */
   async fetch(limit: number): Promise<void> {
-    const than = this.last === null ? this.#than : '>';
-    const { rows, last } = await this.#tables.range(
+    const operator = this.last === null ? this.#operator : '>';
+    const { rows, last } = await this.#reader.range(
       this.#table,
       this.#from ?? {},
-      than,
+      operator,
       this.last ?? this.#from,
       limit,
     );
@@ -43,7 +44,7 @@ export class RangeRead {
   /** The rows that the fetched pages cover, in their latest state. */
   rows(): readonly Row[] {
     const table = this.#table;
-    const partition = this.#unwritten.partition(table, this.#from ?? {});
+    const partition = this.#buffer.partition(table, this.#from ?? {});
     if (partition === undefined) return this.#stored.map((row) => checkContent(table, row));
     const rows = new Map(this.#stored.map((row) => [rowName(table, row), row]));
     for (const [name, entry] of partition.entries) {
@@ -63,6 +64,6 @@ export class RangeRead {
     if (layoutOf(table).within.some((column) => valueIn(table, key, column) !== valueIn(table, from, column)))
       return false;
     const distance = compareRows(table, key, from);
-    return distance > 0 || (distance === 0 && this.#than === '>=');
+    return distance > 0 || (distance === 0 && this.#operator === '>=');
   }
 }

@@ -1,26 +1,26 @@
 /**
- * Writes to the tables, in the form that the journal keeps. Each has the names of its columns, and a time. So any
- * server can carry out the writes of another, even of another version. Writes are safe to repeat, in any order:
- * Cassandra keeps the latest value of each column.
+ * A record is the JSON form of one group commit: a list of writes to the tables. Each write names its columns and its
+ * timestamp, so any server can replay it. Replays are idempotent in any order, because Cassandra keeps the latest value
+ * of each column.
  */
 import type { TrimmedRange } from '../store.ts';
 import { type CheckpointRow, isActive, shardOfRow, TABLES, type Table } from '../tables.ts';
 import { type Cells, columnsOf, contentText, isContent, type Row, type Value } from './layout.ts';
 
-/** Microseconds since 1970, by the clock of the writer. Later than all of its earlier writes. */
+/** The write's timestamp, in microseconds since 1970 (`Journal.nextTime`). */
 type Timed = { readonly time: number };
 
 export type Write =
   | ({ readonly kind: 'row'; readonly table: Table; readonly cells: Cells } & Timed)
   | ({ readonly kind: 'gone'; readonly table: Table; readonly cells: Cells } & Timed)
-  /** A change of the index of active logs. The cells are the key of the log, and `isActive` as 1 or 0. */
+  /** A change of the index of active logs. The cells are the checkpoint's key, and `isActive` as 1 or 0. */
   | ({ readonly kind: 'pointer'; readonly table: 'checkpoint'; readonly cells: Cells } & Timed)
   | ({ readonly kind: 'trimmed'; readonly range: TrimmedRange } & Timed);
 
 export const shardOfWrite = (write: Write, shards: number): number =>
   write.kind === 'trimmed' ? shardOfRow('task', write.range, shards) : shardOfRow(write.table, write.cells, shards);
 
-/** The change of the index of active logs that follows from the change of a log. Null: the index stays as it is. */
+/** The write to the index of active logs that a checkpoint's change requires. Null: the index stays unchanged. */
 export function pointerOf(before: CheckpointRow | null, after: CheckpointRow | null, time: number): Write | null {
   const [was, is] = [before !== null && isActive(before), after !== null && isActive(after)];
   if (was === is) return null;
@@ -33,8 +33,8 @@ export function pointerOf(before: CheckpointRow | null, after: CheckpointRow | n
 }
 
 /**
- * The key of a row, and the columns that have changed. A message has a time to live, and it applies only to columns of the same
- * write. So for messages, all columns are written.
+ * A row's key and its changed columns. For a message it returns all columns, because a TTL covers only the columns of
+ * one write.
  * @param before null: the row is new
  */
 export function difference(table: Table, before: Row | null, after: Row): Cells {
@@ -45,7 +45,7 @@ export function difference(table: Table, before: Row | null, after: Row): Cells 
   for (const column of Object.keys(columnsOf(table))) {
     const value = now[column]!;
     const known = old === null ? null : old[column]!;
-    // A null is written only over a value, because each null makes a tombstone.
+    // Skips unchanged columns. Above all it skips unchanged nulls, because each written null is a tombstone.
     if (value === known && (value === null || (!isWhole && !(key as readonly string[]).includes(column)))) continue;
     cells[column] = value !== null && isContent(table, column) ? contentText(value as string) : value;
   }
@@ -56,7 +56,7 @@ export function keyOf(table: Table, row: object): Cells {
   return Object.fromEntries(TABLES[table].key.map((column) => [column, (row as Cells)[column as string]!]));
 }
 
-/** Writes of the same kind and time, whose rows have the same columns. */
+/** Writes with the same kind, table, timestamp and columns. A record stores these only once for the group. */
 interface Group {
   readonly kind: Write['kind'];
   readonly table: Table;

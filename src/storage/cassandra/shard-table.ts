@@ -1,38 +1,39 @@
 /**
- * Which server holds a shard. The row of a shard has the name of the owner's journal, and a number `since` that rises with each
- * change. A change succeeds only if `since` is still the number that the server has read. So two servers cannot both take a shard.
+ * The shard table names the owner of each shard. Each row also has a number, `since`, that rises with each change. A
+ * change is conditional on the owner and `since` that the server has read, so two servers cannot both take a shard.
  *
- * A server gets a shard in one of two ways:
+ * A shard moves in one of two ways:
  *
- * - **Take.** The new owner closes the journal of the former one, so that no commit can follow. Then it writes the records of
- *   the journal to the tables, and takes the shards. Each step is safe to repeat.
- * - **Give.** The owner stops all work on the shard, waits until the tables have all of its rows, and names the new owner.
+ * - **Take** (failover). The new owner fences the former one by closing its journal. It replays the journal's records
+ *   into the tables, and then enters its own name. Each step is idempotent.
+ * - **Give** (hand-over). The owner stops all work on the shard, waits until the tables have all its rows, and enters
+ *   the recipient's name.
  *
- * Rows have times, and the latest wins. They come from the revisions of journals. So a new owner first advances its own time
- * past the times of all owners before.
+ * In the tables, the write with the latest timestamp wins. So a new owner first advances its timestamps past those of
+ * all former owners.
  */
 
-import { definite } from './conditional.ts';
+import { numberOrNull } from './client.ts';
+import { writeIf } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite } from './record.ts';
-import { bigint, bigintOrNull, numberOrNull } from './values.ts';
 
-/** A server that uses this keyspace, or did until lately. */
+/** A row of the table `server`, with the state of the server's journal. */
 export interface Server {
-  /** The name of its journal. */
+  /** Also the name of the server's journal. */
   readonly name: string;
-  /** The address for peers. Null: it has none. */
+  /** The URL at which peers call the server. Null: the server has not announced one. */
   readonly address: string | null;
   /** Peers must send this secret to the server. */
   readonly secret: string;
-  /** It rises with each commit. Null: the journal is closed. */
+  /** The timestamp of the server's last commit, in microseconds. Null: its journal is closed. */
   readonly revision: number | null;
 }
 
 export interface Shard {
   readonly shard: number;
-  /** The name of the owner's journal. Null: the shard never had a owner. */
+  /** The owner's name. Null: the shard has never had an owner. */
   readonly owner: string | null;
   readonly since: number | null;
 }
@@ -42,24 +43,23 @@ export interface View {
   readonly shards: readonly Shard[];
 }
 
-/** All rows are in one partition. So one statement can read all, or change several. */
+/** The only partition of the tables `shard` and `server`. One batch can therefore move several shards. */
 const PART = 'all';
 /**
- * The journal of a dead server is kept for this time. If the server was only paused, it still needs it to learn whether
- * its last commit was applied.
+ * How long a dead server's journal stays. A server that was only paused reads it to learn the outcome of its last
+ * commit.
  */
-const ASKS_MS = 86_400_000;
+const KEEP_JOURNAL_MS = 86_400_000;
 
-export class Shards {
+export class ShardTable {
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
-  /** An empty commit. It proves that this server's journal is open. */
+  /** Makes an empty commit, which fails if this server is fenced. */
   readonly #commit: () => Promise<void>;
-  /** The shards of this server, each with its `since`. */
-  readonly #held = new Map<number, number>();
+  /** The `since` of each shard that this server owns. */
+  readonly #owned = new Map<number, number>();
   /**
-   * Shards that this server gave away, each with the `since` of that change. An older answer may still name this
-   * server.
+   * The latest `since` of each shard that this server has released. It exposes stale reads that still name this server.
    */
   readonly #given = new Map<number, number>();
 
@@ -74,13 +74,12 @@ export class Shards {
     return this.#journal.name;
   }
 
-  holds(shard: number): boolean {
-    return this.#held.has(shard);
+  owns(shard: number): boolean {
+    return this.#owned.has(shard);
   }
 
   /**
-   * Tells peers the address of this server. An empty secret means that the server has left and needs its journal no
-   * more.
+   * Publishes this server's address and secret. An empty secret means that the server has left, so its journal may go.
    */
   async announce(address: string | null, secret: string): Promise<void> {
     const { cluster } = this.#keyspace;
@@ -89,83 +88,85 @@ export class Shards {
   }
 
   /** Reads all servers and all shards. */
-  async look(): Promise<View> {
+  async view(): Promise<View> {
     const [servers, shards] = await Promise.all([serversOf(this.#keyspace), this.#read()]);
     return { servers, shards };
   }
 
   /**
-   * Takes shards from one former owner.
-   * @returns the shards that this server holds now: none if another server was faster
+   * Takes shards that all have the same former owner.
+   * @returns the taken shards, or none if another server was faster
    */
   async take(shards: readonly Shard[]): Promise<readonly number[]> {
-    const { cluster, tables } = this.#keyspace;
+    const { cluster, writer } = this.#keyspace;
     const owner = shards[0]!.owner;
     await this.#commit();
     if (owner !== null) {
       await closeJournal(cluster, owner);
       const { revision, writes: all } = await readJournal(cluster, owner);
-      // Other shards of that journal may have had new owners for a long time.
+      // Replays only the taken shards. The journal's other shards may have had new owners for a long time.
       const taken = new Set(shards.map(({ shard }) => shard));
       const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
-      await tables.writeAll(writes);
+      await writer.writeAll(writes);
       this.#journal.advancePast(revision);
     }
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // The next owner reads this revision. It must be above all times that were written before.
+    // Stores the advanced timestamp as the revision, from which the next owner will advance its own.
     await this.#commit();
-    const since = await this.#name(this.#journal.name, shards);
+    const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
-    for (const { shard } of shards) this.#held.set(shard, since);
+    for (const { shard } of shards) this.#owned.set(shard, since);
     return shards.map(({ shard }) => shard);
   }
 
-  /** Shards that other servers have given to this one since the last call. */
+  /** Accepts and returns the shards that peers have given to this server since the last call. */
   accept({ shards }: View): readonly number[] {
     const given = shards.filter(
       ({ shard, owner, since }) =>
-        owner === this.#journal.name && !this.#held.has(shard) && since! > (this.#given.get(shard) ?? 0),
+        owner === this.#journal.name && !this.#owned.has(shard) && since! > (this.#given.get(shard) ?? 0),
     );
     for (const { shard, since } of given) {
       this.#journal.advancePast(since!);
-      this.#held.set(shard, since!);
+      this.#owned.set(shard, since!);
     }
     return given.map(({ shard }) => shard);
   }
 
-  /** Stops all reads and changes of these shards on this server. */
-  leave(shards: readonly number[]): readonly Shard[] {
+  /** Ends this server's ownership in memory. The table names this server until `give` has run. */
+  release(shards: readonly number[]): readonly Shard[] {
     return shards.flatMap((shard) => {
-      const since = this.#held.get(shard);
+      const since = this.#owned.get(shard);
       if (since === undefined) return [];
-      this.#held.delete(shard);
-      // Only the change that names the new owner will have a later `since`.
+      this.#owned.delete(shard);
+      // `accept` must ignore the row until its `since` changes.
       this.#given.set(shard, since);
       return [{ shard, owner: this.#journal.name, since }];
     });
   }
 
-  /** Names the new owner of shards that this server has left. Call it only when the tables have all of their rows. */
-  async give(shards: readonly Shard[], heir: string): Promise<void> {
-    const since = await this.#name(heir, shards);
+  /** Names the recipient of released shards. Call it only when the tables have all their rows. */
+  async give(shards: readonly Shard[], recipient: string): Promise<void> {
+    const since = await this.#setOwner(recipient, shards);
     if (since !== null) for (const { shard } of shards) this.#given.set(shard, since);
   }
 
-  /** Deletes the rows and journals of servers that are no longer needed. */
-  async tidy({ servers, shards }: View): Promise<void> {
+  /** Deletes the rows and journals of former servers that own no shard. */
+  async cleanUp(): Promise<void> {
+    const { servers, shards } = await this.view();
     const { cluster, clock } = this.#keyspace;
     const { keyspace } = cluster;
-    const named = new Set(shards.map(({ owner }) => owner));
+    const owners = new Set(shards.map(({ owner }) => owner));
     for (const { name, secret, revision } of servers) {
-      if (named.has(name)) continue;
+      if (owners.has(name)) continue;
       if (revision !== null) {
-        // No take-over closes the journal of a server that died without shards. The next call deletes it.
-        if (clock.now() - revision / 1_000 >= ASKS_MS) await closeJournal(cluster, name);
+        // No failover closes the journal of a server that died without shards. So close it now, and delete it next
+        // time.
+        if (clock.now() - revision / 1_000 >= KEEP_JOURNAL_MS) await closeJournal(cluster, name);
         continue;
       }
       const last = (await readJournal(cluster, name)).revision / 1_000;
-      const isGone = secret === '';
-      if (!isGone && clock.now() - last < ASKS_MS) continue;
+      const hasLeft = secret === '';
+      if (!hasLeft && clock.now() - last < KEEP_JOURNAL_MS) continue;
       await cluster.write([{ query: `DELETE FROM ${keyspace}.journal WHERE server = ?`, params: [name] }]);
       await cluster.write([
         { query: `DELETE FROM ${keyspace}.server WHERE part = ? AND server = ?`, params: [PART, name] },
@@ -174,22 +175,22 @@ export class Shards {
   }
 
   /**
-   * Names the owner of all these shards, or of none.
-   * @returns the new `since`. Null: another server has changed a row
+   * Sets the owner of all these shards in one conditional batch.
+   * @returns the new `since`. Null: another server changed one of the rows first
    */
-  async #name(owner: string, shards: readonly Shard[]): Promise<number | null> {
+  async #setOwner(owner: string, shards: readonly Shard[]): Promise<number | null> {
     const { cluster } = this.#keyspace;
     const since = this.#journal.nextTime();
     const query = `UPDATE ${cluster.keyspace}.shard SET owner = ?, since = ? WHERE part = ? AND shard = ? IF owner = ? AND since = ?`;
     const statements = shards.map((shard) => ({
       query,
-      params: [owner, bigint(since), PART, shard.shard, shard.owner, bigintOrNull(shard.since)],
+      params: [owner, since, PART, shard.shard, shard.owner, shard.since],
     }));
-    const isThere = async (): Promise<boolean> => {
+    const wasApplied = async (): Promise<boolean> => {
       const found = (await this.#read(true))[shards[0]!.shard]!;
       return found.owner === owner && found.since === since;
     };
-    return (await definite(cluster, statements, isThere)) ? since : null;
+    return (await writeIf(cluster, statements, wasApplied)) ? since : null;
   }
 
   async #read(serial = false): Promise<readonly Shard[]> {

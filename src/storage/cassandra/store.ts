@@ -1,19 +1,17 @@
 /**
- * The store in a Cassandra keyspace. To follow a change, read `commit` here, then `unwritten.ts`, `journal.ts` and, about a second
- * later, `tables.ts`.
+ * The store on Cassandra. A change passes four parts:
  *
- * Commits that wait at the same time share one record of the journal. When the record is durable, their callers get the answers.
- * The rows go to the tables later. So if a task is settled soon, its row is written once.
+ *     commit ──▶ row buffer ──group commit──▶ journal ──write-behind──▶ tables
+ *
+ * A commit resolves when the journal has it. Until the tables have it too, each read merges them with the row buffer.
  */
-import { setImmediate, setTimeout as wait } from 'node:timers/promises';
-import { backoffMs } from '../../core/backoff.ts';
+
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { Scanned, ScannedStore } from '../scanned-store.ts';
 import {
   type Change,
   type DelayedPage,
   delayedAfter,
-  FencedError,
   type Listed,
   type Paged,
   StoreUnavailableError,
@@ -22,42 +20,20 @@ import {
 import { type CheckpointRow, isActive, type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { compareLogs } from './active-logs.ts';
 import { TokenRangeWalk } from './checkpoint-walk.ts';
-import { type Journal, RECORDS } from './journal.ts';
+import { GroupCommit } from './group-commit.ts';
+import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
 import { partitionName, type Row, rowName } from './layout.ts';
 import { RangeRead } from './range-read.ts';
-import { toRecord, type Write } from './record.ts';
-import { type Draft, type Sent, WriteBehind } from './row-buffer.ts';
-import { type Shard, Shards } from './shard-table.ts';
+import { withTimeout } from './request-limits.ts';
+import { RowBuffer } from './row-buffer.ts';
+import { type Shard, ShardTable } from './shard-table.ts';
 import { checkContent } from './table-reader.ts';
+import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
 
-/** Commits share a record up to this size. A larger commit gets a record of its own. */
-const RECORD_BYTES = 1024 * 1024;
-/** Cassandra accepts at most 16 MiB in one write, including overhead. */
-const MAX_RECORD_BYTES = 12 * 1024 * 1024;
-/** Content of at least this size gets its own row. The bound is lower if the commit is large. */
-const LARGE_BYTES = { inLargeRecord: 1024, else: 16 * 1024 };
-/** Rows go to the tables after this time, or earlier if half of the journal is in use. */
-const WRITE_AFTER_MS = 1_000;
-/** Turns of the event loop: the client needs one to lease, the engine one to commit, and either may yield once. */
-const TURNS_BETWEEN_RECORDS = 4;
-const CHECK_MS = 250;
-const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
-/** The store logs failed writes at most this often. */
-const WARN_MS = 10_000;
-/** The delay before the store checks again whether rows are written. */
-const LINGER_MS = 10;
-/** The store waits at most this time for the tables to take its rows, and at `close` for each step. */
-const FLUSH_MS = 10_000;
-/** The server refuses new tasks while more than this waits to be written to the tables. */
+/** Backpressure: the server refuses new tasks while the row buffer holds more than this. */
 const MAX_UNWRITTEN_BYTES = 64 * 1024 * 1024;
-
-interface Waiting {
-  readonly sent: Sent;
-  resolve(): void;
-  reject(error: unknown): void;
-}
 
 export class CassandraStore implements ScannedStore {
   readonly description: string;
@@ -66,25 +42,16 @@ export class CassandraStore implements ScannedStore {
   readonly file = null;
   readonly trimRows = Number.POSITIVE_INFINITY;
   readonly largeBytes = Number.POSITIVE_INFINITY;
-  /** Which shards this server holds. */
-  readonly shardTable: Shards;
-  /** Called at the end of `close`. */
+  readonly shardTable: ShardTable;
+  /** Runs at the end of `close`. */
   onClose = async (): Promise<void> => {};
   readonly checkpoints: TokenRangeWalk;
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
   readonly #large: LargeContent;
-  readonly #unwritten = new WriteBehind(() => performance.now());
-  readonly #waiting: Waiting[] = [];
-  #committing: Promise<void> | null = null;
-  /** When the last commit began, by the monotonic clock. The times of the journal can be ahead of the database's clock. */
-  #committedAt = Number.NEGATIVE_INFINITY;
-  /** Set when another server has taken the shards. Then no more commits are possible. */
-  #deposed: FencedError | null = null;
-  readonly #timer: NodeJS.Timeout;
-  #warnedAt = Number.NEGATIVE_INFINITY;
-  /** Set at the end of `close`. Failed writes are not repeated after that. */
-  #isClosed = false;
+  readonly #buffer = new RowBuffer(() => performance.now());
+  readonly #commits: GroupCommit;
+  readonly #writeBehind: WriteBehind;
   #closing: Promise<void> | null = null;
 
   constructor(keyspace: Keyspace, journal: Journal) {
@@ -92,40 +59,45 @@ export class CassandraStore implements ScannedStore {
     this.shards = keyspace.shards;
     this.#keyspace = keyspace;
     this.#journal = journal;
-    this.checkpoints = new TokenRangeWalk(keyspace, this.#unwritten, this);
-    this.#large = new LargeContent(keyspace.tables);
-    this.shardTable = new Shards(keyspace, journal, () => this.commit([], []));
-    this.#timer = setInterval(() => this.#writeBehind(performance.now() - WRITE_AFTER_MS), CHECK_MS).unref();
+    this.checkpoints = new TokenRangeWalk(keyspace, this.#buffer, this);
+    this.#large = new LargeContent(keyspace.writer);
+    this.shardTable = new ShardTable(keyspace, journal, () => this.commit([], []));
+    this.#writeBehind = new WriteBehind(keyspace, journal, this.#buffer);
+    this.#commits = new GroupCommit(journal, this.#buffer, this.#large, () => {
+      // Without this, a few large tasks would fill the buffer during the delay of the write-behind.
+      if (this.#buffer.bytes > MAX_UNWRITTEN_BYTES / 4) this.#writeBehind.writeNow();
+    });
+    this.#writeBehind.start();
   }
 
   now(): number {
     return this.#keyspace.clock.now();
   }
 
-  readonly owns = (shard: number): boolean => this.shardTable.holds(shard);
+  readonly owns = (shard: number): boolean => this.shardTable.owns(shard);
 
   isFull(): boolean {
-    return this.#unwritten.bytes > MAX_UNWRITTEN_BYTES;
+    return this.#buffer.bytes > MAX_UNWRITTEN_BYTES;
   }
 
   async ping(): Promise<void> {
     const { cluster, clock } = this.#keyspace;
-    if (this.#deposed !== null) throw this.#deposed;
-    await cluster.rows(`SELECT value FROM ${cluster.keyspace}.meta WHERE name = ?`, ['segmentSize']);
+    if (this.#commits.fenced !== null) throw this.#commits.fenced;
+    await cluster.rows(`SELECT value FROM ${cluster.keyspace}.meta WHERE name = ?`, ['schema']);
     if (!clock.isSure) {
       const why = 'the server does not know the time of the database, or its clock has jumped';
       throw new StoreUnavailableError(`${this.description}: ${why}`);
     }
   }
 
-  /** Each read combines the tables with memory in one step, after its last wait. So it returns the state of that moment. */
+  /** Merges the tables with the buffer after the last `await`, so all returned rows are from one moment. */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
-    return this.#unwritten.during(async () => {
+    return this.#buffer.during(async () => {
       const stored = new Map<string, Row | null>();
       for (;;) {
-        // A row that was written before this read began can leave memory during the wait. The next round reads it.
+        // The buffer may evict a written row during the fetch. The next iteration then fetches that row too.
         const rows = keys.map((key) => {
-          const unwritten = this.#unwritten.find(table, key);
+          const unwritten = this.#buffer.find(table, key);
           if (unwritten !== undefined) return unwritten;
           const row = stored.get(fullName(table, key));
           return row && checkContent(table, row);
@@ -133,7 +105,7 @@ export class CassandraStore implements ScannedStore {
         const missing = keys.filter((_, index) => rows[index] === undefined);
         if (missing.length === 0) return rows as (Rows[T] | null)[];
         for (const key of missing) stored.set(fullName(table, key), null);
-        for (const row of await this.#keyspace.tables.find(table, missing)) stored.set(fullName(table, row), row);
+        for (const row of await this.#keyspace.reader.find(table, missing)) stored.set(fullName(table, row), row);
       }
     });
   }
@@ -149,14 +121,14 @@ export class CassandraStore implements ScannedStore {
 
   /** Reads tasks of a log, from as many segments as needed. */
   #tasks({ topic, tier, id }: KeyOf<'task'>, limit: number): Promise<readonly Row[]> {
-    return this.#unwritten.during(async () => {
+    return this.#buffer.during(async () => {
       const segments: RangeRead[] = [];
       const found = () => segments.flatMap((segment) => segment.rows());
       for (let next = id; ; ) {
         const rows = found();
         if (rows.length >= limit) return rows.slice(0, limit);
         if (segments.at(-1)?.isEnd ?? true) {
-          // The row in `log` tells where the log ends.
+          // A segment can be empty in the middle of a log, so only the checkpoint tells where the log ends.
           const [log] = segments.length === 0 ? [] : await this.read('checkpoint', [{ topic, tier }]);
           if (log !== undefined && (log?.nextId ?? 0) <= next) return found().slice(0, limit);
           segments.push(this.#rangeRead('task', '>=', { topic, tier, id: next }));
@@ -168,7 +140,7 @@ export class CassandraStore implements ScannedStore {
   }
 
   readonly readDelayed = (from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> =>
-    this.#unwritten.during(async () => {
+    this.#buffer.during(async () => {
       const read = this.#rangeRead('delayed', '>=', from);
       await read.fetch(limit);
       const rows = read.rows() as readonly Rows['delayed'][];
@@ -193,10 +165,10 @@ export class CassandraStore implements ScannedStore {
     after: KeyOf<'checkpoint'> | null,
     limit: number,
   ): Promise<readonly KeyOf<'checkpoint'>[]> {
-    return this.#unwritten.during(async () => {
-      const keys = [...(await this.#keyspace.tables.active.page(shard, after, limit))];
-      // The index may still lack some logs. All of these are in memory.
-      for (const { latest } of this.#unwritten.of('checkpoint')) {
+    return this.#buffer.during(async () => {
+      const keys = [...(await this.#keyspace.activeLogs.page(shard, after, limit))];
+      // Adds the active logs whose pointers the write-behind has not written yet.
+      for (const { latest } of this.#buffer.of('checkpoint')) {
         const log = latest as CheckpointRow | null;
         if (log === null || !isActive(log) || shardOfRow('checkpoint', log, this.shards) !== shard) continue;
         if (after === null || compareLogs(log, after) > 0) keys.push(log);
@@ -207,10 +179,10 @@ export class CassandraStore implements ScannedStore {
     });
   }
 
-  /** Rows of one partition. */
-  #range(table: Table, than: '>=' | '>', key: object | null, limit: number): Promise<readonly Row[]> {
-    return this.#unwritten.during(async () => {
-      const read = this.#rangeRead(table, than, key);
+  /** Reads at most `limit` rows of one partition. */
+  #range(table: Table, operator: '>=' | '>', key: object | null, limit: number): Promise<readonly Row[]> {
+    return this.#buffer.during(async () => {
+      const read = this.#rangeRead(table, operator, key);
       for (;;) {
         await read.fetch(limit);
         const rows = read.rows();
@@ -219,23 +191,23 @@ export class CassandraStore implements ScannedStore {
     });
   }
 
-  #rangeRead(table: Table, than: '>=' | '>', key: object | null): RangeRead {
-    return new RangeRead(this.#keyspace.tables, this.#unwritten, table, than, key);
+  #rangeRead(table: Table, operator: '>=' | '>', key: object | null): RangeRead {
+    return new RangeRead(this.#keyspace.reader, this.#buffer, table, operator, key);
   }
 
-  /** Reads the tables after all durable changes are in them. */
+  /** Flushes the row buffer first, because a scan reads only the tables. */
   async scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    await this.#flush();
-    return (await this.#keyspace.tables.scan(table, after, limit)) as unknown as readonly Rows[T][];
+    await this.#writeBehind.flush();
+    return (await this.#keyspace.reader.scan(table, after, limit)) as unknown as readonly Rows[T][];
   }
 
   async *logsOfTasks(): AsyncGenerator<KeyOf<'checkpoint'>> {
-    const { tables } = this.#keyspace;
+    const { reader } = this.#keyspace;
     let last: KeyOf<'checkpoint'> | null = null;
-    for (const places of [tables.placesOf('task'), tables.placesOf('delayed')]) {
+    for (const places of [reader.placesOf('task'), reader.placesOf('delayed')]) {
       for await (const page of places) {
         for (const place of page) {
-          // Tasks of the same log mostly come one after another. This drops most duplicates.
+          // The tasks of a log are mostly adjacent, so this check drops most duplicates.
           if (place.topic !== last?.topic || place.tier !== last.tier) yield place;
           last = place;
         }
@@ -245,145 +217,49 @@ export class CassandraStore implements ScannedStore {
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
-    if (this.#deposed !== null) return Promise.reject(this.#deposed);
-    const sent = this.#unwritten.send(changes, trimmed);
-    return new Promise((resolve, reject) => {
-      this.#waiting.push({ sent, resolve, reject });
-      this.#committing ??= this.#commitAll();
-    });
-  }
-
-  async #commitAll(): Promise<void> {
-    const journal = this.#journal;
-    while (this.#waiting.length > 0) {
-      const commits = this.#together();
-      const time = journal.nextTime();
-      this.#committedAt = performance.now();
-      const sent = commits.map((commit) => commit.sent);
-      let draft: Draft;
-      try {
-        await this.#writeLarge(sent, time);
-        draft = this.#unwritten.draft(sent, time, journal.count - RECORDS);
-        const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
-        // Cassandra would refuse this write every time.
-        if (record !== null && record.length > MAX_RECORD_BYTES) {
-          const most = `at most ${MAX_RECORD_BYTES} are possible`;
-          throw new StoreUnavailableError(`${this.description}: a change takes ${record.length} bytes; ${most}`);
-        }
-        await journal.append(record, time, this.#unwritten.oldestRecord);
-      } catch (error) {
-        this.#refused([...commits, ...this.#waiting.splice(0)], error);
-        continue;
-      }
-      this.#unwritten.confirm(draft, time, journal.count - 1);
-      for (const { resolve } of commits) resolve();
-      // A few large tasks must not fill the store for a second.
-      if (this.#unwritten.bytes > MAX_UNWRITTEN_BYTES / 4) this.#writeBehind(Number.POSITIVE_INFINITY);
-      // A worker that got its answer just now asks again within these turns. Otherwise it would miss the next record.
-      for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await setImmediate();
-    }
-    this.#committing = null;
+    if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
+    return this.#commits.add(this.#buffer.send(changes, trimmed));
   }
 
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>
     this.#large.writeAhead(changes, this.#journal.lastTime);
 
-  #writeLarge(commits: readonly Sent[], time: number): Promise<unknown> {
-    const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
-    return this.#large.writeOf(commits, bytes > RECORD_BYTES ? LARGE_BYTES.inLargeRecord : LARGE_BYTES.else, time);
+  /**
+   * Makes an empty commit if no commit has begun for `idleMs`. It uses the monotonic clock, because the journal's
+   * timestamps can be ahead of the database's clock.
+   */
+  async heartbeat(idleMs: number): Promise<void> {
+    const { running, startedAt } = this.#commits;
+    if (running === null && performance.now() - startedAt >= idleMs) await this.commit([], []);
   }
 
-  /** Removes the next commits from the queue: as many as fit into one record. */
-  #together(): readonly Waiting[] {
-    let [count, bytes] = [0, 0];
-    for (const { sent } of this.#waiting) {
-      bytes += sent.bytes;
-      if (count > 0 && bytes > RECORD_BYTES) break;
-      count++;
-    }
-    return this.#waiting.splice(0, count);
-  }
-
-  #refused(commits: readonly Waiting[], error: unknown): void {
-    if (error instanceof FencedError) this.#deposed = error;
-    this.#unwritten.takeBack();
-    for (const { reject } of commits) reject(error);
-  }
-
-  /** Commits if there was no commit for `idleMs`. Peers see from commits that this server is alive. */
-  async showLife(idleMs: number): Promise<void> {
-    if (this.#committing === null && performance.now() - this.#committedAt >= idleMs) await this.commit([], []);
-  }
-
-  /** Gives away shards that no longer change. Resolves when the tables have their rows and the new owner is named. */
-  async give(shards: readonly Shard[], heir: string): Promise<void> {
+  /** Writes all rows of released shards to the tables, and then names their recipient. */
+  async give(shards: readonly Shard[], recipient: string): Promise<void> {
     await this.commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));
     const isGiven = (table: Table, key: object) => given.has(shardOfRow(table, key, this.shards));
-    await this.#flush(() => !this.#unwritten.has(isGiven));
-    await this.shardTable.give(shards, heir);
+    await this.#writeBehind.flush(() => !this.#buffer.has(isGiven));
+    await this.shardTable.give(shards, recipient);
   }
 
-  /** Writes to the tables until a condition holds. @throws StoreUnavailableError if that takes too long */
-  async #flush(isDone = (): boolean => this.#unwritten.isEmpty): Promise<void> {
-    for (const deadline = performance.now() + FLUSH_MS; !isDone(); await wait(LINGER_MS)) {
-      if (performance.now() > deadline) {
-        throw new StoreUnavailableError(`${this.description}: failed to write to the tables within ${FLUSH_MS} ms`);
-      }
-      this.#writeBehind(Number.POSITIVE_INFINITY);
-    }
-  }
-
-  /** Starts to write the partitions that are due. */
-  #writeBehind(changedBefore: number): void {
-    for (const partition of this.#unwritten.due(changedBefore, this.#journal.count - RECORDS / 2)) {
-      // It fails only after `close`. The journal still has the rows then.
-      this.#unwritten.write(partition, (writes) => this.#write(writes)).catch(() => {});
-    }
-  }
-
-  /** Repeats a write until it succeeds, or the store is closed. */
-  async #write(writes: readonly Write[]): Promise<void> {
-    for (let attempt = 1; ; attempt++) {
-      try {
-        return await this.#keyspace.tables.write(writes);
-      } catch (error) {
-        if (this.#isClosed) throw error;
-        if (performance.now() - this.#warnedAt >= WARN_MS) {
-          this.#warnedAt = performance.now();
-          const fields = { err: error, attempt, unwrittenBytes: this.#unwritten.bytes };
-          this.#keyspace.log.warn(fields, 'failed to write rows from the journal to the tables; will retry');
-        }
-        await wait(backoffMs(attempt, RETRY, Math.random()), undefined, { ref: false });
-      }
-    }
-  }
-
-  /** Writes all durable changes to the tables, then closes the journal. The next start writes what is left. */
+  /** Flushes the row buffer and closes the journal. If either fails, the next owner replays the journal. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
   }
 
   async #close(): Promise<void> {
-    clearInterval(this.#timer);
-    const inTime = (step: Promise<void> | null) =>
-      Promise.race([
-        step,
-        wait(FLUSH_MS, null, { ref: false }).then(() => {
-          throw new StoreUnavailableError(`${this.description}: no answer within ${FLUSH_MS} ms`);
-        }),
-      ]);
+    const timedOut = (message: string) => new StoreUnavailableError(`${this.description}: ${message}`);
     try {
-      await inTime(this.#committing);
-      if (this.#deposed === null) {
-        await this.#flush();
-        await inTime(this.#journal.close());
+      await withTimeout(this.#commits.running ?? Promise.resolve(), FLUSH_TIMEOUT_MS, timedOut);
+      if (this.#commits.fenced === null) {
+        await this.#writeBehind.flush();
+        await withTimeout(this.#journal.close(), FLUSH_TIMEOUT_MS, timedOut);
       }
     } catch (error) {
       this.#keyspace.log.warn({ err: error }, 'failed to close the journal; the next owner will recover it');
     }
-    this.#isClosed = true;
+    this.#writeBehind.stop();
     await this.onClose();
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Writes files under a temporary name, and renames them when they are complete. If the process dies before, the old
- * file is unchanged, and a file that ends with `.partial` is left.
+ * An atomic write creates a file under a temporary name, and renames it when it is complete. A crash leaves the old
+ * file unchanged, and a stray file that ends with `.partial`.
  */
 import { createHash, randomBytes } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, linkSync, openSync, renameSync, rmSync, statSync } from 'node:fs';
@@ -27,9 +27,9 @@ export async function saveSnapshot(snapshot: Snapshot, target: string, options: 
   const path = resolve(target);
   const partial = partialOf(path);
   try {
-    mustBeFree(path, options.overwrite);
+    assertWritable(path, options.overwrite);
     const sha256 = await writePieces(snapshot, partial, options.progress);
-    checkCopy(partial, `what was copied for ${path}`);
+    checkCopy(partial, `the copy for ${path}`);
     rename(partial, path, options.overwrite);
     return { path, bytes: snapshot.bytes, sha256 };
   } finally {
@@ -40,11 +40,11 @@ export async function saveSnapshot(snapshot: Snapshot, target: string, options: 
 
 /** Copies a file that no process has open. @throws StoreUnavailableError */
 export async function copyFile(from: string, to: string, progress: CopyOptions['progress']): Promise<void> {
-  const file = await written(from, () => open(from, 'r'));
+  const file = await withFileErrors(from, () => open(from, 'r'));
   const { size } = await file.stat();
   let at = 0;
   const read = async (): Promise<Uint8Array | null> => {
-    const { bytesRead, buffer } = await written(from, () =>
+    const { bytesRead, buffer } = await withFileErrors(from, () =>
       file.read(Buffer.allocUnsafe(COPY_BYTES), 0, COPY_BYTES, at),
     );
     at += bytesRead;
@@ -62,26 +62,26 @@ const COPY_BYTES = 1024 * 1024;
 /** @returns the SHA-256 of the content */
 async function writePieces(snapshot: Snapshot, path: string, progress: CopyOptions['progress']): Promise<string> {
   const hash = createHash('sha256');
-  const file: FileHandle = await written(path, () => open(path, 'wx', 0o600));
+  const file: FileHandle = await withFileErrors(path, () => open(path, 'wx', 0o600));
   try {
     let bytes = 0;
     for (let piece = await snapshot.read(); piece !== null; piece = await snapshot.read()) {
       const content = piece;
       hash.update(content);
-      await written(path, () => file.writeFile(content));
+      await withFileErrors(path, () => file.writeFile(content));
       bytes += content.length;
       progress?.(bytes, snapshot.bytes);
     }
     if (bytes !== snapshot.bytes)
       throw new StoreUnavailableError(`the copy stopped after ${bytes} of ${snapshot.bytes} bytes`);
-    await written(path, () => file.sync());
+    await withFileErrors(path, () => file.sync());
   } finally {
     await file.close();
   }
   return hash.digest('hex');
 }
 
-async function written<T>(path: string, act: () => Promise<T>): Promise<T> {
+async function withFileErrors<T>(path: string, act: () => Promise<T>): Promise<T> {
   try {
     return await act();
   } catch (error) {
@@ -89,25 +89,26 @@ async function written<T>(path: string, act: () => Promise<T>): Promise<T> {
   }
 }
 
-function mustBeFree(path: string, overwrite = false): void {
+function assertWritable(path: string, overwrite = false): void {
   checkDirectory(dirname(path));
   const stat = statSync(path, { throwIfNoEntry: false });
   if (stat !== undefined && !stat.isFile()) throw new StoreUnavailableError(`${path} is not a file`);
-  if (stat !== undefined && !overwrite) throw isThere(path);
+  if (stat !== undefined && !overwrite) throw alreadyExists(path);
 }
 
-const isThere = (path: string): StoreUnavailableError =>
+const alreadyExists = (path: string): StoreUnavailableError =>
   new StoreUnavailableError(`${path} already exists. --force replaces it`);
 
 /** Renames a file, and syncs the directory. */
 export function rename(from: string, to: string, overwrite = false): void {
   if (overwrite) renameSync(from, to);
   else {
-    // `rename` would replace a file that was created meanwhile. A link fails then. Some file systems have no links.
+    // Unlike a rename, a link fails if the target has appeared meanwhile. File systems without links fall back to a
+    // rename.
     try {
       linkSync(from, to);
     } catch (error) {
-      if (existsSync(to)) throw isThere(to);
+      if (existsSync(to)) throw alreadyExists(to);
       if ((error as NodeJS.ErrnoException).code === 'ENOENT') throw error;
       renameSync(from, to);
     }

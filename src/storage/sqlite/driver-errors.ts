@@ -1,3 +1,4 @@
+/** Classifies SQLite's errors, and converts them to the errors of the store port. */
 import Database from 'better-sqlite3';
 import { StoreDamagedError, StoreInUseError, StoreUnavailableError } from '../store.ts';
 
@@ -36,12 +37,13 @@ export const isBusy = (error: unknown): boolean => {
 };
 
 /** Whether the disk is full, or has failed. */
-export const isOfDisk = (error: unknown): boolean => isKind(sqliteCode(error) ?? '', ['SQLITE_FULL', 'SQLITE_IOERR']);
+export const isDiskError = (error: unknown): boolean =>
+  isKind(sqliteCode(error) ?? '', ['SQLITE_FULL', 'SQLITE_IOERR']);
 
-/** Whether the disk failed to sync a transaction. The transaction may be stored nevertheless. */
+/** Whether an fsync failed. The transaction may be on the disk nevertheless. */
 export const isUnconfirmed = (error: unknown): boolean => sqliteCode(error) === 'SQLITE_IOERR_FSYNC';
 
-/** Converts an error of SQLite to an error of the port. Other errors are bugs, and stay as they are. */
+/** Converts SQLite's error to the port's error. Any other error is a bug, and passes unchanged. */
 export function storeError(error: unknown, path: string): unknown {
   const code = sqliteCode(error);
   if (code === null) return error;

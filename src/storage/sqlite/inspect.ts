@@ -11,8 +11,8 @@ const HEADER_BYTES = 100;
 const MAGIC = 'SQLite format 3\0';
 
 /**
- * In files up to this size, every page is checked at the start. That takes about a second. In larger ones, only the
- * structure.
+ * A start checks every page of a file up to this size, which takes about a second. It checks only the tables of larger
+ * files.
  */
 const FULL_CHECK_BYTES = 256 * 1024 * 1024;
 
@@ -60,7 +60,7 @@ function checkSchemaNumber(number: number, path: string): void {
   );
 }
 
-/** Compares the length of a file with its header. If the file has a log (-wal), it may still grow. */
+/** Compares a file's length with its header. A file with a WAL or rollback journal may be shorter, so it passes. */
 function checkSize(file: string, name: string, header: Buffer, size: number): void {
   const stored = header.readUInt16BE(16);
   const pageSize = stored === 1 ? 65_536 : stored;

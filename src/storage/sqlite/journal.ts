@@ -1,73 +1,76 @@
 /**
- * Keeps the updates of a busy store in a journal, and writes them to the tables later.
+ * The journal is a table of recent updates that have not reached their own tables yet. It saves page writes.
  *
- * SQLite writes a whole page for each row that changes. Workers on many topics change a page for each task and each log, in
- * every commit. So a commit that updates many logs stores its updates as one record in the table `journal`. Later, the rows go
- * to their tables together with their neighbours, and only in their last state.
+ * SQLite writes a whole page for each changed row. With many topics, each commit would write a page for each task and
+ * checkpoint. So a commit that updates many logs stores its updates as one record. A later commit writes the final
+ * state of each row, together with its neighbours.
  *
  *     update ──commit──▶ record, and row in memory ──a later commit──▶ row in its table ──▶ record deleted
  *
- * Only updates of tasks and logs wait. So the tables know which rows exist, and a read only replaces the rows that it has found.
- * Statements that search a table see older rows. `canWait` lists the changes that they must not miss.
+ * The journal defers only updates of tasks and checkpoints. So the tables know which rows exist, and a read only
+ * replaces the rows that it finds. A WHERE clause still sees old values, so `canWait` excludes the changes that a query
+ * depends on.
  *
- * A store that opens carries out the records that it finds. Each update names the version that it replaces, so an update that
- * the table already has changes nothing.
+ * A start replays all records. Each update is conditional on the row's version, so a repeated update changes nothing.
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
 import { type CheckpointRow, isActive, isApart, type Table, type TaskRow } from '../tables.ts';
 import type { RowChange, TableRows, Update } from './table-rows.ts';
 
-/** A commit gets a record if it updates at least so many logs. For one log, a record saved nothing: 20 µs a task against 18. */
+/**
+ * A commit gets a record if it updates at least this many checkpoints. With one, a record saved nothing: 20 µs a task
+ * against 18.
+ */
 const RECORD_LOGS = 8;
-/** Tasks of a log with so many consecutive ids go to the table together. They fill a few pages. */
+/** The number of consecutive task ids in one group. A group fills a few pages. */
 const NEIGHBOURS = 64;
-/** At most so many rows wait. With 2,000 topics, that is seven tasks for each page that is written. */
-const MOST_ROWS = 16_000;
-/** A row waits for at most so many commits, and records of this length. That bounds the work of the next start. */
-const MOST_COMMITS = 1_000;
-const MOST_LENGTH = 8 * 1024 * 1024;
+/** The maximum of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
+const MAX_ROWS = 16_000;
+/** A row waits for at most this many commits, and this total length of records. Both limits bound the next replay. */
+const MAX_COMMITS = 1_000;
+const MAX_LENGTH = 8 * 1024 * 1024;
 /** Records are deleted in bulk, because each deletion writes several pages. */
 const DELETED_TOGETHER = 64;
 
 type Row = TaskRow | CheckpointRow;
-type Waiting = { readonly table: Table; readonly before: Row; after: Row };
+type Deferred = { readonly table: Table; readonly before: Row; after: Row };
 
-/** Rows that go to their table together: neighbours in a log, or the row of a log. */
+/** Deferred rows that one commit writes together: neighbouring tasks of a log, or one checkpoint. */
 interface Group {
   readonly name: string;
-  /** The number of the first record that changes one of them. */
+  /** The number of the first record that changes a row of the group. */
   readonly since: number;
-  /** The length of all records before that one. */
+  /** The total length of the records before `since`. */
   readonly lengthBefore: number;
-  /** By id. `before` is the row in the table. */
-  readonly rows: Map<number, Waiting>;
+  /** The deferred updates by task id. `before` is the row's state in the table. */
+  readonly rows: Map<number, Deferred>;
 }
 
 /** The values of each update, by its shape. */
 type JournalRecord = Record<Update['shape'], Update['values'][]>;
 
-/** The part of a commit that the journal has not kept. */
+/** The work that the journal leaves to the store in one commit. */
 export interface Rest {
-  /** The store has to write these changes to the tables, in this order. */
+  /** The store must write these changes to the tables, in this order. */
   readonly changes: readonly RowChange[];
-  /** The store calls this if the transaction has succeeded. Until then, memory is unchanged. */
+  /** Updates the journal's memory. The store calls it after the transaction has succeeded. */
   committed(): void;
 }
 
 export class Journal {
-  /** The length of all records so far. */
+  /** The total length of all records since the start. */
   length = 0;
   readonly #tableOf: (table: Table) => TableRows<Table>;
   readonly #records: Statement<[], string>;
   readonly #append: Statement;
   readonly #deleteBefore: Statement;
-  /** The oldest first. */
+  /** The groups by name, oldest first. */
   readonly #groups = new Map<string, Group>();
   #rows = 0;
   /** The number of the next commit, and of its record. */
-  #nth = 0;
-  /** The table has no record before this number. Null: it has none at all. */
+  #next = 0;
+  /** A lower bound for the numbers of the stored records. Null: the table is empty. */
   #first: number | null = null;
 
   constructor(db: Database, tableOf: (table: Table) => TableRows<Table>) {
@@ -78,7 +81,7 @@ export class Journal {
   }
 
   /**
-   * Carries out the records that the file had when it was opened. Call it inside a transaction, before the first write.
+   * Replays the records of the previous run. Call it inside a transaction, before the first write.
    * @throws StoreDamagedError
    */
   replay(): void {
@@ -98,23 +101,23 @@ export class Journal {
     return this.#first === null;
   }
 
-  /** The last state of a row that was read from its table. */
+  /** Replaces a row from the table with its deferred state, if it has one. */
   latest<R>(table: Table, row: R): R {
     if (this.#rows === 0 || row === null || !mayWait(table)) return row;
     return (this.#groups.get(groupOf(row as Row))?.rows.get(idOf(row as Row))?.after as R) ?? row;
   }
 
   /**
-   * Writes the record of a commit, if it needs one. Call it inside the commit's transaction.
-   * A commit without any change gets all rows that wait.
+   * Writes a commit's record, if it needs one. Call it inside the commit's transaction. An empty commit flushes all
+   * deferred rows.
    */
   write(changes: readonly RowChange[], trimmed: readonly TrimmedRange[]): Rest {
-    const kept = isScattered(changes) ? changes.filter(canWait) : [];
-    const others = kept.length === 0 ? changes : changes.filter((change) => !canWait(change));
+    const deferred = isScattered(changes) ? changes.filter(canWait) : [];
+    const others = deferred.length === 0 ? changes : changes.filter((change) => !canWait(change));
     const due = new Set(changes.length + trimmed.length === 0 ? this.#groups.values() : this.#due(others));
-    const record = kept.length === 0 ? '' : this.#recordOf(kept);
-    if (record !== '') this.#append.run(this.#nth, record);
-    const first = this.#deleteRecords(due, kept.length > 0);
+    const record = deferred.length === 0 ? '' : this.#recordOf(deferred);
+    if (record !== '') this.#append.run(this.#next, record);
+    const first = this.#deleteRecords(due, deferred.length > 0);
     const late: unknown[] = [];
     for (const { rows } of due) for (const row of rows.values()) late.push(row);
     return {
@@ -122,21 +125,21 @@ export class Journal {
       committed: () => {
         for (const { name } of due) this.#groups.delete(name);
         this.#rows -= late.length;
-        for (const update of kept) this.#keep(update as unknown as Waiting);
-        for (const range of trimmed) this.#forget(range);
+        for (const update of deferred) this.#defer(update as unknown as Deferred);
+        for (const range of trimmed) this.#dropTrimmed(range);
         this.#first = first;
-        this.#nth++;
+        this.#next++;
         this.length += record.length;
       },
     };
   }
 
-  /** The oldest groups, and those with a row that one of these changes expects in its table. */
+  /** The groups to write now: those over a limit, and those with a row that one of `changes` updates directly. */
   *#due(changes: readonly RowChange[]): Generator<Group> {
     if (this.#groups.size === 0) return;
     let rows = this.#rows;
     for (const group of this.#groups.values()) {
-      if (rows <= MOST_ROWS && this.#isRecent(group)) break;
+      if (rows <= MAX_ROWS && this.#isRecent(group)) break;
       rows -= group.rows.size;
       yield group;
     }
@@ -147,12 +150,12 @@ export class Journal {
   }
 
   #isRecent({ since, lengthBefore }: Group): boolean {
-    return this.#nth - since < MOST_COMMITS && this.length - lengthBefore < MOST_LENGTH;
+    return this.#next - since < MAX_COMMITS && this.length - lengthBefore < MAX_LENGTH;
   }
 
-  /** Deletes records whose rows are all in the tables after this commit. @returns the first record that may be left */
+  /** Deletes the records that no deferred row needs after this commit. @returns the new value of `#first` */
   #deleteRecords(due: ReadonlySet<Group>, hasRecord: boolean): number | null {
-    let needed = hasRecord ? this.#nth : null;
+    let needed = hasRecord ? this.#next : null;
     for (const group of this.#groups.values()) {
       if (due.has(group)) continue;
       needed = group.since;
@@ -160,15 +163,15 @@ export class Journal {
     }
     if (this.#first === null) return needed;
     if (needed !== null && needed < this.#first + DELETED_TOGETHER) return this.#first;
-    this.#deleteBefore.run(needed ?? this.#nth);
+    this.#deleteBefore.run(needed ?? this.#next);
     return needed;
   }
 
-  #keep({ table, before, after }: Waiting): void {
+  #defer({ table, before, after }: Deferred): void {
     const name = groupOf(after);
     let group = this.#groups.get(name);
     if (group === undefined) {
-      group = { name, since: this.#nth, lengthBefore: this.length, rows: new Map() };
+      group = { name, since: this.#next, lengthBefore: this.length, rows: new Map() };
       this.#groups.set(name, group);
     }
     const known = group.rows.get(idOf(after));
@@ -179,7 +182,7 @@ export class Journal {
     }
   }
 
-  #forget({ topic, tier, from, to }: TrimmedRange): void {
+  #dropTrimmed({ topic, tier, from, to }: TrimmedRange): void {
     for (let id = from - (from % NEIGHBOURS); id < to && this.#rows > 0; id += NEIGHBOURS) {
       const rows = this.#groups.get(groupOf({ topic, tier, id }))?.rows;
       for (const one of rows?.keys() ?? []) if (one >= from && one < to && rows!.delete(one)) this.#rows--;
@@ -221,18 +224,21 @@ const mayWait = (table: Table): boolean => table === 'task' || table === 'checkp
 
 function canWait({ table, before, after }: RowChange): boolean {
   if (before === null || after === null || !mayWait(table)) return false;
-  // A start reads the index of active logs, which knows nothing of the journal.
+  // The index of active logs sees only the table, so a change of activity cannot wait.
   if (table === 'checkpoint') return isActive(before as never) === isActive(after as never);
   return (
     fits(before.payload, after.payload) && fits(before.result, after.result) && fits(before.progress, after.progress)
   );
 }
 
-/** A record is JSON, so it has no bytes. And a trim deletes the large content that the rows in the table refer to. */
+/**
+ * Whether a change of content can wait. Bytes cannot, because a record is JSON. A reference to the table `content`
+ * cannot, because a trim reads it from the table.
+ */
 const fits = (before: unknown, after: unknown): boolean =>
   after === before || !(after instanceof Uint8Array || isApart(before as string) || isApart(after as string));
 
-/** The row of a log has no id. */
+/** A checkpoint has no id, and counts as -1. */
 const idOf = (row: { readonly tier: number; readonly id?: number }): number => row.id ?? -1;
 
 const groupOf = (row: Pick<Row, 'topic' | 'tier'> & { readonly id?: number }): string =>

@@ -1,20 +1,20 @@
 /**
- * Writes very large content ahead of its commit, in pieces. Each piece is a transaction of its own, so other commits go on in
- * between.
+ * Large content is a payload or result that would block the process if one transaction wrote it. So the driver writes
+ * it before its commit, with one transaction for each piece. The pieces are loose until a commit refers to them.
  *
- *     piece by piece ──▶ loose ──a commit names it in `content`──▶ in use ──a trigger, with that row──▶ deleted
- *                          └──no commit names it, or the process dies──▶ deleted by `sweep`
+ *     written ──▶ loose ──a row of `content` names it──▶ in use ──that row is deleted──▶ deleted by a trigger
+ *                   └──no commit names it, or the process dies──▶ deleted by `sweep`
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
-import { piecesOf, REMEMBERED } from '../pieces.ts';
+import { piecesOf, WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import { type Change, StoreDamagedError } from '../store.ts';
 import type { Content, ContentRow } from '../tables.ts';
 import type { Writes } from './space.ts';
 
-/** A piece of this length blocks the process for about 3 ms. Shorter content stays in one piece, in its commit. */
+/** Writing a piece of this length blocks the process for about 3 ms. Shorter content goes into its commit whole. */
 const PIECE_LENGTH = 256 * 1024;
 
 interface Ahead {
@@ -24,34 +24,34 @@ interface Ahead {
 
 const isLarge = ({ table, after }: Change): boolean => table === 'content' && (after?.value.length ?? 0) > PIECE_LENGTH;
 
-/** JSON text never begins with `@`. */
+/** Whether a value is the name of pieces. JSON text never begins with `@`. */
 const isName = (value: Content): value is string => typeof value === 'string' && value.startsWith('@');
 
 export class LargeContent {
   readonly #writes: Writes;
   /** Loose content that a commit may still name. */
-  readonly #ahead = new LRUCache<string, Ahead>(REMEMBERED);
+  readonly #ahead = new LRUCache<string, Ahead>(WRITTEN_AHEAD_CACHE);
   readonly #addPiece: (name: string, index: number, piece: Content) => void;
   readonly #deletePieces: (name: string) => void;
   readonly #pieces: Statement<[string], Content>;
   readonly #loose: Statement<[], string>;
-  readonly #fasten: Statement;
+  readonly #unmarkLoose: Statement;
 
   constructor(db: Database, writes: Writes) {
     this.#writes = writes;
     this.#pieces = db.prepare<[string], Content>('SELECT value FROM piece WHERE name = ? ORDER BY number').pluck();
     this.#loose = db.prepare<[], string>('SELECT name FROM loose').pluck();
-    this.#fasten = db.prepare('DELETE FROM loose WHERE name = ?');
-    const loosen = db.prepare('INSERT OR IGNORE INTO loose (name) VALUES (?)');
+    this.#unmarkLoose = db.prepare('DELETE FROM loose WHERE name = ?');
+    const markLoose = db.prepare('INSERT OR IGNORE INTO loose (name) VALUES (?)');
     const insert = db.prepare('INSERT INTO piece (name, number, value) VALUES (?, ?, ?)');
     const remove = db.prepare('DELETE FROM piece WHERE name = ?');
     this.#addPiece = db.transaction((name: string, index: number, piece: Content) => {
-      loosen.run(name);
+      markLoose.run(name);
       insert.run(name, index, piece);
     });
     this.#deletePieces = db.transaction((name: string) => {
       remove.run(name);
-      this.#fasten.run(name);
+      this.#unmarkLoose.run(name);
     });
   }
 
@@ -72,7 +72,7 @@ export class LargeContent {
         }
         ahead.isWritten = true;
       } catch (error) {
-        // On a full disk, small tasks need this space.
+        // Frees the written pieces at once, because small tasks may still fit on a full disk.
         this.#ahead.delete(name);
         await this.sweep();
         throw error;
@@ -80,18 +80,21 @@ export class LargeContent {
     }
   }
 
-  /** The row for the table: if its value was written ahead, it only names the pieces. Call it inside the commit's transaction. */
+  /**
+   * Replaces a row's value with the name of its pieces, if it was written ahead. Call it inside the commit's
+   * transaction.
+   */
   named(row: ContentRow): ContentRow {
     for (const [name, { content, isWritten }] of this.#ahead) {
       if (!isWritten || !isDeepStrictEqual(content, row.value)) continue;
       this.#ahead.delete(name);
-      this.#fasten.run(name);
+      this.#unmarkLoose.run(name);
       return { ...row, value: name };
     }
     return row;
   }
 
-  /** A row of the table, with its whole value. @throws StoreDamagedError */
+  /** Replaces the name of pieces with the joined value. @throws StoreDamagedError */
   whole(row: ContentRow): ContentRow {
     if (!isName(row.value)) return row;
     const pieces = this.#pieces.all(row.value);
@@ -103,7 +106,7 @@ export class LargeContent {
 
   /** Deletes loose content that no commit will name. */
   async sweep(): Promise<void> {
-    // Content that has left memory is never named again, so it may be deleted after a pause.
+    // No commit can name content that the cache has evicted, so the list stays valid across the awaits.
     const names = this.#loose.all().filter((name) => !this.#ahead.has(name));
     for (const name of names) await this.#writes.whenIdle(() => this.#deletePieces(name));
   }

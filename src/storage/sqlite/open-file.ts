@@ -1,11 +1,10 @@
 /**
- * Opens a store file. It makes sure that no other process has the file open, and never writes to a damaged file:
+ * Opens a store file exclusively, and never writes to a damaged one. The steps:
  *
- * 1. It reads the header as plain bytes. So SQLite never touches a file that is not an Ebbmark store.
- * 2. SQLite checks the content before anything is written. After a clean stop, there is no log (`-wal`), and this check
- *    changes nothing. After a crash, there is a log. A connection that may write would copy it into the file, so a read-only
- *    connection does the check.
- * 3. SQLite locks the file (`locking_mode = EXCLUSIVE`). The lock ends with the process, even after a crash.
+ * 1. Read the header as plain bytes, so that SQLite never touches a foreign file.
+ * 2. Check the content. After a crash, the file has a WAL, which a writable connection would checkpoint into the file.
+ *    So a read-only connection does the check then.
+ * 3. Lock the file (`locking_mode = EXCLUSIVE`). The lock ends with the process, even after a crash.
  */
 import { accessSync, constants, existsSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
@@ -14,12 +13,12 @@ import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../st
 import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
 import { createTables, SCHEMA } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
-import { logFault } from './wal.ts';
+import { walFault } from './wal.ts';
 
 /** How long to wait for another process that is about to close the file. */
 export const BUSY_MS = 200;
 
-/** When the log (`-wal`) has this many pages, a commit copies them into the file. */
+/** When the WAL has this many pages, the next commit copies them into the file. */
 export const CHECKPOINT_PAGES = 2_000;
 
 export interface OpenFile {
@@ -29,10 +28,10 @@ export interface OpenFile {
   readonly migration: Migration;
   /** Whether the file is still at its path. It may have been deleted, moved or replaced. */
   isInPlace(): boolean;
-  /** Whether the log (`-wal`) is still at its path. */
-  isLogInPlace(): boolean;
-  /** Copies the commits of a lost log into the file, and begins a new log. SQLite still has the lost one open. */
-  renewLog(): void;
+  /** Whether the WAL is still at its path. */
+  isWalInPlace(): boolean;
+  /** Copies the commits of a deleted WAL into the file, through SQLite's open descriptor. Then it begins a new WAL. */
+  renewWal(): void;
   /** Closes the connection, and unlocks the file. */
   close(): void;
 }
@@ -59,8 +58,8 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       path: null,
       migration: createIfEmpty(db, path, mayCreate),
       isInPlace: () => true,
-      isLogInPlace: () => true,
-      renewLog: () => {},
+      isWalInPlace: () => true,
+      renewWal: () => {},
       close: () => void db.close(),
     };
   }
@@ -68,22 +67,22 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   if (!mayCreate && identityOf(file) === null) throw noStore(file);
   const before = inspectFile(file);
   const { db, migration } = openExclusively(file, before.contentsChecked, mayCreate);
-  // No other process uses this file now: it would hold a lock.
+  // This process has the exclusive lock, so no other process needs the `-shm` file.
   if (before.leavesShm) rmSync(`${file}-shm`, { force: true });
   const identity = identityOf(file)!;
   openHere.add(identity);
-  let log = inodeOf(`${file}-wal`);
+  let wal = inodeOf(`${file}-wal`);
   return {
     db,
     path: file,
     migration,
     isInPlace: () => inodeOf(file) === identity,
-    isLogInPlace: () => inodeOf(`${file}-wal`) === log,
-    renewLog: () => {
+    isWalInPlace: () => inodeOf(`${file}-wal`) === wal,
+    renewWal: () => {
       db.pragma('wal_checkpoint(TRUNCATE)');
       db.pragma('journal_mode = DELETE');
       configure(db);
-      log = inodeOf(`${file}-wal`);
+      wal = inodeOf(`${file}-wal`);
     },
     close: () => {
       db.close();
@@ -98,16 +97,17 @@ function inspectFile(file: string): { readonly contentsChecked: boolean; readonl
   if (identity === null) checkDirectory(dirname(file));
   else if (openHere.has(identity)) throw inUse(file, 'this process');
   const isEmpty = identity === null || checkHeader(file);
-  if (!hasLog(file)) return { contentsChecked: false, leavesShm: false };
+  if (!hasWal(file)) return { contentsChecked: false, leavesShm: false };
   if (isEmpty) throw damaged(file, 'the file is missing or empty, but its log (-wal) is not');
   const hadShm = existsSync(`${file}-shm`);
   try {
     checkReadOnly(file);
   } catch (error) {
     if (!hadShm) rmSync(`${file}-shm`, { force: true });
-    // A full disk has no room for the index (-shm) of a read-only connection. The exclusive one keeps its index in memory.
+    // A full disk has no room for the `-shm` file of a read-only connection. The exclusive connection needs none, so it
+    // does the check.
     if (!sqliteCode((error as Error).cause)?.startsWith('SQLITE_IOERR_SHM')) throw error;
-    const fault = logFault(`${file}-wal`);
+    const fault = walFault(`${file}-wal`);
     if (fault !== null) throw damaged(file, fault);
     return { contentsChecked: false, leavesShm: false };
   }
@@ -118,9 +118,9 @@ function checkReadOnly(file: string): void {
   guarded(file, () => {
     const db = new Database(file, { readonly: true, timeout: BUSY_MS });
     try {
-      // The first read takes a shared lock. From now on, no other process can change the file or its log.
+      // The first read takes a shared lock, which keeps other processes from changing the file or its WAL.
       db.prepare('SELECT count(*) FROM sqlite_schema').get();
-      const fault = hasLog(file) ? logFault(`${file}-wal`) : null;
+      const fault = hasWal(file) ? walFault(`${file}-wal`) : null;
       if (fault !== null) throw damaged(file, fault);
       checkContents(db, file);
     } finally {
@@ -138,7 +138,7 @@ function openExclusively(
     const db = new Database(file, { timeout: BUSY_MS });
     try {
       db.pragma('locking_mode = EXCLUSIVE');
-      // Without pages, the file is new, or its creation was interrupted and SQLite has undone it.
+      // A file without pages is new, or SQLite has rolled back its interrupted creation.
       if (!contentsChecked && Number(db.pragma('page_count', { simple: true })) > 0) checkContents(db, file);
       const migration = createIfEmpty(db, file, mayCreate);
       configure(db);
@@ -168,7 +168,7 @@ function configure(db: Database.Database): void {
   db.pragma('cache_size = -32768');
   db.pragma('temp_store = MEMORY');
   db.pragma('trusted_schema = OFF');
-  // The first read opens the log.
+  // This read makes SQLite create the WAL.
   db.pragma('user_version');
 }
 
@@ -181,18 +181,18 @@ function guarded<T>(file: string, act: () => T): T {
   }
 }
 
-/** The size of a file's log. */
+/** The size of a file's WAL. */
 export const logBytes = (file: string): number => statSync(`${file}-wal`, { throwIfNoEntry: false })?.size ?? 0;
-/** Whether a file has a log with content. */
-export const hasLog = (file: string): boolean => logBytes(file) > 0;
+/** Whether a file has a WAL that is not empty. */
+export const hasWal = (file: string): boolean => logBytes(file) > 0;
 
-/** Resolves a symbolic link, because SQLite puts the log beside the real file. */
+/** Resolves symbolic links, because SQLite puts the WAL beside the real file. */
 function locate(path: string): string {
   const file = resolve(path);
   return existsSync(file) ? realpathSync(file) : file;
 }
 
-/** Null: the file does not exist or cannot be read. */
+/** A file's device and inode. Null: the file is missing or unreadable. */
 function inodeOf(file: string): string | null {
   try {
     const stat = statSync(file, { bigint: true, throwIfNoEntry: false });

@@ -1,10 +1,10 @@
 /**
- * Replaces a store file. If the process dies at any step, there is still a complete store at the path: the old or the new one. And
- * the log of the old one is never beside the new one. The steps:
+ * Replaces a store file, for a restore or a compaction. After a crash at any step, the path holds a complete store: the
+ * old or the new one. The steps:
  *
- * 1. Lock the old store. So no server has it open, and none can open it.
- * 2. Copy its log into it. If the log stayed, SQLite would apply it to the new file.
- * 3. Give the old file a second name, and rename the new file to the path.
+ * 1. Lock the old store, so that no server can have it open.
+ * 2. Checkpoint and remove its WAL. SQLite would apply a remaining WAL to the new file.
+ * 3. Link the old file to a second name, and rename the new file to the path.
  * 4. Unlock the old file.
  */
 import { existsSync, linkSync, realpathSync, renameSync, rmSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '..
 import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
 import { inUse, isBusy, storeError } from './driver-errors.ts';
-import { BUSY_MS, hasLog, openFile } from './open-file.ts';
+import { BUSY_MS, hasWal, openFile } from './open-file.ts';
 
 /**
  * Copies a backup next to the store that it will replace, and checks it.
@@ -28,14 +28,14 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
   if (!existsSync(source)) throw new StoreUnavailableError(`${source} does not exist`);
   if (existsSync(target) && realpathSync(source) === target)
     throw new StoreUnavailableError(`${source} is the store itself, not a backup of it`);
-  if (hasLog(source))
+  if (hasWal(source))
     throw new StoreUnavailableError(
       `${source} has a log (-wal) beside it, so it is a store that was in use, not a backup. To make a backup of it, use ebbmark backup`,
     );
-  const isThere = existsSync(target) || hasLog(target);
-  if (isThere && options.overwrite !== true)
+  const hasOldStore = existsSync(target) || hasWal(target);
+  if (hasOldStore && options.overwrite !== true)
     throw new StoreUnavailableError(`${target} already exists. --force moves it aside and restores`);
-  // This comes before the copy, because a running server is the most likely problem.
+  // Tests the lock before the long copy, because a running server is the most likely obstacle.
   if (existsSync(target)) lockOld(target).release();
   const path = partialOf(target);
   const discard = (): void => {
@@ -53,16 +53,16 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
 
 function installStore(path: string, target: string): string | null {
   if (!existsSync(target)) {
-    if (hasLog(target)) renameSync(`${target}-wal`, `${aside(target)}-wal`);
+    if (hasWal(target)) renameSync(`${target}-wal`, `${aside(target)}-wal`);
     rename(path, target);
     return null;
   }
   const old = lockOld(target);
   try {
-    old.endLog();
+    old.checkpoint();
     const kept = aside(target);
-    if (hasLog(target)) renameSync(`${target}-wal`, `${kept}-wal`);
-    linkOrCopy(target, kept);
+    if (hasWal(target)) renameSync(`${target}-wal`, `${kept}-wal`);
+    linkOrRename(target, kept);
     rename(path, target, true);
     return kept;
   } finally {
@@ -70,8 +70,10 @@ function installStore(path: string, target: string): string | null {
   }
 }
 
-/** Without links, the path has no file for a moment. */
-function linkOrCopy(from: string, to: string): void {
+/**
+ * Gives a file a second name. On a file system without links, it renames the file, so the path is empty for a moment.
+ */
+function linkOrRename(from: string, to: string): void {
   try {
     linkSync(from, to);
   } catch {
@@ -83,27 +85,28 @@ function linkOrCopy(from: string, to: string): void {
 const aside = (target: string): string => `${target}.replaced-${new Date().toISOString().replace(/[:.]/g, '-')}`;
 
 interface OldStore {
-  /** Copies the log into the file, and removes it. */
-  endLog(): void;
+  /** Copies the WAL into the file, and removes the WAL. */
+  checkpoint(): void;
   release(): void;
 }
 
-/** Locks the old store. A damaged store is left as it is. */
+/** Locks the old store. It leaves a damaged store unlocked and unchanged. */
 function lockOld(target: string): OldStore {
   try {
     const { db, close } = openFile(target, false);
-    // In WAL mode, a connection that closes deletes the log at its path. By then that may be the log of the new store.
-    return { endLog: () => db.pragma('journal_mode = DELETE'), release: close };
+    // Leaves WAL mode before closing. Otherwise the close would delete the WAL at this path, which may be the new
+    // store's by then.
+    return { checkpoint: () => db.pragma('journal_mode = DELETE'), release: close };
   } catch (error) {
     if (!(error instanceof StoreDamagedError || error instanceof StoreOutdatedError)) throw error;
-    mustBeUnused(target);
+    assertUnused(target);
     // No server can open this file, so no lock is needed.
-    return { endLog: () => {}, release: () => {} };
+    return { checkpoint: () => {}, release: () => {} };
   }
 }
 
-/** Changes nothing. A server may have opened the file before it was damaged, and still use it. */
-function mustBeUnused(target: string): void {
+/** Checks that no server has the file open. A server may have opened it before the damage. @throws StoreInUseError */
+function assertUnused(target: string): void {
   const hadShm = existsSync(`${target}-shm`);
   const db = new Database(target, { readonly: true, timeout: BUSY_MS });
   try {

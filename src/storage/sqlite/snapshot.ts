@@ -1,34 +1,33 @@
 /**
- * A copy of the store while it is in use.
+ * A snapshot is a consistent copy of a store that is in use.
  *
- * In WAL mode, writes go to the log. The store file changes only when SQLite copies the log into it (a checkpoint). So a snapshot
- * does one checkpoint and stops later ones. Then the file stays as it is, and can be read like any other file. Nothing is copied
- * twice, and no call has to wait.
+ * In WAL mode, the store file changes only at a WAL checkpoint. So a snapshot runs one checkpoint, and suspends later
+ * ones. It can then read the file like any other, and no call has to wait.
  *
- * Meanwhile the log grows, by about 10 MB a second under full load. After the snapshot it is copied at once, and 128 MiB take a
- * moment. If the log gets longer than that, the snapshot is cancelled, and the queue goes on.
+ * Meanwhile the WAL grows by about 10 MB a second under full load. The checkpoint after the snapshot blocks the
+ * process, so the store cancels a snapshot when the WAL exceeds 128 MiB.
  *
- * A full disk has no room for the checkpoint. Then the snapshot reads the newer pages from the log, which only grows meanwhile.
+ * A full disk has no room for the first checkpoint. The snapshot then reads the newer pages from the WAL.
  *
- * The file is opened once, and closed only after the connection. `openHere` in open.ts explains why.
+ * The descriptor of the file stays open as long as the connection. `openHere` in open-file.ts explains why.
  */
 import { closeSync, openSync, read as readCallback, readSync } from 'node:fs';
 import { promisify } from 'node:util';
 import type { Database } from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
 import { StoreUnavailableError } from '../store.ts';
-import { isOfDisk } from './driver-errors.ts';
+import { isDiskError } from './driver-errors.ts';
 import { CHECKPOINT_PAGES, logBytes, openFile } from './open-file.ts';
-import { readLog } from './wal.ts';
+import { readWal } from './wal.ts';
 
 const read = promisify(readCallback);
 
-/** The size of one piece. It blocks the event loop for less than a millisecond. */
+/** The size of one read. It blocks the event loop for less than a millisecond. */
 const PIECE_BYTES = 256 * 1024;
-/** A snapshot is cancelled if the log gets longer than this. */
-export const MAX_LOG_BYTES = 128 * 1024 * 1024;
+/** The store cancels a snapshot when the WAL exceeds this size. */
+export const MAX_WAL_BYTES = 128 * 1024 * 1024;
 
-/** Committed pages that only the log has. */
+/** Committed pages that are only in the WAL, as offsets by page number. */
 interface Overlay {
   readonly descriptor: number;
   readonly pageSize: number;
@@ -38,14 +37,14 @@ interface Overlay {
 export class Snapshots {
   readonly #db: Database;
   readonly #path: string;
-  readonly #maxLogBytes: number;
+  readonly #maxWalBytes: number;
   #current: OpenSnapshot | null = null;
   #descriptor: number | null = null;
 
-  constructor(db: Database, path: string, maxLogBytes = MAX_LOG_BYTES) {
+  constructor(db: Database, path: string, maxWalBytes = MAX_WAL_BYTES) {
     this.#db = db;
     this.#path = path;
-    this.#maxLogBytes = maxLogBytes;
+    this.#maxWalBytes = maxWalBytes;
   }
 
   get isOpen(): boolean {
@@ -72,7 +71,7 @@ export class Snapshots {
     try {
       return (this.#db.pragma('wal_checkpoint(TRUNCATE)') as { readonly busy: number }[])[0]?.busy === 0;
     } catch (error) {
-      if (isOfDisk(error)) return false;
+      if (isDiskError(error)) return false;
       throw error;
     }
   }
@@ -80,7 +79,7 @@ export class Snapshots {
   #overlay(pageSize: number): Overlay {
     const descriptor = openSync(`${this.#path}-wal`, 'r');
     try {
-      const { fault, pages } = readLog(descriptor);
+      const { fault, pages } = readWal(descriptor);
       if (fault !== null) throw new StoreUnavailableError(`${this.#path}: ${fault}`);
       return { descriptor, pageSize, pages };
     } catch (error) {
@@ -94,15 +93,15 @@ export class Snapshots {
     this.#current?.cancel(fault);
   }
 
-  /** Cancels the snapshot if the log is too long. Call it after each commit. */
+  /** Cancels the snapshot if the WAL is too large. Call it after each commit. */
   committed(): void {
-    if (this.#current === null || logBytes(this.#path) <= this.#maxLogBytes) return;
+    if (this.#current === null || logBytes(this.#path) <= this.#maxWalBytes) return;
     this.#current.cancel(
-      `${this.#path}: the backup was cancelled, because the server wrote ${this.#maxLogBytes} bytes meanwhile. Read the backup faster, or at a quieter time`,
+      `${this.#path}: the backup was cancelled, because the server wrote ${this.#maxWalBytes} bytes meanwhile. Read the backup faster, or at a quieter time`,
     );
   }
 
-  /** Call this before closing the connection. @returns a function to call after that */
+  /** Call it before closing the connection. @returns a function to call after closing the connection */
   close(): () => void {
     this.#current?.cancel(`${this.#path} is closed`);
     return () => {
@@ -113,7 +112,7 @@ export class Snapshots {
 
   #end(): void {
     this.#current = null;
-    // The next commit copies the log, and then it has its usual size again.
+    // Resumes WAL checkpoints. The next commit runs one.
     if (this.#db.open) this.#db.pragma(`wal_autocheckpoint = ${CHECKPOINT_PAGES}`);
   }
 }
@@ -162,21 +161,21 @@ class OpenSnapshot implements Snapshot {
     const piece = Buffer.allocUnsafe(Math.min(PIECE_BYTES, this.bytes - this.#at));
     let filled = 0;
     while (filled < piece.length) {
-      this.#mustBeOpen();
+      this.#assertOpen();
       const bytesRead = await this.#readInto(piece, filled);
       if (bytesRead === 0 && this.#overlay !== null) break;
       if (bytesRead === 0) throw new StoreUnavailableError(`${this.#path} ends after ${this.#at + filled} bytes`);
       filled += bytesRead;
     }
     // If the snapshot ended during the read, these bytes may be newer than the rest.
-    this.#mustBeOpen();
-    if (this.#overlay !== null) this.#addLog(piece.fill(0, filled), this.#overlay);
+    this.#assertOpen();
+    if (this.#overlay !== null) this.#applyOverlay(piece.fill(0, filled), this.#overlay);
     this.#at += piece.length;
     if (this.#at === this.bytes) this.close();
     return piece;
   }
 
-  #addLog(piece: Buffer, { descriptor, pageSize, pages }: Overlay): void {
+  #applyOverlay(piece: Buffer, { descriptor, pageSize, pages }: Overlay): void {
     for (let at = 0; at < piece.length; at += pageSize) {
       const offset = pages.get((this.#at + at) / pageSize + 1);
       if (offset !== undefined && readSync(descriptor, piece, at, pageSize, offset) < pageSize)
@@ -204,7 +203,7 @@ class OpenSnapshot implements Snapshot {
     this.close();
   }
 
-  #mustBeOpen(): void {
+  #assertOpen(): void {
     if (!this.#isOpen) throw new StoreUnavailableError(this.#fault);
   }
 }

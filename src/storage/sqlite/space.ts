@@ -1,10 +1,10 @@
 /**
- * Gives the space of deleted rows back to the disk. SQLite itself keeps free pages for later use. With
- * `auto_vacuum = INCREMENTAL`, it can move pages from the end of the file to free places, and cut off the end. This does not slow
- * down writes noticeably: 200,000 rows took 1.7 s with it, and 1.9 s without.
+ * Returns the space of deleted rows to the disk. With `auto_vacuum = INCREMENTAL`, SQLite can move pages from the end
+ * of the file into free ones, and truncate the file. The setting costs no speed: 200,000 rows took 1.7 s with it, and
+ * 1.9 s without.
  *
- * No call has to wait for this. A step moves 64 pages in about 2 ms, and runs when there is nothing else to write (`whenIdle`).
- * Free space up to a quarter of the used space stays in the file. So the file does not shrink and grow with each wave of tasks.
+ * One step moves 64 pages in about 2 ms, and runs between commits. Free space up to a quarter of the used space stays,
+ * so the file does not shrink and grow with each wave of tasks.
  */
 import type { Database } from 'better-sqlite3';
 import type { StoreSpace } from '../store.ts';
@@ -12,19 +12,19 @@ import { logBytes } from './open-file.ts';
 import type { Snapshots } from './snapshot.ts';
 
 const STEP_PAGES = 64;
-/** The file is cut after this many pages. A single cut of 280 MB took 100 ms. */
-const CUT_PAGES = 1_024;
-/** The least number of pages that stay free: 1 MiB. */
+/** Truncates the file after this many moved pages. A single truncation of 280 MB took 100 ms. */
+const TRUNCATE_PAGES = 1_024;
+/** The minimum of free pages that stay in the file: 1 MiB. */
 const KEPT_PAGES = 128;
 const KEPT_SHARE = 1 / 4;
-/** With fewer commits than this between two calls of `reclaim`, the store counts as quiet. */
-const QUIET_COMMITS = 100;
+/** A store counts as idle if it has made fewer commits since the last `reclaim`. */
+const IDLE_COMMITS = 100;
 
-/** The writes of a store. They go before those of `Space`. */
+/** Lets background work yield to the store's commits. */
 export interface Writes {
   /** The number of committed transactions. */
   readonly commits: number;
-  /** Runs work when there is nothing else to write. If there always is, it runs after a short time. */
+  /** Runs `work` in the next turn of the event loop without a commit, or after a few busy turns. */
   whenIdle(work: () => void): Promise<void>;
 }
 
@@ -47,10 +47,10 @@ export class Space {
 
   now(): StoreSpace {
     if (!this.#db.open) return this.#last;
-    const pageSize = this.#number('page_size');
+    const pageSize = this.#pragma('page_size');
     this.#last = {
-      bytes: this.#number('page_count') * pageSize,
-      freeBytes: this.#number('freelist_count') * pageSize,
+      bytes: this.#pragma('page_count') * pageSize,
+      freeBytes: this.#pragma('freelist_count') * pageSize,
       logBytes: logBytes(this.#path),
       limitBytes: this.#limitBytes,
     };
@@ -58,31 +58,31 @@ export class Space {
   }
 
   async reclaim(): Promise<void> {
-    let cut = 0;
-    while (this.#db.open && !this.#snapshots.isOpen && this.#tooMany()) {
+    let movedPages = 0;
+    while (this.#db.open && !this.#snapshots.isOpen && this.#hasExcessFreePages()) {
       await this.#writes.whenIdle(() => void this.#db.pragma(`incremental_vacuum(${STEP_PAGES})`));
-      cut += STEP_PAGES;
-      if (cut < CUT_PAGES) continue;
-      cut = 0;
-      this.#copyLog();
+      movedPages += STEP_PAGES;
+      if (movedPages < TRUNCATE_PAGES) continue;
+      movedPages = 0;
+      this.#checkpoint();
     }
-    // The log file keeps its largest size until it is cut. This is done if the store was quiet since the last call.
-    if (cut > 0 || this.#writes.commits - this.#commitsSeen < QUIET_COMMITS) this.#copyLog();
+    // The WAL keeps its largest size until a checkpoint truncates it. A busy store would only grow it again.
+    if (movedPages > 0 || this.#writes.commits - this.#commitsSeen < IDLE_COMMITS) this.#checkpoint();
     this.#commitsSeen = this.#writes.commits;
   }
 
-  #tooMany(): boolean {
-    const free = this.#number('freelist_count');
-    return free > Math.max(KEPT_PAGES, (this.#number('page_count') - free) * KEPT_SHARE);
+  #hasExcessFreePages(): boolean {
+    const free = this.#pragma('freelist_count');
+    return free > Math.max(KEPT_PAGES, (this.#pragma('page_count') - free) * KEPT_SHARE);
   }
 
-  #copyLog(): void {
+  #checkpoint(): void {
     if (this.#db.open && !this.#snapshots.isOpen && logBytes(this.#path) > 0) {
       this.#db.pragma('wal_checkpoint(TRUNCATE)');
     }
   }
 
-  #number(pragma: string): number {
+  #pragma(pragma: string): number {
     return Number(this.#db.pragma(pragma, { simple: true }));
   }
 }

@@ -1,30 +1,31 @@
 /**
- * The store in a SQLite file. Each commit is one transaction, and blocks the process until it is on disk. If the file
- * is deleted or moved, the store refuses changes, because they would be lost. After the first sign of damage, it writes
- * nothing more.
+ * The store in a SQLite file. Each commit is one transaction, and blocks the process until it is on disk. After the
+ * first sign of corruption, the store refuses all reads and writes.
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { afterTopic, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
 import { logsInOrder, type ScannedStore } from '../scanned-store.ts';
-import type { StoreFile } from '../store.ts';
 import {
   type Change,
   type Listed,
   OutcomeUnknownError,
   type Paged,
+  type StoreFile,
   StoreUnavailableError,
   type TrimmedRange,
 } from '../store.ts';
 import { type ContentRow, isActive, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
-import { isDamage, isOfDisk, isUnconfirmed, storeError } from './driver-errors.ts';
+import { BulkDeletes } from './bulk-deletes.ts';
+import { isDamage, isDiskError, isUnconfirmed, storeError } from './driver-errors.ts';
+import { FileGuard, type GuardLog } from './file-guard.ts';
 import { SCHEMA } from './format.ts';
 import { Journal } from './journal.ts';
 import { LargeContent } from './large-content.ts';
 import { type OpenFile, openFile } from './open-file.ts';
 import { Snapshots } from './snapshot.ts';
 import { Space, type Writes } from './space.ts';
-import { LIMIT, type RowChange, TableRows } from './table-rows.ts';
+import { type RowChange, TableRows } from './table-rows.ts';
 
 export interface SqliteOptions {
   /** The clock, in milliseconds since 1970. Default: the clock of this machine. */
@@ -34,23 +35,21 @@ export interface SqliteOptions {
   readonly segmentSize?: number;
   /** `false`: refuse a file that is missing. Default: create it. */
   readonly migrate?: boolean;
-  /** Logs when the file is missing, and when it is back. */
-  readonly log?: Record<'info' | 'error', (fields: object, message: string) => void>;
+  /** Receives a line when the file disappears, and when it returns. */
+  readonly log?: GuardLog;
 }
 
 type AllRows = { readonly [T in Table]: TableRows<T> };
 
-/** Each commit that writes messages also deletes expired ones: one for each new message, and this many more. */
-const SWEPT = 10;
+/** A commit that writes message ids also deletes expired ones: one for each written id, and this many more. */
+const EXTRA_EXPIRIES = 10;
 /** Content above this size has its own row, because SQLite rewrites the whole row when a part of it changes. */
 const LARGE_BYTES = 4_096;
-/** The most rows that one commit trims. This takes about 5 ms. */
+/** The maximum of rows that one commit trims. That takes about 5 ms. */
 const TRIM_ROWS = 1_000;
-/** After a disk error, the store is ready again when a commit succeeds, or a test write of this size. */
+/** After a disk error, the store is ready again when a commit succeeds, or a probe write of this size. */
 const PROBE_BYTES = 64 * 1024;
-/** How often an idle store checks that its file still exists. */
-const WATCH_MS = 2_000;
-/** If the store is always busy, work that waits for a pause runs after this many turns of the event loop. */
+/** `whenIdle` waits for at most this many turns of the event loop. */
 const BUSY_TURNS = 8;
 
 export class SqliteStore implements ScannedStore, Writes {
@@ -63,31 +62,25 @@ export class SqliteStore implements ScannedStore, Writes {
   readonly now: () => number;
   /** The number of committed transactions. */
   commits = 0;
-  readonly #open: OpenFile;
+  readonly #file: OpenFile;
   readonly #db: Database;
   readonly #path: string;
   readonly #maxBytes: number;
-  readonly #log: SqliteOptions['log'];
   readonly #snapshots: Snapshots | null;
-  readonly #watch: NodeJS.Timeout;
+  readonly #guard: FileGuard;
   readonly #tables: AllRows;
   readonly #journal: Journal;
   readonly #large: LargeContent;
   readonly #begin: Statement;
   readonly #end: Statement;
-  readonly #trim: Statement;
-  readonly #trimLarge: Statement;
-  readonly #sweep: Statement;
+  readonly #deletes: BulkDeletes;
   readonly #pages: Statement<[], readonly [number, number, number]>;
-  /** Whether any payload or result has its own row. */
-  #hasLarge: boolean;
   /** The length of the journal at the last `reclaim`. */
   #journalSeen = 0;
-  /** Whether the journal of the last run is stored in the tables. Until then, an open transaction shows it to reads. */
+  /** Whether the replay of the previous run's journal is committed. Until then, reads see it in an open transaction. */
   #isReplayed = false;
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
-  #wasInPlace = true;
   #damage: unknown = null;
 
   /** @throws StoreInUseError, StoreDamagedError, StoreOutdatedError, StoreUnavailableError */
@@ -98,20 +91,20 @@ export class SqliteStore implements ScannedStore, Writes {
     this.description = `sqlite:${path}`;
     this.segmentSize = segmentSize;
     this.now = now;
-    this.#open = file;
+    this.#file = file;
     this.#db = db;
     this.#path = path;
     this.#maxBytes = maxBytes ?? Number.POSITIVE_INFINITY;
-    this.#log = log;
+    this.#guard = new FileGuard(file, path, log);
     const tables = Object.keys(TABLES).map((table) => [table, new TableRows(db, table as Table)]);
     this.#tables = Object.fromEntries(tables) as AllRows;
     try {
       this.#journal = new Journal(db, (table) => this.#tables[table] as TableRows<Table>);
       try {
-        this.#storeReplay();
+        this.#commitReplay();
       } catch (error) {
-        if (!isOfDisk(error)) throw error;
-        if (db.inTransaction) db.exec('ROLLBACK');
+        if (!isDiskError(error)) throw error;
+        this.#rollBack();
         this.#isDiskSuspect = true;
       }
     } catch (error) {
@@ -121,13 +114,7 @@ export class SqliteStore implements ScannedStore, Writes {
     this.#large = new LargeContent(db, this);
     this.#begin = db.prepare('BEGIN IMMEDIATE');
     this.#end = db.prepare('COMMIT');
-    this.#trim = db.prepare('DELETE FROM task WHERE topic = ? AND tier = ? AND id >= ? AND id < ?');
-    const isLarge = "(substr(payload, 1, 1) = '#' OR substr(result, 1, 1) = '#')";
-    const large = `SELECT topic, uid FROM task WHERE topic = ? AND tier = ? AND id >= ? AND id < ? AND ${isLarge}`;
-    this.#trimLarge = db.prepare(`DELETE FROM content WHERE (topic, uid) IN (${large})`);
-    this.#hasLarge = db.prepare('SELECT 1 FROM content LIMIT 1').get() !== undefined;
-    const over = `SELECT topic, key FROM message WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`;
-    this.#sweep = db.prepare(`DELETE FROM message WHERE (topic, key) IN (${over})`);
+    this.#deletes = new BulkDeletes(db);
     const sizes = 'SELECT page_count, freelist_count, page_size';
     this.#pages = db
       .prepare<[], readonly [number, number, number]>(
@@ -136,41 +123,34 @@ export class SqliteStore implements ScannedStore, Writes {
       .raw();
     this.#snapshots = file.path === null ? null : new Snapshots(db, file.path);
     this.file = this.#snapshots === null ? null : this.#fileOf(file.path!, this.#snapshots, maxBytes ?? null);
-    this.#watch = setInterval(() => this.#look(), WATCH_MS).unref();
+    // After a failure, the guard calls again, and /readyz reports the error meanwhile.
+    this.#guard.start(() => this.#guarded(() => this.#prepareWrite()).catch(() => {}));
   }
 
-  #look(): void {
-    if (this.#missing() !== null || this.#open.isLogInPlace()) return;
-    // The next look tries again, and /readyz reports the error meanwhile.
-    this.#do(() => this.#prepareWrite()).catch(() => {});
-  }
-
-  /** Lets reads see the journal of the last run, also on a full disk. */
-  #showReplay(): void {
+  /** Replays the journal in an open transaction that stays in memory. So reads are correct even on a full disk. */
+  #beginReplay(): void {
     if (this.#isReplayed || this.#db.inTransaction) return;
     this.#db.pragma('cache_spill = OFF');
     this.#db.exec('BEGIN');
     this.#journal.replay();
   }
 
-  #storeReplay(): void {
+  #commitReplay(): void {
     if (this.#isReplayed) return;
-    this.#showReplay();
+    this.#beginReplay();
     this.#db.exec('COMMIT');
     this.#db.pragma('cache_spill = ON');
     this.#isReplayed = true;
   }
 
-  /** Makes sure that a restart will find the next write. */
+  /** Ensures that the file and its WAL are in place, so that a restart will find the next write. */
   #prepareWrite(): void {
-    this.#mustBeInPlace();
-    if (!this.#open.isLogInPlace()) {
-      if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
+    this.#guard.assertInPlace();
+    this.#guard.renewLostWal(() => {
+      this.#rollBack();
       this.#snapshots?.cancel(`${this.#path}: the backup was cancelled, because the log (-wal) was deleted`);
-      this.#open.renewLog();
-      this.#log?.error({ path: this.#path }, 'replaced the log (-wal) of the store, which was deleted or moved');
-    }
-    this.#storeReplay();
+    });
+    this.#commitReplay();
   }
 
   /** Free pages do not count, because SQLite uses them before the file grows. */
@@ -181,7 +161,7 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   ping(): Promise<void> {
-    return this.#do(() => {
+    return this.#guarded(() => {
       this.#prepareWrite();
       this.#db.pragma('user_version');
       if (this.#isDiskSuspect) this.#journal.probe(PROBE_BYTES);
@@ -191,11 +171,11 @@ export class SqliteStore implements ScannedStore, Writes {
 
   async close(): Promise<void> {
     if (!this.#db.open) return;
-    clearInterval(this.#watch);
-    // If this fails, the next start writes the rows.
-    if (!this.#journal.isEmpty) this.#do(() => this.#write([], [])).catch(() => {});
+    this.#guard.stop();
+    // Flushes the journal. If that fails, the next start replays it.
+    if (!this.#journal.isEmpty) this.#guarded(() => this.#write([], [])).catch(() => {});
     const closeSnapshots = this.#snapshots?.close();
-    this.#open.close();
+    this.#file.close();
     closeSnapshots?.();
   }
 
@@ -228,8 +208,8 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   #read<T extends Table, R>(table: T, read: (rows: TableRows<T>) => readonly R[]): Promise<readonly R[]> {
-    return this.#do(() => {
-      this.#showReplay();
+    return this.#guarded(() => {
+      this.#beginReplay();
       return read(this.#tables[table] as TableRows<T>).map((row) => this.#journal.latest(table, row));
     });
   }
@@ -246,7 +226,7 @@ export class SqliteStore implements ScannedStore, Writes {
         }),
       ),
     reindex: () =>
-      this.#do(() => {
+      this.#guarded(() => {
         this.#prepareWrite();
         this.#db.exec('REINDEX checkpoint_active');
       }),
@@ -259,7 +239,7 @@ export class SqliteStore implements ScannedStore, Writes {
   readonly writeAhead = (changes: readonly Change[]): Promise<void> | null => this.#large.writeAhead(changes);
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
-    return this.#do(() => {
+    return this.#guarded(() => {
       if (changes.length > 0 || trimmed.length > 0) this.#write(changes as unknown as readonly RowChange[], trimmed);
     });
   }
@@ -270,7 +250,7 @@ export class SqliteStore implements ScannedStore, Writes {
     this.#begin.run();
     const { changes, committed } = this.#journal.write(all, trimmed);
     const messages: RowChange[] = [];
-    // Tasks and their messages alternate. Apart from each other, several rows can share a statement.
+    // Separates message rows from task rows, so that runs of each can share a statement.
     const others: RowChange[] = [];
     for (const change of changes) {
       if (change.table === 'message') messages.push(change);
@@ -279,12 +259,9 @@ export class SqliteStore implements ScannedStore, Writes {
     for (const rows of [others, messages]) {
       for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, now);
     }
-    for (const { topic, tier, from, to } of trimmed) {
-      if (this.#hasLarge) this.#trimLarge.run(topic, tier, from, to);
-      this.#trim.run(topic, tier, from, to);
-    }
-    if (messages.length > 0) this.#sweep.run(now, messages.length + SWEPT);
-    this.#finish();
+    for (const range of trimmed) this.#deletes.trim(range);
+    if (messages.length > 0) this.#deletes.expireMessages(now, messages.length + EXTRA_EXPIRIES);
+    this.#commitTransaction();
     committed();
     this.commits++;
     this.#isDiskSuspect = false;
@@ -292,7 +269,7 @@ export class SqliteStore implements ScannedStore, Writes {
   }
 
   #ofContent(change: RowChange): RowChange {
-    this.#hasLarge = true;
+    this.#deletes.hasContent = true;
     return { ...change, after: change.after && (this.#large.named(change.after as never) as never) };
   }
 
@@ -302,21 +279,21 @@ export class SqliteStore implements ScannedStore, Writes {
       await new Promise((resolve) => setImmediate(resolve));
       if (this.commits === commits) break;
     }
-    await this.#do(() => {
-      this.#storeReplay();
+    await this.#guarded(() => {
+      this.#commitReplay();
       work();
     });
   }
 
   /** @throws OutcomeUnknownError */
-  #finish(): void {
+  #commitTransaction(): void {
     try {
       this.#end.run();
     } catch (error) {
       if (!isUnconfirmed(error)) throw error;
-      if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
-      // Although the disk reported an error, the commit may be in the log (-wal), and a restart would find it. So
-      // another transaction overwrites it there.
+      this.#rollBack();
+      // Despite the error, the commit may be in the WAL, where a restart would find it. A dummy transaction overwrites
+      // it.
       try {
         this.#db.pragma(`user_version = ${SCHEMA}`);
       } catch {
@@ -327,19 +304,23 @@ export class SqliteStore implements ScannedStore, Writes {
     }
   }
 
-  async #do<T>(work: () => T): Promise<T> {
+  async #guarded<T>(work: () => T): Promise<T> {
     if (!this.#db.open) throw new StoreUnavailableError(`${this.#path} is closed`);
     if (this.#damage !== null) throw this.#damage;
     try {
       return work();
     } catch (error) {
       // After some errors, such as a full disk, SQLite has already rolled back.
-      if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
-      this.#isDiskSuspect ||= isOfDisk(error);
-      const told = storeError(error, this.#path);
-      if (told !== error && isDamage(told)) this.#damage = told;
-      throw told;
+      this.#rollBack();
+      this.#isDiskSuspect ||= isDiskError(error);
+      const storeFailure = storeError(error, this.#path);
+      if (storeFailure !== error && isDamage(storeFailure)) this.#damage = storeFailure;
+      throw storeFailure;
     }
+  }
+
+  #rollBack(): void {
+    if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
   }
 
   #fileOf(path: string, snapshots: Snapshots, maxBytes: number | null): StoreFile {
@@ -347,56 +328,36 @@ export class SqliteStore implements ScannedStore, Writes {
     return {
       space: () => space.now(),
       reclaim: async () => {
-        await this.#emptyQuietJournal();
-        await this.#sweepAll();
+        await this.#flushIdleJournal();
+        await this.#expireAllMessages();
         await this.#large.sweep();
         await space.reclaim();
       },
       snapshot: () => {
-        this.#mustBeInPlace();
-        // The copy has the records of the journal, so it needs no replay.
-        if (this.#db.inTransaction) this.#db.exec('ROLLBACK');
+        this.#guard.assertInPlace();
+        // Drops an uncommitted replay. The copy still has the journal's records, and replays them when it is opened.
+        this.#rollBack();
         return snapshots.begin();
       },
     };
   }
 
-  /** Commits empty the journal, but a quiet store has too few. Its records could keep the store full. */
-  async #emptyQuietJournal(): Promise<void> {
+  /**
+   * Flushes the journal if it has not grown since the last call. Otherwise its records could keep an idle store full.
+   */
+  async #flushIdleJournal(): Promise<void> {
     const { isEmpty, length } = this.#journal;
     if (!isEmpty && length === this.#journalSeen) await this.whenIdle(() => this.#write([], []));
     this.#journalSeen = length;
   }
 
-  /** Deletes expired messages. Commits do this too, but an idle store has none. */
-  async #sweepAll(): Promise<void> {
-    let swept = TRIM_ROWS;
-    while (swept === TRIM_ROWS) {
+  /** Deletes all expired message ids, which an idle store would keep for lack of commits. */
+  async #expireAllMessages(): Promise<void> {
+    let deleted = TRIM_ROWS;
+    while (deleted === TRIM_ROWS) {
       await this.whenIdle(() => {
-        swept = this.#sweep.run(this.now(), TRIM_ROWS).changes;
+        deleted = this.#deletes.expireMessages(this.now(), TRIM_ROWS);
       });
     }
-  }
-
-  #mustBeInPlace(): void {
-    const refusal = this.#missing();
-    if (refusal !== null) throw refusal;
-  }
-
-  /** The error if the file is not at its path any more. Null: it is. */
-  #missing(): StoreUnavailableError | null {
-    const isInPlace = this.#open.isInPlace();
-    const refusal = isInPlace
-      ? null
-      : new StoreUnavailableError(
-          `${this.#path} was deleted, moved or replaced while it was open. Changes are refused, because they would be lost. ` +
-            'Move the same file back, or restart the server to use the file that is there now.',
-        );
-    if (refusal !== null && this.#wasInPlace)
-      this.#log?.error({ err: refusal }, 'refusing changes: the store file is gone');
-    if (isInPlace && !this.#wasInPlace)
-      this.#log?.info({ path: this.#path }, 'accepting changes again: the store file is back');
-    this.#wasInPlace = isInPlace;
-    return refusal;
   }
 }

@@ -1,4 +1,7 @@
-/** Reads and writes the rows of one table. */
+/**
+ * The prepared statements of one table. Each update and delete is conditional on the row's version, which makes it the
+ * queue's conditional update on SQLite.
+ */
 import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
 import { COLUMNS, type Columns, type Value } from '../columns.ts';
@@ -18,7 +21,7 @@ export interface RowChange {
 /** With a plain `LIMIT ?`, SQLite plans the statement again at each call. That makes a short read five times slower. */
 export const LIMIT = 'LIMIT ? + 0';
 
-/** Reads a table page by page. */
+/** The statements for the first page of a table, and for each next page. */
 interface Pages {
   readonly first: Statement;
   readonly next: Statement;
@@ -30,7 +33,7 @@ interface Write {
   readonly valuesOf: (row: never) => Value[];
 }
 
-interface Several extends Write {
+interface BulkInsert extends Write {
   readonly sharedOf: Write['valuesOf'];
 }
 
@@ -44,7 +47,7 @@ export interface Update {
   readonly shape: string;
   /** The new values, the key, and the version that the rows have now. */
   readonly values: readonly Value[];
-  /** How many rows it changes. */
+  /** The number of rows that the statement must change. */
   readonly count: number;
   readonly statement: Statement;
 }
@@ -60,13 +63,16 @@ export class TableRows<T extends Table> {
   readonly #find: Statement;
   /** Null: rows of this table are not read in ranges. */
   readonly #range: Statement | null;
-  readonly #shown: Pages;
-  /** Like `#shown`, but with the rows that `readPage` leaves out. Prepared at first use. */
+  readonly #listed: Pages;
+  /** Like `#listed`, but includes idle checkpoints. It is prepared at first use. */
   #all: Pages | null = null;
-  /** By the set of their columns, as bits. Passing a value to SQLite costs more than storing it, so they leave out all others. */
+  /**
+   * Statements by the bit set of their columns. They bind no other columns, because binding a value costs more operator
+   * storing it.
+   */
   readonly #inserts = new Map<number, Write>();
   readonly #updates = new Map<number, UpdateOfColumns>();
-  readonly #severals = new LRUCache<string, Several>({ max: 256 });
+  readonly #bulkInserts = new LRUCache<string, BulkInsert>({ max: 256 });
 
   constructor(db: Database, table: T) {
     this.#db = db;
@@ -82,9 +88,11 @@ export class TableRows<T extends Table> {
     const same = parts.slice(0, within).map((part) => `${part} = ? AND`);
     const rest = parts.slice(within);
     this.#range =
-      within === 0 ? null : db.prepare(`${select} ${same.join(' ')} ${isBehind(rest, '>=')} ${inOrder(parts)}`).raw();
-    // SQLite uses the index of active logs only if the condition has the same text.
-    this.#shown = this.#pagesOf(table === 'checkpoint' ? '(trimmed < next_id OR delayed > 0)' : 'true');
+      within === 0
+        ? null
+        : db.prepare(`${select} ${same.join(' ')} ${keyComparison(rest, '>=')} ${inOrder(parts)}`).raw();
+    // SQLite uses the partial index `checkpoint_active` only if this condition repeats its text.
+    this.#listed = this.#pagesOf(table === 'checkpoint' ? '(trimmed < next_id OR delayed > 0)' : 'true');
   }
 
   find(key: object): Rows[T] | null {
@@ -98,10 +106,10 @@ export class TableRows<T extends Table> {
 
   /** @param after null: from the beginning */
   page(after: object | null, limit: number): readonly Rows[T][] {
-    return this.#read(this.#shown, after, limit);
+    return this.#read(this.#listed, after, limit);
   }
 
-  /** Like `page`, but includes logs at rest. */
+  /** Like `page`, but includes idle checkpoints. */
   scan(after: object | null, limit: number): readonly Rows[T][] {
     this.#all ??= this.#pagesOf('true');
     return this.#read(this.#all, after, limit);
@@ -111,11 +119,11 @@ export class TableRows<T extends Table> {
     return this.#toRows(after === null ? first.all(limit) : next.all([...this.#keyOf(after), limit]));
   }
 
-  #pagesOf(isShown: string): Pages {
+  #pagesOf(condition: string): Pages {
     const parts = this.#key.map(sqlName);
     const page = (more: string): Statement =>
-      this.#db.prepare(`${this.#select()} ${isShown} ${more} ${inOrder(parts)}`).raw();
-    return { first: page(''), next: page(`AND ${isBehind(parts, '>')}`) };
+      this.#db.prepare(`${this.#select()} ${condition} ${more} ${inOrder(parts)}`).raw();
+    return { first: page(''), next: page(`AND ${keyComparison(parts, '>')}`) };
   }
 
   #select(): string {
@@ -123,21 +131,22 @@ export class TableRows<T extends Table> {
   }
 
   /**
-   * Writes one change, or several at once: tasks with consecutive ids and equal changes, such as those of one lease.
-   * @param now the time. Rows that have expired by then may already be deleted
-   * @returns how many changes were written
+   * Writes the change at index `at`. One statement may also cover the following changes, such as the other tasks of a
+   * lease.
+   * @param now the store may already have deleted rows that expired before this time
+   * @returns the number of changes written
    */
   write(changes: readonly RowChange[], at: number, now: number): number {
     const { before, after } = changes[at]!;
     if (before === null) {
-      if (this.#insertSeveral(changes, at)) return ROWS_AT_ONCE;
+      if (this.#insertBulk(changes, at)) return ROWS_AT_ONCE;
       this.#insert(after!);
       return 1;
     }
     const [count, written] = after === null ? [1, this.#remove(before)] : this.#update(changes, at);
     if (written === count) return count;
-    const isGone = before.keepUntil != null && before.keepUntil <= now;
-    if (!isGone) {
+    const hasExpired = before.keepUntil != null && before.keepUntil <= now;
+    if (!hasExpired) {
       const key = JSON.stringify(this.#keyOf(before));
       throw new StoreDamagedError(`${this.#table} ${key}: no row has the version ${before.version}`);
     }
@@ -159,8 +168,10 @@ export class TableRows<T extends Table> {
     return write;
   }
 
-  /** Inserts the next rows with one statement, if all are new. It passes values that they share only once. */
-  #insertSeveral(changes: readonly RowChange[], at: number): boolean {
+  /**
+   * Inserts the next `ROWS_AT_ONCE` rows with one statement, if all are new. It binds their common values only once.
+   */
+  #insertBulk(changes: readonly RowChange[], at: number): boolean {
     const first = changes[at]!.after as never;
     let own = 0;
     for (let index = at + 1; index < at + ROWS_AT_ONCE; index++) {
@@ -170,7 +181,7 @@ export class TableRows<T extends Table> {
     }
     const shared = this.#columns.filled(first) & ~own;
     const { statement, valuesOf, sharedOf } =
-      this.#severals.get(`${shared} ${own}`) ?? this.#prepareSeveral(shared, own);
+      this.#bulkInserts.get(`${shared} ${own}`) ?? this.#prepareBulkInsert(shared, own);
     const values = sharedOf(first);
     for (let index = at; index < at + ROWS_AT_ONCE; index++) {
       for (const value of valuesOf(changes[index]!.after as never)) values.push(value);
@@ -179,14 +190,14 @@ export class TableRows<T extends Table> {
     return true;
   }
 
-  #prepareSeveral(sharedColumns: number, ownColumns: number): Several {
+  #prepareBulkInsert(sharedColumns: number, ownColumns: number): BulkInsert {
     const [shared, own] = [this.#namesOf(sharedColumns), this.#namesOf(ownColumns)];
     const rows = new Array(ROWS_AT_ONCE).fill(`(${own.map(() => '?')})`);
     const select = `SELECT ${[...shared.map(() => '?'), '*']} FROM (VALUES ${rows})`;
     const sql = `INSERT OR FAIL INTO ${sqlName(this.#table)} (${[...shared, ...own].map(sqlName)}) ${select}`;
     const { reader } = this.#columns;
     const write = { statement: this.#db.prepare(sql), valuesOf: reader(own), sharedOf: reader(shared) };
-    this.#severals.set(`${sharedColumns} ${ownColumns}`, write);
+    this.#bulkInserts.set(`${sharedColumns} ${ownColumns}`, write);
     return write;
   }
 
@@ -198,13 +209,13 @@ export class TableRows<T extends Table> {
     return this.#delete.run([...this.#keyOf(row), row.version]).changes;
   }
 
-  /** @returns how many rows should change, and how many did */
+  /** @returns the expected and the actual number of updated rows */
   #update(changes: readonly RowChange[], at: number): readonly [number, number] {
     const { statement, values, count } = this.updateAt(changes, at);
     return [count, statement.run(...values).changes];
   }
 
-  /** The update for this change, and for the equal changes that follow it. */
+  /** Builds the update for the change at index `at`, and for equal changes of the following task ids. */
   updateAt(changes: readonly RowChange[], at: number): Update {
     const { before, after } = changes[at]! as { readonly before: Row; readonly after: Row };
     const changed = this.#columns.differences(before as never, after as never);
@@ -217,7 +228,7 @@ export class TableRows<T extends Table> {
     return { shape, values, count, statement };
   }
 
-  /** @returns a function that carries out updates of these columns. Rows with another version stay as they are */
+  /** Makes a function that replays updates of these columns. It skips rows with another version. */
   updater(columns: readonly string[]): (values: readonly Value[]) => void {
     const statement = this.#updateOf(columns);
     return (values) => statement.run(...values);
@@ -235,7 +246,8 @@ export class TableRows<T extends Table> {
     const set = columns.map((column) => `${sqlName(column)} = ?`);
     if (this.#table === 'task') set.push('spare = NULL');
     const isOne = this.#table === 'task' ? 'topic = ? AND tier = ? AND id >= ? AND id < ?' : this.#isKey();
-    // Any error undoes the whole transaction. Without OR FAIL, SQLite copies each page, to undo this statement alone.
+    // OR FAIL spares SQLite a statement journal. The store needs none, because it rolls back the whole transaction
+    // after an error.
     return this.#db.prepare(
       `UPDATE OR FAIL ${sqlName(this.#table)} SET ${set.join(', ')} WHERE ${isOne} AND version = ?`,
     );
@@ -267,7 +279,7 @@ export class TableRows<T extends Table> {
     return found.map((values) => this.#toRow(values as readonly Value[]));
   }
 
-  /** Rows come as arrays, because the driver needs three times as long to make objects. */
+  /** Builds a row from an array of values. The driver takes three times as long to build objects itself. */
   #toRow(values: readonly Value[]): Rows[T] {
     return this.#columns.rowOf(values.some((value) => value instanceof Buffer) ? values.map(withoutBuffer) : values);
   }
@@ -275,8 +287,8 @@ export class TableRows<T extends Table> {
 
 const inOrder = (parts: readonly string[]): string => `ORDER BY ${parts.join(', ')} ${LIMIT}`;
 
-const isBehind = (parts: readonly string[], than: string): string =>
-  `(${parts.join(', ')}) ${than} (${parts.map(() => '?').join(', ')})`;
+const keyComparison = (parts: readonly string[], operator: string): string =>
+  `(${parts.join(', ')}) ${operator} (${parts.map(() => '?').join(', ')})`;
 
 /** The driver returns bytes as a Buffer. Callers get a plain Uint8Array. */
 const withoutBuffer = (value: Value): Value =>

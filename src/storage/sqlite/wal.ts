@@ -1,13 +1,13 @@
 /**
- * Checks whether a log (`-wal`) still has all committed transactions.
+ * The WAL is SQLite's write-ahead log, the `-wal` file beside the store. This file checks that it still has all
+ * commits.
  *
- * After a crash, SQLite reads the log up to the first frame with a wrong checksum, and silently ignores the rest. It assumes
- * that the crash interrupted this transaction. But a frame that was damaged later looks the same, and acknowledged tasks may
- * follow it (promise Q1).
+ * After a crash, SQLite reads the WAL up to the first frame with a wrong checksum, and silently ignores the rest. That
+ * is right for an interrupted transaction. But a corrupted frame looks the same, and acknowledged tasks may follow it
+ * (Q1).
  *
- * The two can be told apart. Each commit is synced before the next one begins, so a crash interrupts only one transaction. Its
- * frames include at most one commit frame. Two commit frames after a bad frame mean damage. Damage in the last transaction
- * itself cannot be detected.
+ * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. Two commit frames after
+ * a bad frame therefore prove corruption. Corruption in the last transaction cannot be detected.
  *
  * Format: https://sqlite.org/fileformat2.html#the_write_ahead_log
  */
@@ -20,24 +20,24 @@ const MAGIC = 0x377f0682;
 
 type Sums = readonly [number, number];
 
-interface LogContent {
-  /** The damage of the log. Null: it has none. */
+interface WalContent {
+  /** Describes the corruption. Null: the WAL is intact. */
   readonly fault: string | null;
-  /** The offset in the log of the last committed content of each page, by the number of the page. */
+  /** The offset of each page's last committed frame, by page number. */
   readonly pages: ReadonlyMap<number, number>;
 }
 
-/** @returns the damage of the log, or null */
-export function logFault(path: string): string | null {
+/** Describes the corruption of a WAL. Null: the WAL is intact. */
+export function walFault(path: string): string | null {
   const descriptor = openSync(path, 'r');
   try {
-    return readLog(descriptor).fault;
+    return readWal(descriptor).fault;
   } finally {
     closeSync(descriptor);
   }
 }
 
-export function readLog(descriptor: number): LogContent {
+export function readWal(descriptor: number): WalContent {
   const pages = new Map<number, number>();
   const uncommitted: (readonly [number, number])[] = [];
   const fault = faultOf(descriptor, (page, offset, isCommit) => {
@@ -47,12 +47,15 @@ export function readLog(descriptor: number): LogContent {
   return { fault, pages };
 }
 
-/** @param found called for each valid frame */
-function faultOf(descriptor: number, found: (page: number, offset: number, isCommit: boolean) => void): string | null {
+/** @param onFrame runs for each valid frame */
+function faultOf(
+  descriptor: number,
+  onFrame: (page: number, offset: number, isCommit: boolean) => void,
+): string | null {
   const header = new DataView(new ArrayBuffer(HEADER_BYTES));
   if (readSync(descriptor, header, 0, HEADER_BYTES, 0) < HEADER_BYTES) return null;
   const magic = header.getUint32(0);
-  // The file was extended just before a power failure, and never written. So it has no commits.
+  // A header of zeros means that the power failed before the first write. Such a WAL has no commits.
   if (magic === 0 && header.getUint32(24) === 0 && header.getUint32(28) === 0) return null;
   const isLittle = magic === MAGIC;
   const seed = checksum(header, 0, 24, [0, 0], isLittle);
@@ -63,26 +66,26 @@ function faultOf(descriptor: number, found: (page: number, offset: number, isCom
   const frame = new DataView(new ArrayBuffer(FRAME_HEADER_BYTES + pageSize));
   let sums: Sums | null = seed;
   let bad = 0;
-  let commitsBehind = 0;
+  let laterCommits = 0;
   for (let number = 0; ; number++) {
     const offset = HEADER_BYTES + number * frame.byteLength;
     if (readSync(descriptor, frame, 0, frame.byteLength, offset) < frame.byteLength) break;
-    const isOfThisRound = frame.getUint32(8) === header.getUint32(16) && frame.getUint32(12) === header.getUint32(20);
+    const hasCurrentSalt = frame.getUint32(8) === header.getUint32(16) && frame.getUint32(12) === header.getUint32(20);
     if (sums !== null) {
-      sums = isOfThisRound ? checksum(frame, 0, 8, sums, isLittle) : null;
+      sums = hasCurrentSalt ? checksum(frame, 0, 8, sums, isLittle) : null;
       if (sums !== null) sums = checksum(frame, FRAME_HEADER_BYTES, pageSize, sums, isLittle);
       if (sums?.[0] === frame.getUint32(16) && sums[1] === frame.getUint32(20)) {
-        found(frame.getUint32(0), offset + FRAME_HEADER_BYTES, frame.getUint32(4) !== 0);
+        onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, frame.getUint32(4) !== 0);
         continue;
       }
       sums = null;
       bad = number;
     }
-    if (isOfThisRound && frame.getUint32(4) !== 0) commitsBehind++;
+    if (hasCurrentSalt && frame.getUint32(4) !== 0) laterCommits++;
   }
-  return commitsBehind < 2
+  return laterCommits < 2
     ? null
-    : `frame ${bad} of its log (-wal) is wrong, and at least ${commitsBehind - 1} committed transactions stand behind it`;
+    : `frame ${bad} of its log (-wal) is wrong, and at least ${laterCommits - 1} committed transactions follow it`;
 }
 
 /** The running checksum of SQLite, over pairs of words. */

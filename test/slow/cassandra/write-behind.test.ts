@@ -24,9 +24,9 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
 
   it('return a row that leaves memory during the read', async () => {
     const { keyspace, store, written } = await joined();
-    const find = keyspace.tables.find.bind(keyspace.tables);
+    const find = keyspace.reader.find.bind(keyspace.reader);
     const gates: (() => void)[] = [];
-    keyspace.tables.find = async (table, keys) => {
+    keyspace.reader.find = async (table, keys) => {
       if (gates.length < 2) await new Promise<void>((resolve) => gates.push(resolve));
       return find(table, keys);
     };
@@ -76,7 +76,7 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
     await store.close();
     await scanning;
     expect(await readRevisions(cluster, [store.shardTable.name])).toEqual(new Map());
-    expect(await keyspace.tables.find('task', rows)).toHaveLength(rows.length);
+    expect(await keyspace.reader.find('task', rows)).toHaveLength(rows.length);
     expect(warnings).toEqual([]);
   });
 

@@ -1,0 +1,112 @@
+/**
+ * The shard mover carries out a shard plan: it takes shards from dead servers, gives shards to live ones, and loads the topics
+ * of the shards that this server gets. `storage/cassandra/shard-table.ts` describes the steps in the database.
+ */
+import { type Environment, pause } from '../api/environment.ts';
+import type { QueueLogger } from '../api/logger.ts';
+import type { Shard } from '../storage/cassandra/shard-table.ts';
+import type { CassandraStore } from '../storage/cassandra/store.ts';
+import { FencedError } from '../storage/store.ts';
+import { retryMs } from './retry.ts';
+import type { Plan } from './shard-plan.ts';
+
+export interface ShardMoverContext {
+  readonly store: CassandraStore;
+  readonly env: Pick<Environment, 'timer' | 'random'>;
+  readonly log: QueueLogger;
+  /** Makes the engine load the active topics of these shards. */
+  enter(shards: readonly number[]): Promise<void>;
+  /** Makes the engine send its pending commit, call `release`, and drop the topics of the released shards. */
+  leave<T>(release: () => T): T;
+}
+
+export class ShardMover {
+  isMoving = false;
+  /** The number of plans that the mover has carried out, or failed at. */
+  moves = 0;
+  readonly #context: ShardMoverContext;
+  readonly #warn: QueueLogger['warn'];
+  readonly #loading = new Set<number>();
+  /** Shards whose last load has failed. */
+  readonly #failed = new Set<number>();
+  #isStopped = false;
+
+  constructor(context: ShardMoverContext, warn: QueueLogger['warn']) {
+    this.#context = context;
+    this.#warn = warn;
+  }
+
+  /** Whether this server owns a shard whose active topics are not all resident yet. */
+  get isLoading(): boolean {
+    return this.#loading.size > 0;
+  }
+
+  get hasFailedLoads(): boolean {
+    return this.#failed.size > 0;
+  }
+
+  /** Ends all retries. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  /** @returns false if the plan is empty, or must wait for a load */
+  async move({ take, give }: Plan): Promise<boolean> {
+    const { store, leave, log } = this.#context;
+    if (take.length + give.size === 0) return false;
+    this.isMoving = true;
+    try {
+      for (const shards of take) {
+        const from = shards[0]!.owner;
+        if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
+        const taken = await store.shardTable.take(shards);
+        if (taken.length > 0) await this.load(taken);
+      }
+      for (const [recipient, shards] of give) {
+        // `leave` discards all running reads, also those of a load. The server would never serve the topics of that load.
+        if (this.isLoading) return false;
+        const released = leave(() => store.shardTable.release(shards));
+        if (released.length === 0) continue;
+        log.info({ shards, recipient }, 'giving topics to another server');
+        await this.#give(released, recipient);
+      }
+      return true;
+    } finally {
+      this.isMoving = false;
+      this.moves++;
+    }
+  }
+
+  /** Loads the topics of shards that this server owns. After a failure it resolves, and retries in the background. */
+  async load(shards: readonly number[], failures = 0): Promise<void> {
+    const { enter, env, log } = this.#context;
+    for (const shard of shards) this.#loading.add(shard);
+    try {
+      await enter(shards);
+      for (const shard of shards) {
+        this.#loading.delete(shard);
+        this.#failed.delete(shard);
+      }
+      log.info({ shards }, 'serving more topics');
+    } catch (error) {
+      if (this.#isStopped) return;
+      log.warn({ err: error, shards }, 'failed to load topics; will retry');
+      for (const shard of shards) this.#failed.add(shard);
+      env.timer(retryMs(env, failures + 1), () => void this.load(shards, failures + 1));
+    }
+  }
+
+  /** Retries until the shard table names the recipient, because no server serves a released shard before that. */
+  async #give(released: readonly Shard[], recipient: string): Promise<void> {
+    const { store, env } = this.#context;
+    for (let failures = 1; !this.#isStopped; failures++) {
+      try {
+        return await store.give(released, recipient);
+      } catch (error) {
+        if (error instanceof FencedError) throw error;
+        if (!this.#isStopped) this.#warn({ err: error }, 'failed to give topics to another server; will retry');
+        await pause(env, retryMs(env, failures));
+      }
+    }
+  }
+}

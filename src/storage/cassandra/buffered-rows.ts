@@ -1,0 +1,151 @@
+/** The entries of the row buffer, and the pure functions that turn their states into writes. */
+import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import type { Change, TrimmedRange } from '../store.ts';
+import { type CheckpointRow, isActive, type Table } from '../tables.ts';
+import type { Cells, Row } from './layout.ts';
+import { difference, keyOf, pointerOf, type Write } from './record.ts';
+
+const ROW_BYTES = 300;
+const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];
+
+export interface Entry {
+  readonly partition: Partition;
+  readonly table: Table;
+  /** Some state of the row. Only its key columns matter. */
+  readonly key: object;
+  latest: Row | null;
+  durable: Row | null;
+  written: Row | null;
+  /** The timestamp of the durable state. */
+  time: number;
+  /** The number of the last commit that changes the row. */
+  lastCommit: number;
+  /** The number of the last read that began before the tables had the written state. */
+  missedBy: number;
+  /** The estimated size of the unwritten changes. */
+  bytes: number;
+  /** The index lacks the pointer of this checkpoint, so each write of the row includes the pointer. */
+  lacksPointer: boolean;
+  /** For each column with large content, the value and the name of its pieces. Null: the row has no such column. */
+  parts: Map<string, { readonly content: unknown; readonly name: string }> | null;
+}
+
+export interface Trim {
+  readonly range: TrimmedRange;
+  /** The timestamp of the deletion. Null: it is not durable yet. */
+  time: number | null;
+  /** The number of the last read that began before the tables had the deletion. Null: they lack it still. */
+  missedBy: number | null;
+}
+
+/** Unwritten rows with the same partition key. They may belong to different tables. */
+export interface Partition {
+  readonly name: string;
+  readonly entries: Map<string, Entry>;
+  readonly trims: Trim[];
+  /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
+  writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
+  /** When the oldest unwritten change became durable, by the monotonic clock. */
+  dirtyAt: number;
+}
+
+/** A commit that is not durable yet. */
+export interface PendingCommit {
+  readonly index: number;
+  readonly changes: readonly (readonly [Entry, Row | null])[];
+  readonly trims: readonly (readonly [Partition, Trim])[];
+  readonly bytes: number;
+}
+
+/** The content of a record before the journal confirms it. */
+export interface Draft {
+  readonly upTo: number;
+  readonly states: ReadonlyMap<Entry, Row | null>;
+  readonly trims: readonly (readonly [Partition, Trim])[];
+  /** Partitions that this record takes over from the record that it overwrites. */
+  readonly moved: ReadonlySet<Partition>;
+  readonly writes: readonly Write[];
+}
+
+/** The changed columns of a row, with `@NAME` in the place of large content. */
+function cellsOf({ table, parts }: Entry, before: Row | null, after: Row): Cells {
+  if (parts === null) return difference(table, before, after);
+  const named: Record<string, unknown> = {};
+  for (const [column, { content, name }] of parts) {
+    const isNew =
+      (after as unknown as Cells)[column] === content && (before as unknown as Cells | null)?.[column] !== content;
+    if (isNew) named[column] = `@${name}`;
+  }
+  return difference(table, before, { ...after, ...named });
+}
+
+/** The approximate size of a change. */
+export function bytesOf(before: Row | null, after: Row | null): number {
+  let bytes = ROW_BYTES;
+  for (const column of LONG_COLUMNS) {
+    const value = (after as unknown as Cells | null)?.[column];
+    if (value != null && value !== (before as unknown as Cells | null)?.[column]) bytes += (value as string).length;
+  }
+  return bytes;
+}
+
+/**
+ * Appends the writes that change a row from `before` to `after`. A checkpoint may also need a change of its pointer.
+ */
+export function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row | null, time: number): void {
+  const { table, key } = entry;
+  if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
+  else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
+  if (table !== 'checkpoint') return;
+  const indexed = entry.lacksPointer && after !== null && isActive(after as CheckpointRow) ? null : before;
+  const pointer = pointerOf(indexed as CheckpointRow | null, after as CheckpointRow | null, time);
+  if (pointer !== null) writes.push(pointer);
+}
+
+/** The durable changes of a partition that are neither written nor in flight, and the row states that they lead to. */
+export function unwrittenOf({ entries, trims, writing }: Partition) {
+  const writes: Write[] = [];
+  const states = new Map<Entry, Row | null>();
+  const late = trims.filter(({ time, missedBy }) => time !== null && missedBy === null);
+  for (const { range, time } of late) writes.push({ kind: 'trimmed', range, time: time! });
+  for (const entry of entries.values()) {
+    const before = writing?.states.has(entry) ? writing.states.get(entry)! : entry.written;
+    if (entry.durable === before) continue;
+    states.set(entry, entry.durable);
+    addWrites(writes, entry, before, entry.durable, entry.time);
+  }
+  return { writes, states, trims: late };
+}
+
+/**
+ * Extends a trimmed range to the start of its segment, if the log has no rows before the range's end. The new tombstone
+ * then covers the earlier ones, so the partition keeps one tombstone for each log.
+ */
+export function fromStart(ranges: readonly TrimmedRange[], changes: readonly Change[]): readonly TrimmedRange[] {
+  if (ranges.length === 0) return ranges;
+  const trimmed = new Map<string, number>();
+  for (const { table, after } of changes) {
+    if (table === 'checkpoint' && after !== null) trimmed.set(`${after.tier}/${after.topic}`, after.trimmed);
+  }
+  return ranges.map((range) => {
+    const isFront = range.to <= (trimmed.get(`${range.tier}/${range.topic}`) ?? 0);
+    return isFront ? { ...range, from: range.from - (range.from % SEGMENT_SIZE) } : range;
+  });
+}
+
+export function isWithin({ tier, from, to }: TrimmedRange, { table, key }: Pick<Entry, 'table' | 'key'>): boolean {
+  if (table !== 'task') return false;
+  const task = key as { readonly tier: number; readonly id: number };
+  return task.tier === tier && task.id >= from && task.id < to;
+}
+
+/** Splits a range at segment boundaries, because each segment is a partition. */
+export function bySegment({ topic, tier, from, to }: TrimmedRange): readonly TrimmedRange[] {
+  const ranges: TrimmedRange[] = [];
+  for (let start = from; start < to; ) {
+    const end = Math.min(to, (Math.floor(start / SEGMENT_SIZE) + 1) * SEGMENT_SIZE);
+    ranges.push({ topic, tier, from: start, to: end });
+    start = end;
+  }
+  return ranges;
+}
