@@ -33,6 +33,7 @@ const SLOW_IN_CI = [
     'large',
     'schedules',
     'dashboard',
+    'journal',
     'mixed-load',
   ].map((name) => `test/slow/cassandra/${name}.test.ts`),
   'test/slow/faults/sqlite.test.ts',

@@ -46,13 +46,15 @@ export async function writeIf(
   const startedAt = performance.now();
   for (let [isUnknown, attempt] = [false, 1]; ; await wait(backoffMs(attempt++, RETRY, Math.random()))) {
     try {
-      const { kind } = await sendOnce(cluster, statements);
-      if (kind === 'applied') return true;
-      if (kind === 'refused') return isUnknown && (await wasApplied());
+      const answer = await sendOnce(cluster, statements);
+      if (answer.kind === 'applied') return true;
+      if (answer.kind === 'refused') return isUnknown && (await wasApplied());
       isUnknown = true;
+      cluster.warn({ err: answer.error, attempt }, 'failed to learn the outcome of a conditional write; will retry');
     } catch (error) {
       if (!(error instanceof StoreUnavailableError) || cluster.isClosed) throw error;
       if (!isUnknown && performance.now() - startedAt > GIVE_UP_MS) throw error;
+      cluster.warn({ err: error, attempt }, 'failed to send a conditional write; will retry');
     }
   }
 }
