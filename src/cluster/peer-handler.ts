@@ -47,7 +47,8 @@ export class PeerHandler implements PeerAnswers {
   }
 
   async #answer(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
-    if (method === 'ping' || method === 'refresh') return null;
+    if (method === 'ping') return this.#self.joined.members.links.isUnreachable(args[0] as string);
+    if (method === 'refresh') return null;
     if (method === 'lease') {
       const [callId, request] = args as readonly [string, LeaseRequest];
       return this.#handouts.add(callId, await this.#self.joined.queue.lease({ ...request, signal }));

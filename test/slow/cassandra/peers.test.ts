@@ -29,19 +29,24 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
   const topicOf = (server: Proxied, prefix: string): string =>
     new Probes(prefix, shardsOf(server).slice(0, 1)).topics[0]!;
 
+  let adminKey: string;
+
+  async function addServer(): Promise<void> {
+    const proxy = new TcpProxy('127.0.0.1:1');
+    const proxyPort = await proxy.listen();
+    const args = ['--advertise', `http://127.0.0.1:${proxyPort}`, '--require-keys', 'on'];
+    const server = await startServer(address, { args });
+    proxy.target = new URL(server.url).host;
+    servers.push({ ...server, queue: new HttpQueue(server.url, { key: adminKey }), proxy });
+    await untilReady(server);
+  }
+
   beforeAll(async () => {
     const { keys, close } = await openKeys({ store: address });
     const { key } = await keys.createKey({ name: 'tests', roles: ['admin', 'produce', 'consume'] });
     await close();
-    for (const _ of [1, 2]) {
-      const proxy = new TcpProxy('127.0.0.1:1');
-      const proxyPort = await proxy.listen();
-      const args = ['--advertise', `http://127.0.0.1:${proxyPort}`, '--require-keys', 'on'];
-      const server = await startServer(address, { args });
-      proxy.target = new URL(server.url).host;
-      servers.push({ ...server, queue: new HttpQueue(server.url, { key }), proxy });
-      await untilReady(server);
-    }
+    adminKey = key;
+    for (const _ of [1, 2]) await addServer();
     await untilEven(servers);
   });
   afterAll(async () => {
@@ -103,6 +108,23 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
     expect((await probes.serve(heir.queue, SOON_MS)).settled).toBe(32);
 
     for (const { proxy } of servers) proxy.cut();
+    await untilEven(servers);
+    for (const server of servers) await untilReady(server);
+  });
+
+  it('take the shards of a third server that they cannot call, although it can call them', async () => {
+    await addServer();
+    await untilEven(servers);
+    const [first, second, third] = servers as [Proxied, Proxied, Proxied];
+    const probes = new Probes('one-way-');
+    await probes.put(first.queue);
+    third.proxy.hold();
+    await until(SOON_MS, async () => expect(shardsOf(third)).toEqual([]));
+    for (const server of [first, second]) await untilReady(server);
+    expect(await third.readiness()).toMatchObject({ ready: false });
+    expect((await probes.serve(second.queue, SOON_MS)).settled).toBe(32);
+
+    third.proxy.cut();
     await untilEven(servers);
     for (const server of servers) await untilReady(server);
   });
