@@ -29,6 +29,7 @@ fails for a lost task, a phantom task, a task that was settled twice, or an erro
   --phase N          tasks acknowledged before, during and after each fault
   --pause S          how long a node or a server is paused, in seconds
   --kills N          how often a server or a worker is killed
+  --topics N         the number of topics in many-topics (20000)
   --limit S          start no scenario after S seconds (${LIMIT_S.short}, or ${LIMIT_S.long} with --long)
   --json             print JSON instead of a table
 
@@ -49,6 +50,7 @@ const { values } = parseArgs({
     phase: { type: 'string' },
     pause: { type: 'string' },
     kills: { type: 'string' },
+    topics: { type: 'string' },
     limit: { type: 'string' },
     json: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
@@ -60,7 +62,7 @@ function refuse(text: string): never {
   process.exit(2);
 }
 
-function positive(name: 'rate' | 'phase' | 'pause' | 'kills' | 'limit', fallback: number): number {
+function positive(name: 'rate' | 'phase' | 'pause' | 'kills' | 'topics' | 'limit', fallback: number): number {
   if (values[name] === undefined) return fallback;
   const value = Number(values[name]);
   if (Number.isFinite(value) && value > 0) return value;
@@ -74,6 +76,7 @@ function measureOf(): Measure {
     tasksPerPhase: positive('phase', base.tasksPerPhase),
     pauseMs: positive('pause', base.pauseMs / 1_000) * 1_000,
     kills: positive('kills', base.kills),
+    topics: positive('topics', 20_000),
   };
 }
 

@@ -4,6 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import { run } from '../../../cli/support/run.ts';
 import { databaseAt } from '../../../support/cassandra/database.ts';
 import { type CassandraNode, type NodeOptions, startCluster, startNode } from '../../../support/cassandra/node.ts';
 import { Clients } from './clients.ts';
@@ -111,10 +112,19 @@ export class Rig {
   }
 
   /** Restarts a stopped server on its old port, and waits until the shards are balanced. */
-  async restartServer(at: number): Promise<void> {
+  async restartServer(at: number, timeoutMs = PHASE_MS): Promise<void> {
     this.servers[at] = await startAgain(this.servers[at]!, this.#address);
-    await untilReady(this.servers[at]!, PHASE_MS);
-    await untilEven(this.servers, PHASE_MS);
+    await untilReady(this.servers[at]!, timeoutMs);
+    await untilEven(this.servers, timeoutMs);
+  }
+
+  /** Stops all servers with SIGTERM, and runs `ebbmark audit`. @returns its report. @throws if it finds a problem */
+  async stopAndAudit(): Promise<string> {
+    for (const { child } of this.servers) child.kill('SIGTERM');
+    await Promise.all(this.servers.map(({ ended }) => ended));
+    const { code, out, err } = await run(['audit', '--store', this.#address]);
+    if (code !== 0) throw new Error(`the audit ended with ${code}: ${out}${err}`);
+    return out.trim().replace(/^\S+: /, '');
   }
 
   /** Returns a new probe topic in each shard that this server owns. */
@@ -367,6 +377,58 @@ const slowDatabase: CassandraScenario = {
   },
 };
 
+const PRODUCERS = 64;
+
+/** Enqueues one task into each of `count` topics, through all servers. The message id makes retries safe. */
+async function fillTopics({ servers }: Rig, count: number): Promise<void> {
+  let next = 0;
+  const produce = async ({ queue }: ServerProcess): Promise<void> => {
+    while (next < count) {
+      const topic = `many/${next++}`;
+      await until(PHASE_MS, () => queue.enqueue(topic, [{ payload: topic, messageId: 'only' }]));
+    }
+  };
+  await Promise.all(Array.from({ length: PRODUCERS }, (_, index) => produce(servers[index % servers.length]!)));
+}
+
+/** Checks the first answer of each server. A server may refuse to count while it loads topics, but must not miscount. */
+async function checkCounts({ servers }: Rig, prefix: string, ready: number, timeoutMs: number): Promise<void> {
+  for (const { queue } of servers) {
+    const { counts } = (await until(timeoutMs, () => queue.topic(prefix))).value;
+    if (counts.ready === ready && counts.delayed + counts.leased + counts.dead === 0) continue;
+    throw new Error(`${prefix} should have ${ready} ready tasks and no others, but has ${JSON.stringify(counts)}`);
+  }
+}
+
+/** It ends with all servers stopped, so no other scenario may share its setup. */
+const manyTopics: CassandraScenario = {
+  name: 'many-topics',
+  about: 'a rolling restart of 3 servers with many topics, then an audit',
+  nodes: 1,
+  servers: 3,
+  async run(rig, measure) {
+    const { topics = 2_000 } = measure;
+    const timeoutMs = PHASE_MS + 2 * topics;
+    await untilEven(rig.servers, PHASE_MS);
+    await fillTopics(rig, topics);
+    const result = await rig.under(this, measure, async (_clients, note) => {
+      const tookMs: number[] = [];
+      for (let at = 0; at < this.servers; at++) {
+        const startedAt = performance.now();
+        rig.servers[at]!.child.kill('SIGTERM');
+        const { code, err } = await rig.servers[at]!.ended;
+        if (code !== 0) throw new Error(`a server ended with ${code}: ${err}`);
+        await rig.restartServer(at, timeoutMs);
+        tookMs.push(performance.now() - startedAt);
+        await checkCounts(rig, 'many/*', topics, timeoutMs);
+      }
+      note(`${topics} topics, counted exactly after each restart; a restart took ${shownMs(tookMs)}`);
+    });
+    await checkCounts(rig, '*', topics, timeoutMs);
+    return { ...result, notes: [...result.notes, `audit: ${await rig.stopAndAudit()}`] };
+  },
+};
+
 export const CASSANDRA_SCENARIOS: readonly CassandraScenario[] = [
   nodeKilled,
   nodePaused,
@@ -380,4 +442,5 @@ export const CASSANDRA_SCENARIOS: readonly CassandraScenario[] = [
   onlyNodeKilled,
   slowDatabase,
   databaseAway,
+  manyTopics,
 ];

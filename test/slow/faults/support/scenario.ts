@@ -14,6 +14,8 @@ export interface Measure {
   readonly pauseMs: number;
   /** How often a server or a worker is killed. */
   readonly kills: number;
+  /** The number of topics in the scenario `many-topics`. */
+  readonly topics?: number;
 }
 
 export interface Result extends Verdict {
