@@ -83,7 +83,7 @@ describe('access', () => {
   });
   afterAll(() => rm(directory, { recursive: true }));
 
-  it('is open where nothing is given', () => {
+  it('needs no credentials by default', () => {
     expect(readAccess({})).toEqual({});
   });
 
@@ -93,7 +93,7 @@ describe('access', () => {
     expect(credentials).toEqual({ username: 'me', password: 'se cret ' });
   });
 
-  it('checks the certificates of nodes, and shows its own', () => {
+  it('checks the certificates of nodes, and presents a client certificate', () => {
     expect(readAccess({ tlsCa: file('ca') }).sslOptions).toEqual({ ca: 'pem of ca', rejectUnauthorized: true });
     const tls = { tlsCa: file('ca'), tlsCert: file('cert'), tlsKey: file('key') };
     expect(readAccess(tls).sslOptions).toMatchObject({ ca: 'pem of ca', cert: 'pem of cert', key: 'pem of key' });

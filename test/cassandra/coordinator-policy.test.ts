@@ -5,7 +5,7 @@ import { RingOrderPolicy } from '../../src/storage/cassandra/coordinator-policy.
 const host = (address: string, datacenter = 'dc1'): Host => ({ address, datacenter }) as unknown as Host;
 const HOSTS = ['c', 'a', 'e', 'b', 'd'].map((address) => host(address, address === 'e' ? 'dc2' : 'dc1'));
 const named = (address: string): Host => HOSTS.find((one) => one.address === address)!;
-/** As the ring has them for the partition of this test. */
+/** The replicas of the test's partition, in token order. */
 const REPLICAS = ['d', 'e', 'b'].map(named);
 
 async function policyOf(dc: string | null, consistency: 'local' | 'global', hosts = HOSTS) {
@@ -20,8 +20,8 @@ async function policyOf(dc: string | null, consistency: 'local' | 'global', host
   return { policy, order, clock };
 }
 
-describe('the order in which nodes are asked', () => {
-  it('begins with the replicas as the ring has them, every time', async () => {
+describe('the query plan', () => {
+  it('always begins with the replicas in token order', async () => {
     const { order, policy } = await policyOf('dc1', 'local');
     for (let i = 0; i < 20; i++) expect(order()).toEqual(['d', 'b', 'a', 'c']);
     let first: string | undefined;
@@ -32,19 +32,19 @@ describe('the order in which nodes are asked', () => {
     expect(first).toBe('d');
   });
 
-  it('counts replicas of all datacenters where quorums do', async () => {
+  it('includes remote replicas with global consistency', async () => {
     const { order, policy } = await policyOf('dc1', 'global');
     expect(order()).toEqual(['d', 'e', 'b', 'a', 'c']);
     expect(policy.getDistance(named('e'))).not.toBe(policy.getDistance(named('a')));
   });
 
-  it('is the same where there is no partition, or the ring is not known', async () => {
+  it('is stable without a partition key or a token map', async () => {
     const { order, policy } = await policyOf('dc1', 'local');
     expect(order('unknown')).toEqual(['a', 'b', 'c', 'd']);
     expect(policy.plan('q', null).map(({ address }) => address)).toEqual(['a', 'b', 'c', 'd']);
   });
 
-  it('puts nodes last that gave no answer, for a while', async () => {
+  it('puts a node last for a while after a time-out', async () => {
     const { order, policy, clock } = await policyOf('dc1', 'local');
     policy.suspect('d');
     expect(order()).toEqual(['b', 'a', 'c', 'd']);
@@ -54,7 +54,7 @@ describe('the order in which nodes are asked', () => {
     expect(order()).toEqual(['d', 'b', 'a', 'c']);
   });
 
-  it('takes the only datacenter there is, and refuses to guess', async () => {
+  it('uses the only datacenter, and refuses to choose among several', async () => {
     const { policy } = await policyOf(null, 'local', [host('a'), host('b')]);
     expect(policy.dc).toBe('dc1');
     await expect(policyOf(null, 'local')).rejects.toThrow(/dc=dc1 or dc2/);

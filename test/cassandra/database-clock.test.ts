@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';
 
-/** A clock of which the test sets what our monotonic clock shows and what the nodes answer. */
+/** A database clock whose monotonic time and node times the test controls. */
 function clockOf() {
   const world = { ours: 1_000, nodes: [1_700_000_000_000], spreads: [] as number[] };
   const clock = new DatabaseClock(
@@ -26,7 +26,7 @@ describe("the database's clock", () => {
     expect(clock.now()).toBe(1_700_000_000_000);
   });
 
-  it('goes on by the monotonic clock, and is stale without measurements for a minute', async () => {
+  it('advances by the monotonic clock, and is stale without measurements for a minute', async () => {
     const { clock, world } = clockOf();
     await clock.measure();
     world.ours += 59_000;
@@ -46,7 +46,7 @@ describe("the database's clock", () => {
     expect(clock.now()).toBe(before + 510);
   });
 
-  it('believes a jump only after three measurements that agree', async () => {
+  it('accepts a jump only after three measurements that agree', async () => {
     const { clock, pass } = clockOf();
     await clock.measure();
     await pass(1_000, 60_000);
@@ -57,7 +57,7 @@ describe("the database's clock", () => {
     expect([clock.isSure, clock.now()]).toEqual([true, 1_700_000_063_000]);
   });
 
-  it('forgets a jump that was none', async () => {
+  it('ignores a single outlier', async () => {
     const { clock, pass } = clockOf();
     await clock.measure();
     await pass(1_000, 60_000);
@@ -65,7 +65,7 @@ describe("the database's clock", () => {
     expect([clock.isSure, clock.now()]).toEqual([true, 1_700_000_002_000]);
   });
 
-  it('goes by the node in the middle, and says when they differ', async () => {
+  it('uses the median node, and reports a large spread', async () => {
     const { clock, world } = clockOf();
     world.nodes = [1_700_000_000_000, 1_700_000_000_100, 1_700_000_090_000];
     await clock.measure();

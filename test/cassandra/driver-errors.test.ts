@@ -9,8 +9,8 @@ const { responseErrorCodes: codes, consistencies } = types;
 const response = (code: number, message = '', details: object = {}): Error =>
   Object.assign(new errors.ResponseError(code, message), details);
 
-/** What each says about a conditional write: the wrong word for one of these loses messages, or sends some twice. */
-describe('what an error says about a write', () => {
+/** A wrong verdict on a conditional write can lose or duplicate tasks. */
+describe('the verdict on a driver error', () => {
   it.each<[string, Error, string]>([
     ['no node up', new errors.NoHostAvailableError({}), 'unavailable'],
     ['all connections busy', new errors.BusyConnectionError('a', 1, 1), 'unavailable'],
@@ -51,7 +51,7 @@ describe('what an error says about a write', () => {
     expect(verdictOf(error)).toBe(verdict);
   });
 
-  it("is said in the port's words, with the first node's reason", () => {
+  it("becomes the port's error, with the first node's reason", () => {
     const error = storeError(
       new errors.NoHostAvailableError({ '10.0.0.1:9042': new Error('refused') }),
       'cassandra://a/q',
@@ -60,7 +60,7 @@ describe('what an error says about a write', () => {
     expect((error as Error).message).toBe('cassandra://a/q: no node answered (10.0.0.1:9042: refused)');
   });
 
-  it('tells tables that are gone from faults of the program', () => {
+  it('distinguishes missing tables from bugs', () => {
     expect(storeError(response(codes.invalid, 'unconfigured table task'), 's')).toBeInstanceOf(StoreDamagedError);
     const fault = response(codes.syntaxError, 'line 1');
     expect(storeError(fault, 's')).toBe(fault);

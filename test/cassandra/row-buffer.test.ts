@@ -13,7 +13,7 @@ const row = (topic: string, version: number): TopicRow => ({
   generation: 0,
 });
 
-test('rows that cannot be written move on to the record that takes the place of theirs', async () => {
+test('rows that cannot be written move to the record that overwrites theirs', async () => {
   const buffer = new RowBuffer(() => 0);
   const records: (readonly Write[])[] = [];
   const commit = (before: TopicRow | null, after: TopicRow): void => {
@@ -77,7 +77,7 @@ test('a row stays for a read that began before its last write, also when an earl
   expect([buffer.find('topic', row('t', 0)), buffer.bytes]).toEqual([undefined, 0]);
 });
 
-test('a record that takes over the rows of a write under way also undoes what that write changes', () => {
+test('a record that takes over a write in flight also carries the changes after that write', () => {
   const buffer = new RowBuffer(() => 0);
   const purging = { ...row('t', 2), purging: 1 };
   change(buffer, row('t', 1), purging);

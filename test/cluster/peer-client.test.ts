@@ -13,7 +13,7 @@ import { makeAuthority } from '../support/authority.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { testQueue } from '../support/queue.ts';
 
-test('a certificate that is not right is told of once, and what is renewed is used with the next connection', async () => {
+test('an invalid certificate is logged once, and the next connection uses a renewed one', async () => {
   const authority = await makeAuthority('tests');
   const own = await authority.issue('server');
   const { queue } = await testQueue();

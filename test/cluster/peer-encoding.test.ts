@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
 import { jsonText } from '../../src/core/json.ts';
 
-it('keeps what calls between servers carry', () => {
+it('preserves the arguments of RPCs', () => {
   const bytes = new Uint8Array([0, 1, 255]);
   const call = ['topic', { payload: bytes, metadata: { a: [1, null, 'ü', 2 ** 52] } }];
   expect(fromWire(toWire(call))).toEqual(call);

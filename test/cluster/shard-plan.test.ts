@@ -9,7 +9,7 @@ const server = (name: string, address: string | null = `http://${name}`): Server
 const held = (...owners: readonly (string | null)[]): readonly Shard[] =>
   owners.map((owner, shard) => ({ shard, owner, since: 1 }));
 
-/** Carries out the plans of all servers again and again. @returns who holds what in the end */
+/** Applies the plans of all servers repeatedly. @returns the final owners */
 function settle(shards: readonly Shard[], alive: readonly Server[]): readonly (string | null)[] {
   const owners = shards.map(({ owner }) => owner);
   for (let round = 0; round < 10; round++) {
@@ -25,14 +25,14 @@ function settle(shards: readonly Shard[], alive: readonly Server[]): readonly (s
 const countsOf = (owners: readonly (string | null)[]) =>
   Object.fromEntries([...new Set(owners)].map((name) => [name, owners.filter((owner) => owner === name).length]));
 
-describe('the shares of servers', () => {
-  it('are taken where nobody holds anything, or somebody died', () => {
+describe('shard plans', () => {
+  it('assign shards that have no live owner', () => {
     const { take, give } = plan('a', held(null, null, 'dead', 'b'), [server('a'), server('b')]);
     expect(take.map((shards) => shards.map(({ shard }) => shard))).toEqual([[0], [2]]);
     expect(give.size).toBe(0);
   });
 
-  it('become even, and then stay', () => {
+  it('reach even shares, and then move nothing', () => {
     const servers = ['a', 'b', 'c'].map((name) => server(name));
     const owners = settle(held(...Array<null>(32).fill(null)), servers);
     expect(Object.values(countsOf(owners)).sort()).toEqual([10, 11, 11]);
@@ -41,7 +41,7 @@ describe('the shares of servers', () => {
     expect(countsOf(four)).toEqual({ a: 8, b: 8, c: 8, d: 8 });
   });
 
-  it('are none for a server that others cannot reach, unless none can be reached', () => {
+  it('give no shard to a server without an address, unless no server has one', () => {
     expect(settle(held('a', 'a', 'a'), [server('a', null), server('b')])).toEqual(['b', 'b', 'b']);
     expect(settle(held(null, null), [server('a', null), server('b', null)])).toEqual(['a', 'a']);
     expect(settle(held('b', 'b'), [server('a', null), server('b', null)])).toEqual(['b', 'b']);

@@ -1,4 +1,4 @@
-/** What every driver of the engine's store has to do. A driver's test file is a factory and nothing else. */
+/** The conformance suite of the store port. A driver's test file only supplies a factory. */
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { CheckpointPage } from '../../src/storage/checkpoint-walk.ts';
@@ -37,7 +37,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
     });
     const write = (...changes: readonly Change[]): Promise<void> => store.commit(changes, []);
 
-    it.each(Object.entries(fullRows()))('gives back each column of a row: %s', async (table, row) => {
+    it.each(Object.entries(fullRows()))('returns each column of a row: %s', async (table, row) => {
       const name = table as Table;
       if (name === 'content' && store.largeBytes === Number.POSITIVE_INFINITY) return;
       const [empty, full] = [withoutOptional(name, row), row];
@@ -54,7 +54,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(found.map((row) => row!.payload)).toEqual(contents);
     });
 
-    it('finds names of every alphabet, and answers null for what is not there', async () => {
+    it('finds names of every alphabet, and answers null for missing rows', async () => {
       const topics = ["it's", 'a "b" %_', 'шлях/шлюз', '🜁', 'a/b', 'a/B'].map((name) => `${name} ${randomUUID()}`);
       const rows = topics.map((topic) => task(topic, 0));
       await write(...rows.map((row) => put('task', null, row)));
@@ -127,7 +127,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
           found.push(...page);
         } while (page.length === 10);
       }
-      // A log that has come to rest may still be listed.
+      // The list may still include an idle log.
       const listed = found.filter(({ topic }) => topic.startsWith('page') && topic !== changed.topic);
       const namesOf = (keys: readonly KeyOf<'checkpoint'>[]) =>
         keys.map(({ topic, tier }) => `${topic} ${tier}`).sort();
@@ -156,7 +156,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(await store.checkpoints.unindexed([...active, ...idle])).toEqual([]);
     });
 
-    it('takes commits that nobody waits for, and carries them out in turn', async () => {
+    it('applies pipelined commits in order', async () => {
       const key = (version: number): ApiKeyRow => ({ id: 'turn', version, value: `{"n":${version}}` });
       const order: number[] = [];
       const commits = [1, 2, 3, 4, 5].map((version) => {
@@ -170,7 +170,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(await store.read('apiKey', [key(1)])).toEqual([key(5)]);
     });
 
-    it('shows in a read what was committed before, though nobody has waited for it', async () => {
+    it('includes pending commits in a read', async () => {
       const topic = `unread ${randomUUID()}`;
       const rows = Array.from({ length: 5 }, (_, id) => task(topic, id));
       const first = write(...rows.slice(0, 3).map((row) => put('task', null, row)));
@@ -194,7 +194,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(Buffer.compare(found[1]!.payload as Uint8Array, large)).toBe(0);
     });
 
-    it('keeps what was durable when the process dies, and refuses to go on when it is closed', async () => {
+    it('keeps durable commits over a crash, and refuses calls after a close', async () => {
       const rows = Array.from({ length: 3 }, (_, id) => task(`crash ${randomUUID()}`, id));
       await store.commit(
         rows.map((row) => put('task', null, row)),
@@ -210,7 +210,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       await expect(before.read('task', rows)).rejects.toThrow(StoreUnavailableError);
     });
 
-    it('refuses a server that was deposed, and shows its heir all that was durable', async (context) => {
+    it('fences a former owner, and shows the new owner all durable commits', async (context) => {
       if (opened.takeOver === undefined) context.skip('one process has this database to itself');
       const [old, late] = [task(`heir ${randomUUID()}`, 0), task('heir', 1)];
       await write(put('task', null, old));
@@ -223,7 +223,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
   });
 }
 
-/** A row of each table in which nothing is null. */
+/** For each table, a row without nulls. */
 function fullRows(): { readonly [T in Table]: Rows[T] } {
   const topic = `columns ${randomUUID()}`;
   return {
@@ -259,7 +259,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
   };
 }
 
-/** The same with null wherever that may be, and another name. */
+/** A copy of a row with another key, and null in each optional column. */
 function withoutOptional(table: Table, row: object): object {
   const isOptional = (column: string) =>
     (TABLES[table].columns as Record<string, readonly [string, string]>)[column]![0].endsWith('?');

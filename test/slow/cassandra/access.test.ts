@@ -1,4 +1,4 @@
-/** A node that asks for a password and a certificate: who gets in, and what the others are told. */
+/** A node that requires a password and a client certificate. */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ import { type CassandraNode, startCluster } from '../../support/cassandra/node.t
 
 const fault = await jarsFault();
 
-describe.skipIf(fault !== null)(`a node that is locked${fault === null ? '' : ` (not: ${fault})`}`, () => {
+describe.skipIf(fault !== null)(`a node with authentication${fault === null ? '' : ` (not: ${fault})`}`, () => {
   let directory: string;
   let node: CassandraNode;
   let address: string;
@@ -49,8 +49,8 @@ describe.skipIf(fault !== null)(`a node that is locked${fault === null ? '' : ` 
     return null;
   };
 
-  it('lets in who shows a certificate and knows the password', async () => {
-    // The role is made some seconds after the node takes CQL.
+  it('admits a client with a certificate and the password', async () => {
+    // Cassandra creates the role a few seconds after it accepts connections.
     await expect
       .poll(() => open(keys()).catch((error) => error.message), { timeout: 60_000, interval: 1_000 })
       .toBeNull();
@@ -73,7 +73,7 @@ describe.skipIf(fault !== null)(`a node that is locked${fault === null ? '' : ` 
     });
   });
 
-  it('says nothing of passwords', async () => {
+  it('keeps passwords out of errors', async () => {
     const { passwordFile: _, ...others } = keys();
     const error = await open({ ...others, password: 'guess' }).catch((error: Error) => error);
     expect(`${error} ${JSON.stringify(error)}`).not.toContain('guess');

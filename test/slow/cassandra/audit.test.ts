@@ -1,4 +1,4 @@
-/** An audit of a keyspace: it finds what was damaged, and mends it. */
+/** An audit finds and repairs damage in a keyspace. */
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
 import { openQueue } from '../../../src/index.ts';
@@ -8,7 +8,7 @@ import { testDatabase } from '../../support/cassandra/database.ts';
 const database = await testDatabase();
 
 describe.skipIf(database === null)('an audit on Cassandra', () => {
-  it('finds what no server would find, and a repair lets one deliver it', async () => {
+  it('finds hidden tasks, and its repair makes them deliverable', async () => {
     const store = database!.newAddress('replication=1');
     onTestFinished(() => database!.drop(store));
     const first = await openQueue({ store });

@@ -1,4 +1,4 @@
-/** The dashboard of two servers on one keyspace: it shows the topics of both, and what happens where one of them dies. */
+/** The dashboard shows the topics of two servers, also through a failover. */
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { expectAccessible } from '../../dashboard/support/accessible.ts';
@@ -26,7 +26,7 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     await database!.drop(address);
   });
 
-  it('lists the topics of both, changes them, and shows who holds what', async () => {
+  it('lists the topics of both, changes them, and shows the owners of shards', async () => {
     const [first, second] = servers as [ServerProcess, ServerProcess];
     const names = Array.from({ length: 12 }, (_, index) => `mail/${index}`);
     for (const name of names) await first.queue.enqueue(name, [{ payload: 1 }]);
@@ -40,7 +40,7 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     await page.getByRole('link', { name: 'Servers' }).click();
     await page.getByText('16 of 32').nth(1).waitFor();
     await kill(first);
-    // The other one takes its topics, and the page tells so by itself.
+    // The page shows the failover without a reload.
     await page.getByText('32 of 32').first().waitFor({ timeout: 60_000 });
     const notice = page.getByText(`The server ${first.url} died or was stopped.`);
     await notice.waitFor();

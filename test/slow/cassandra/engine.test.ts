@@ -30,7 +30,7 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
     return server;
   };
 
-  it('does what it does elsewhere, and ends by a signal', async () => {
+  it('serves the main calls, and stops at a signal', async () => {
     const server = await serve(newAddress());
     await mainCalls(server.queue, 'over/http');
     server.child.kill('SIGTERM');
@@ -72,7 +72,7 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
         for (const [index, { ok }] of ack.entries()) if (ok) settled.add(half[index]!.id);
       });
       const ended = Promise.allSettled([...producers, worker]);
-      // A few of the journal's rounds.
+      // Enough commits to overwrite the journal's records a few times.
       await until(60_000, async () => expect(acknowledged.size).toBeGreaterThan((round + 1) * 300));
       await kill(server);
       await ended;
@@ -134,7 +134,7 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
     expect([...counts]).toEqual([topics]);
   });
 
-  it('takes a batch that is larger than what Cassandra takes at once', async () => {
+  it('takes a batch that is larger than one write to Cassandra may be', async () => {
     const address = newAddress();
     const store = await openCassandraStore({ address });
     onTestFinished(() => store.close());
@@ -162,7 +162,7 @@ describe.skipIf(database === null)('a queue on Cassandra', () => {
     expect(isDeepStrictEqual(await next.readRange('task', { ...TASK, id: 99 }, 5), [done[99], small])).toBe(true);
   });
 
-  it('finds out what became of commits whose answers were lost', async () => {
+  it('learns the outcome of commits whose answers were lost', async () => {
     const address = newAddress();
     const proxy = new TcpProxy(/\/\/([^/,]+)/.exec(address)![1]!);
     const port = await proxy.listen();

@@ -1,4 +1,4 @@
-/** What servers do while the only node is gone, and that they go on by themselves when it is back. */
+/** Servers survive an outage of the only node, and recover without an operator. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ import { type CassandraNode, type NodeOptions, startCluster, startNode } from '.
 const fault = await jarsFault();
 const PATIENCE = { timeout: 60_000 };
 
-describe.skipIf(fault !== null)(`a node that is away${fault === null ? '' : ` (not: ${fault})`}`, () => {
+describe.skipIf(fault !== null)(`an outage of the node${fault === null ? '' : ` (not: ${fault})`}`, () => {
   let directory: string;
   let options: NodeOptions;
   let node: CassandraNode;
@@ -47,7 +47,7 @@ describe.skipIf(fault !== null)(`a node that is away${fault === null ? '' : ` (n
       await expect(late.enqueue('t', { payload: 3 })).rejects.toMatchObject({ code: 'store-unavailable' });
 
       node = await startNode(options);
-      // The lease was over long ago, but nobody could extend it.
+      // The lease has expired, but it still counts, because the worker could not extend it during the outage.
       await expect
         .poll(async () => (await queue.settle({ ack: [{ leaseId: task!.leaseId }] })).ack[0]!.ok, PATIENCE)
         .toBe(true);

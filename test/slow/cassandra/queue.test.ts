@@ -54,7 +54,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
   const throughPort = (address: string, port: number) => address.replace(/\/\/[^/]+/, `//127.0.0.1:${port}`);
   const leaseIds = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
 
-  describe('does what it does elsewhere', () => {
+  describe('serves the main calls', () => {
     it('in process', async () => {
       const queue = await openQueue({ store: newAddress() });
       onTestFinished(() => queue.stop());
@@ -69,7 +69,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       expect(await server.ended).toMatchObject({ code: 0, err: '' });
     });
 
-    it('goes on with what was there after a stop', async () => {
+    it('keeps its tasks over a restart', async () => {
       const address = newAddress();
       const first = await openQueue({ store: address });
       await first.enqueue('kept', [
@@ -81,14 +81,14 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       const second = await openQueue({ store: address });
       onTestFinished(() => second.stop());
       const { ready, delayed, ...counts } = (await second.topic('kept')).counts;
-      // Its time may have come meanwhile.
+      // The delayed task may be due by now.
       expect([ready + delayed, counts]).toEqual([1, { leased: 1, dead: 0 }]);
       expect(await second.enqueue('kept', { payload: 3, messageId: 'm' })).toMatchObject({ deduplicated: true });
       expect(await second.lease({ topics: ['kept'], waitMs: 10_000 })).toMatchObject([{ payload: 2 }]);
     });
   });
 
-  describe('answers that do not come', () => {
+  describe('an outage of answers', () => {
     /** A queue through a proxy, that has done all that a first call does. */
     const slow = async () => {
       const { proxy, address } = await behindProxy(newAddress());
@@ -110,10 +110,10 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       }
     };
 
-    it('for as long as a caller waits: it gets the true answer, and nothing is doubled', async () => {
+    it('that is short gives the caller the true outcome, and duplicates nothing', async () => {
       const { proxy, server, task } = await slow();
       proxy.hold();
-      // Where nothing was written a caller is told so, and may send the same again.
+      // An error that promises that nothing was written allows a retry.
       const unlessWritten = <T>(call: () => Promise<T>): Promise<T> =>
         call().catch((error: { code?: string }) => {
           if (error.code !== 'store-unavailable') throw error;
@@ -125,7 +125,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
         put({ payload: 21, messageId: 'twenty-one' }),
       ]);
       const settled = unlessWritten(() => server.queue.settle({ ack: [{ leaseId: task.leaseId, result: 'done' }] }));
-      // The driver gives a request up after 6 s; the answers that then are lost said what was written.
+      // The driver's time-out is 6 s. The lost answers were the ones that reported the outcome.
       await until(20_000, async () => {
         if ((await server.readiness()).ready) throw new Error('still thought to be well');
       });
@@ -136,14 +136,14 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       expect((await settled).ack[0]).toMatchObject({ ok: true });
       expect(await server.queue.task('t', task.id)).toMatchObject({ state: 'done', result: 'done' });
       await untilReady(server);
-      // It let go of its shards meanwhile, and takes them again at its next beat.
+      // The server may need a moment to serve again.
       await untilEven([server], 20_000);
       expect((await drain(server)).sort((a, b) => Number(a) - Number(b))).toEqual(
         Array.from({ length: 21 }, (_, n) => n + 1),
       );
     });
 
-    it('for longer: 503 that says a retry with the same message id is safe, and it is', async () => {
+    it('that is long gives a 503, and a retry with the same message id is safe', async () => {
       const { proxy, server, task } = await slow();
       proxy.hold();
       const tried = await Promise.allSettled([
@@ -162,7 +162,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       expect(ids.size).toBe(1);
       const acked = await until(30_000, () => server.queue.settle({ ack: leaseIds([task]) }));
       expect(acked.value.ack[0]!.ok).toBe(true);
-      // It let go of its shards meanwhile, and takes them again at its next beat.
+      // The server may need a moment to serve again.
       await untilEven([server], 20_000);
       expect(await drain(server)).toEqual(['a']);
     });
@@ -193,7 +193,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
   });
 
   describe('the schema', () => {
-    it('is made by two at once; a third finds it done', async () => {
+    it('can be created by two processes at once', async () => {
       const address = newAddress();
       const both = await Promise.all([run(['migrate', '--store', address]), run(['migrate', '--store', address])]);
       for (const one of both) expect(one.code, one.err).toBe(0);
@@ -202,7 +202,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       await untilReady(await serve(address, { args: ['--migrate', 'off'] }));
     });
 
-    it('is not made where that is off; a server that was waiting begins once it is', async () => {
+    it('is not created with --migrate off, and a waiting server starts once it exists', async () => {
       const address = newAddress();
       const refused = await run(['serve', '--listen', '127.0.0.1:0', '--store', address, '--migrate', 'off']);
       expect(refused).toMatchObject({ code: 1 });

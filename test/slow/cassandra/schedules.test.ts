@@ -1,4 +1,4 @@
-/** Schedules of every second on two servers as processes on one keyspace, of which one is killed as it fires. */
+/** Two servers run schedules that fire each second. The test kills the owner of the schedules while they fire. */
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { firedFor, seconds } from '../../support/firings.ts';
@@ -22,12 +22,12 @@ describe.skipIf(database === null)('schedules on two servers', () => {
     await untilReady(second);
     await untilEven([first, second]);
 
-    // One server has all schedules: that one will die.
+    // The owner of shard 0 runs all schedules, so the test kills it.
     const [stays, dies] = shardsOf(first).includes(0) ? [second, first] : [first, second];
     const names = Array.from({ length: SCHEDULES }, (_, index) => `s${index}`);
     const made = new Map<string, number>();
     for (const [index, name] of names.entries()) {
-      // Whichever is asked, and a topic that forgets message ids at once.
+      // Either server accepts a schedule. The topic has no dedup window, so it cannot hide a double firing.
       const { queue } = index % 2 === 0 ? stays : dies;
       await queue.configure(name, { dedupWindowMs: 0 });
       const { createdAt } = await queue.setSchedule(name, { topic: name, pattern: '* * * * * *', payload: name });
@@ -36,7 +36,7 @@ describe.skipIf(database === null)('schedules on two servers', () => {
     await until(SOON_MS, async () => {
       for (const name of names) expect((await stays.queue.schedule(name)).fired).toBeGreaterThanOrEqual(2);
     });
-    // Right after a task came, more are about to come.
+    // The other schedules fire right after this task, so the kill hits a firing.
     for (const task of await stays.queue.lease({ max: 100, waitMs: 10_000 })) {
       await stays.queue.settle({ ack: [{ leaseId: task.leaseId }] });
     }

@@ -18,11 +18,11 @@ import {
 } from '../faults/support/servers.ts';
 
 const database = await testDatabase();
-/** What is promised of a server that dies. */
+/** The promised duration of a failover. */
 const TAKE_OVER_MS = 15_000;
-/** Of one that stops a second is aimed at; a busy machine takes longer, and far less than a lease of a shard. */
+/** The limit for a hand-over. It usually takes about a second, and longer on a busy machine. */
 const HAND_OVER_MS = 5_000;
-/** Everything that a server on a busy machine does by the way. */
+/** A generous time-out for all other steps. */
 const SOON_MS = 30_000;
 
 const leaseIds = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
@@ -50,7 +50,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     told('shares even after the second was ready', tookMs);
   });
 
-  it('both hand out tasks of all topics, whoever took them in', async () => {
+  it('both lease tasks of all topics, whichever server enqueued them', async () => {
     const probes = new Probes('all-', 32);
     for (const [put, lease] of [
       [first, second],
@@ -60,7 +60,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
       const { settled } = await probes.serve(lease.queue, SOON_MS);
       expect(settled).toBe(probes.topics.length);
     }
-    // From all topics at once, without a name.
+    // Leases without naming a topic.
     await probes.put(first.queue);
     const topics = new Set<string>();
     await until(SOON_MS, async () => {
@@ -90,7 +90,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
         resultMs.push(performance.now() - settling);
       }
     }
-    // Not each: a machine that is busy with something else lets a process wait for a second.
+    // Some wake-ups may be late, because a busy machine can stall a process for a second.
     const [middle] = tookMs.sort((a, b) => a - b).slice(tookMs.length / 2);
     told('a long poll at the other server was answered after an enqueue, in the middle', middle!);
     expect(middle).toBeLessThan(1_000);
@@ -99,7 +99,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     expect(result).toBeLessThan(1_000);
   });
 
-  it('both give back the tasks of a worker that neither is connected to any more', async () => {
+  it('both release the tasks of a worker that neither is connected to any more', async () => {
     const topics = (name: string) => new Probes(`${name}/`, 8).topics;
     const leased = async (name: string): Promise<number> => (await first.queue.topic(`${name}/*`)).counts.leased;
     for (const worker of ['moves', 'gone']) {
@@ -117,7 +117,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     };
     const [leaveFirst, leave] = [connect(first, 'moves'), connect(first, 'gone')];
     const leaveSecond = connect(second, 'moves');
-    // All calls have arrived: these are later ones.
+    // These calls come later, so their answers prove that the earlier calls have arrived.
     await Promise.all([first.queue.status(), second.queue.status()]);
     await leaveFirst();
     await leave();
@@ -127,7 +127,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     await until(SOON_MS, async () => expect(await leased('moves')).toBe(0));
   });
 
-  it('go on as they are beside commands on the store, which pass on what only a server can answer', async () => {
+  it('keep their shards while CLI commands use the store, and answer those commands', async () => {
     const command = (...args: readonly string[]) => run([...args, '--store', address]);
     for (const topic of new Probes('cli-', 2).topics) {
       expect(await command('enqueue', topic, '"by hand"', '--json')).toMatchObject({ code: 0, err: '' });
@@ -141,7 +141,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     expect((await untilEven([first, second])).value).toEqual([16, 16]);
   });
 
-  it('one that is stopped hands over: the other serves all within seconds', async () => {
+  it('hand over within seconds when one stops', async () => {
     const probes = new Probes('stop-', shardsOf(first));
     await probes.put(first.queue);
     first.child.kill('SIGTERM');
@@ -155,7 +155,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     expect((await untilEven([first, second])).value).toEqual([16, 16]);
   });
 
-  it('one that is killed: the other serves all within 15 s, with what was leased and delayed', async () => {
+  it('fail over within 15 s when one is killed, and keep leased and delayed tasks', async () => {
     const [probes, held] = [new Probes('kill-', shardsOf(second)), new Probes('held-', 32)];
     await held.put(first.queue);
     const { leaseIds: ids } = await held.lease(second.queue, SOON_MS);
@@ -183,13 +183,13 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
     expect((await untilEven([first, second])).value).toEqual([16, 16]);
   });
 
-  it('one that was paused past its leases hands out nothing stale when it goes on, and has its share again', async () => {
+  it('fence a paused server, which leases nothing stale and then gets its share again', async () => {
     const probes = new Probes('pause-', shardsOf(second).slice(0, 8));
     await probes.put(first.queue);
     const own = new Probes('own-', shardsOf(first).slice(0, 4));
     await own.put(first.queue);
     second.child.kill('SIGSTOP');
-    // What the other one has to give it gives at once, also where the call is for topics of both.
+    // The live server returns its own tasks at once, although the call also names the paused server's topics.
     const waits: number[] = [];
     for (const _topic of own.topics) {
       const at = performance.now();
@@ -197,7 +197,7 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
       waits.push(performance.now() - at);
       told(`leased ${tasks.length} of its own`, waits.at(-1)!);
     }
-    // It will find these when it goes on, before it finds out what it has lost.
+    // The paused server receives these calls when it resumes, before it learns that it is fenced.
     const late = probes.topics.map((topic) => second.queue.lease({ topics: [topic] }));
     const served = await probes.lease(first.queue, SOON_MS);
     told('taken over, from SIGSTOP until the last shard served', served.lastMs);

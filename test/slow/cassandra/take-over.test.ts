@@ -13,8 +13,8 @@ describe.skipIf(database === null)('the shards of a server that is presumed dead
   const address = database?.newAddress('replication=1') ?? '';
   afterAll(() => database?.drop(address));
 
-  it('go to one heir, which finds all that was acknowledged', async () => {
-    /** The server that was told that a version is durable. */
+  it('go to one new owner, which finds all acknowledged commits', async () => {
+    /** For each version, the server whose commit of it succeeded. */
     const acknowledged = new Map<number, number>();
     const stores: Store[] = [];
     const writers: Promise<void>[] = [];
@@ -37,14 +37,14 @@ describe.skipIf(database === null)('the shards of a server that is presumed dead
     };
     for (let round = 0; round < ROUNDS; round++) {
       const before = acknowledged.size;
-      const heirs = await Promise.all([openCassandraStore({ address }), openCassandraStore({ address })]);
-      for (const heir of heirs) writers.push(write(heir, stores.push(heir)));
+      const successors = await Promise.all([openCassandraStore({ address }), openCassandraStore({ address })]);
+      for (const successor of successors) writers.push(write(successor, stores.push(successor)));
       while (acknowledged.size < before + 20) await new Promise((resolve) => setTimeout(resolve, 10));
     }
     const last = await openCassandraStore({ address });
     await Promise.all(writers);
     const [row] = await last.read('topic', [KEY]);
-    // The last commit may have been carried out without an answer.
+    // Cassandra may have applied one more commit without confirming it.
     expect(row!.version).toBeGreaterThanOrEqual(Math.max(...acknowledged.keys()));
     expect(acknowledged.size).toBeGreaterThan(ROUNDS * 20);
     await Promise.all([...stores, last].map((store) => store.close()));

@@ -9,7 +9,7 @@ import { contents, opened, scratch } from './support.ts';
 
 const PAGE = PAGE_BYTES;
 
-/** A directory with a store of some hundred tasks that was closed. */
+/** A cleanly closed store with 500 tasks. */
 async function closedStore(): Promise<{ directory: string; path: string }> {
   const directory = scratch();
   const path = join(directory, 'store.db');
@@ -19,7 +19,7 @@ async function closedStore(): Promise<{ directory: string; path: string }> {
   return { directory, path };
 }
 
-/** The same as a process leaves it that was killed: the file and a log of several transactions beside it. */
+/** A store as a crash leaves it: the file, and a WAL with several transactions. */
 async function killedStore(): Promise<{ directory: string; path: string }> {
   const { path: closed } = await closedStore();
   const store = opened(closed);
@@ -194,7 +194,7 @@ describe('after a crash', () => {
   it('a creation that was cut off is begun again', async () => {
     const { path } = await closedStore();
     const file = readFileSync(path);
-    // Not yet in WAL mode, with the journal that takes it back to no pages at all.
+    // The file is not in WAL mode yet, and its rollback journal truncates it to no pages.
     file.fill(1, 18, 20);
     writeFileSync(path, file);
     const journal = Buffer.alloc(512);
@@ -209,7 +209,7 @@ describe('after a crash', () => {
 });
 
 describe('damage met at run time', () => {
-  it('is told, and nothing more is written', async () => {
+  it('is reported, and nothing more is written', async () => {
     const path = join(scratch(), 'store.db');
     const before = opened(path);
     // More than SQLite keeps in memory.

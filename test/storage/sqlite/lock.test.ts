@@ -38,7 +38,7 @@ it('refuses a file that another process has open, and says what to do', async ()
   expect(open).toThrow(/EBBMARK_URL/);
 });
 
-it('lets go of the file however the process ended, and keeps what was acknowledged', async () => {
+it('unlocks the file however the process ends, and keeps acknowledged commits', async () => {
   const path = join(scratch(), 'store.db');
   const { child, lines, line } = await startWriter(path);
   while (lines.length < 200) await line();
@@ -72,7 +72,7 @@ it('refuses a file that this process has open, under any name, and keeps the loc
   await opened(path).close();
 });
 
-it('makes no directory: a path that leads nowhere is refused', async () => {
+it('refuses a path in a missing directory', async () => {
   const directory = scratch();
   expect(() => new SqliteStore(join(directory, 'a', 'store.db'))).toThrow(
     `the directory ${join(directory, 'a')} does not exist: create it, or correct the path`,

@@ -1,4 +1,4 @@
-/** What a queue does whose file somebody deletes, moves or replaces under it. */
+/** The store file is deleted, moved or replaced while a queue has it open. */
 import { copyFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
@@ -27,7 +27,7 @@ it('refuses changes, is not ready and says so, until the same file is back', asy
   lines.length = 0;
 
   renameSync(path, aside);
-  // Nobody calls: the store notices by itself.
+  // The file guard notices the change without any call.
   await eventually(() => lines.length > 0);
   expect(lines).toContainEqual(expect.stringMatching(/^refusing changes: .*store\.db was deleted, moved or replaced/));
   await isRefused();

@@ -38,7 +38,7 @@ it('is the store as it was at its beginning, whatever is written meanwhile', asy
   expect((await idsOf(store)).at(-1)).toBe(next - 1);
 });
 
-it('is one at a time, and lets the log go on when it is closed', async () => {
+it('excludes a second snapshot, and suspends WAL checkpoints until it is closed', async () => {
   const path = join(scratch(), 'store.db');
   const store = opened(path);
   const first = store.file!.snapshot()!;
@@ -46,7 +46,7 @@ it('is one at a time, and lets the log go on when it is closed', async () => {
   for (let n = 0; n < 9_000; n += 200) await fill(store, n, 200, 2_500);
   const grown = store.file!.space().logBytes;
   expect(grown).toBeGreaterThan(20 * MIB);
-  // Space is not given back, nor the log copied, while somebody reads the file.
+  // An open snapshot suspends the reclaiming of space and WAL checkpoints.
   await store.file!.reclaim();
   expect(store.file!.space().logBytes).toBe(grown);
   first.close();
@@ -59,12 +59,12 @@ it('is one at a time, and lets the log go on when it is closed', async () => {
   store.file!.snapshot()!.close();
 });
 
-it('is given up where the log grows too long, and the store goes on', async () => {
+it('is cancelled if the WAL grows too large, and the store goes on', async () => {
   const store = opened(join(scratch(), 'store.db'));
   await fill(store, 0, 10);
   const snapshot = store.file!.snapshot()!;
   expect(await snapshot.read()).not.toBeNull();
-  // All of a small store is one piece; what is asked for behind the end is answered.
+  // A small store fits into one piece. A read after the end still succeeds.
   expect(await snapshot.read()).toBeNull();
   for (let n = 10; n < 5_000; n += 10) await fill(store, n, 10);
   const slow = store.file!.snapshot()!;
@@ -76,7 +76,7 @@ it('is given up where the log grows too long, and the store goes on', async () =
   store.file!.snapshot()!.close();
 });
 
-it('goes back to copying the log by itself', () => {
+it('lets automatic WAL checkpoints resume', () => {
   const path = join(scratch(), 'store.db');
   const { db, close } = openFile(path);
   const snapshots = new Snapshots(db, path, 1);

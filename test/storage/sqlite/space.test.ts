@@ -26,7 +26,7 @@ it('is given back after a drain, once the retention is over, and the log with it
   expect(filled.bytes).toBeGreaterThan(TASKS * BYTES);
   for (let some = await queue.lease({ max: 1_000 }); some.length > 0; some = await queue.lease({ max: 1_000 }))
     await ackAll(queue, some);
-  // Kept for the retention.
+  // The completed tasks stay until their retention ends.
   await env.advance(120_000);
   expect(queue.status().space!.freeBytes).toBeLessThan(MIB);
   await env.advance(300_000);
@@ -41,12 +41,12 @@ it('is given back after a drain, once the retention is over, and the log with it
   const after = queue.status().space!;
   console.log(`bytes of the file: ${before.bytes} before, ${filled.bytes} filled, ${after.bytes} after`);
   expect(after).toMatchObject({ bytes: size() });
-  // A mebibyte stays for what comes next.
+  // The store keeps 1 MiB free for new tasks.
   expect(after.freeBytes).toBeLessThanOrEqual(MIB + 128 * 4096);
   await queue.enqueue('t', { payload: 1 });
 });
 
-it('stays where it is soon used again: a quarter of what is in use', async () => {
+it('stays in the file up to a quarter of the used space', async () => {
   const store = opened(join(scratch(), 'store.db'));
   for (let n = 0; n < 10_000; n += 200) await fill(store, n, 200, BYTES);
   const { bytes } = store.file!.space();
@@ -69,7 +69,7 @@ it('goes on beside writes, and ends with the store', async () => {
   const reclaiming = store.file!.reclaim().then(() => {
     isDone = true;
   });
-  // There is always something else to write.
+  // Commits keep the store busy during the reclaim.
   let writes = 0;
   while (!isDone) {
     await fill(store, 10_000 + writes, 1, 10);

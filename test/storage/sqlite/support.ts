@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { type SqliteOptions, SqliteStore } from '../../../src/storage/sqlite/store.ts';
 
-/** A directory that goes with the test. */
+/** A temporary directory that is deleted when the test ends. */
 export function scratch(): string {
   const directory = mkdtempSync(join(tmpdir(), 'ebbmark-sqlite-'));
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
@@ -19,7 +19,7 @@ export function opened(path: string, options?: SqliteOptions): SqliteStore {
   return store;
 }
 
-/** What is in a directory: every file's name and the hash of its bytes. */
+/** The hash of each file in a directory, by name. */
 export function contents(directory: string): Readonly<Record<string, string>> {
   const hash = (name: string) =>
     createHash('sha256')

@@ -1,4 +1,4 @@
-/** A process of its own that stores tasks in the file at argv[2] and says, a line each, what was acknowledged. */
+/** A child process that stores tasks in the file at argv[2], and prints a line for each durable commit. */
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
 import { fill } from './fill.ts';
 

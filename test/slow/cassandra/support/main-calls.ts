@@ -1,10 +1,10 @@
-/** What a queue is for, from end to end; the same over HTTP and in process. */
+/** Exercises the main calls of a queue, over HTTP or in process. */
 import { expect } from 'vitest';
 import type { QueueCalls } from '../../../../src/client/http-queue.ts';
 
 const acks = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
 
-/** @param topic one of its own */
+/** @param topic an unused topic */
 export async function mainCalls(queue: QueueCalls, topic: string): Promise<void> {
   const lease = (more: object = {}) => queue.lease({ topics: [topic], max: 10, waitMs: 5_000, ...more });
 
@@ -49,7 +49,7 @@ export async function mainCalls(queue: QueueCalls, topic: string): Promise<void>
   ]);
   expect(retried[0]!.progress).toEqual({ at: 7 });
   expect((await queue.settle({ ack: acks(retried) })).ack!.map(({ ok }) => ok)).toEqual([true, true]);
-  // A repeated ack of the same lease is answered alike; a lease that was lost is not.
+  // A repeated ack gets the same answer. An ack of a lost lease is refused.
   expect((await queue.settle({ ack: [{ leaseId: retried[1]!.leaseId }, { leaseId: token }] })).ack).toMatchObject([
     { ok: true },
     { ok: false, code: 'lease-lost' },
