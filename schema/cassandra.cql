@@ -49,7 +49,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.task (
   result text,                         -- The result from the worker's ack.
   payload text,                        -- The producer's data.
   PRIMARY KEY ((topic, segment), tier, id, part)
-) WITH comment = 'Leveled: range deletions must soon meet their rows. Grace of ten days: a deleted task must not come back. Do not raise it.'
+) WITH comment = 'Leveled compaction: range deletions must soon meet their rows. Grace of ten days: a deleted task must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
@@ -81,7 +81,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   purging bigint,                      -- 1: the server has not yet cancelled all tasks of earlier eras.
   generation bigint,                   -- The number of purges that also freed the topic's message ids.
   PRIMARY KEY ((topic, segment), tier)
-) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
@@ -98,7 +98,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.message (
   keep_until bigint,                   -- The end of the dedup window. Then the store may delete the row. Null: never.
   generation bigint,                   -- The topic's generation at the enqueue. Rows of earlier ones do not count.
   PRIMARY KEY ((topic, bucket), key)
-) WITH comment = 'Leveled: rows are read by key, and expire at different times. Grace of ten days: a free id must not be taken again. Do not raise it.'
+) WITH comment = 'Leveled compaction: rows are read by key, and expire at different times. Grace of ten days: a free id must not be taken again. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000
   AND bloom_filter_fp_chance = 0.01;
@@ -133,7 +133,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   result text,                         -- The result from the worker's ack.
   payload text,                        -- The producer's data.
   PRIMARY KEY ((topic, segment), due_at, uid, part)
-) WITH comment = 'Leveled: each row is deleted, and ranges are read. Grace of ten days: a cancelled task must not come back. Do not raise it.'
+) WITH comment = 'Leveled compaction: each row is deleted, and ranges are read. Grace of ten days: a cancelled task must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
@@ -145,7 +145,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   settings text,                       -- The settings, as JSON.
   generation bigint,                   -- The number of purges that freed the message ids below the prefix.
   PRIMARY KEY ((shard), prefix)
-) WITH comment = 'Leveled: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
@@ -157,7 +157,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix_count (
   done bigint,                         -- The number of completed tasks.
   generation bigint,                   -- The generation of the prefix in which the count began.
   PRIMARY KEY ((prefix), shard)
-) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
@@ -173,7 +173,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
   repairs text,                        -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at bigint,               -- The time of the last repair. Null: there was none.
   PRIMARY KEY ((part), shard)
-) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
@@ -203,7 +203,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   metadata text,                       -- The metadata of the tasks.
   payload text,                        -- The payload of the tasks.
   PRIMARY KEY ((shard), name)
-) WITH comment = 'Leveled: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
@@ -214,7 +214,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.api_key (
   version bigint,                      -- 1 for a new row. Each change adds 1.
   value text,                          -- The name, hash, roles and prefixes of the key, as JSON.
   PRIMARY KEY ((shard), id)
-) WITH comment = 'Leveled: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
@@ -224,7 +224,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.active (
   topic text,                          -- The topic of the log.
   tier bigint,                         -- The tier of the log.
   PRIMARY KEY ((shard), topic, tier)
-) WITH comment = 'Leveled: a take-over reads whole partitions. No grace: tombstones go at once, and a pointer that comes back only costs a read.'
+) WITH comment = 'Leveled compaction: a failover reads whole partitions. No grace: tombstones go at once, and a pointer that comes back only costs a read.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 0;
 
@@ -235,7 +235,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.shard (
   owner text,                          -- The name of the server.
   since bigint,                        -- When the owner got the shard, in microseconds. Each change raises it.
   PRIMARY KEY ((part), shard)
-) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
@@ -246,7 +246,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.server (
   address text,                        -- The URL for peers. Null: peers cannot call the server.
   secret text,                         -- Peers send it with each call. Empty: the server has left.
   PRIMARY KEY ((part), server)
-) WITH comment = 'Leveled: one partition is read each second. Grace of an hour: a row that comes back has no open journal, and is deleted again.'
+) WITH comment = 'Leveled compaction: one partition is read each second. Grace of an hour: a row that comes back has no open journal, and is deleted again.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 3600;
 
@@ -255,7 +255,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.meta (
   name text,                           -- "schema", "shards" or "consistency".
   value text,                          -- The schema version, the number of shards, or the consistency.
   PRIMARY KEY ((name))
-) WITH comment = 'Leveled: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
@@ -271,6 +271,6 @@ CREATE TABLE IF NOT EXISTS ebbmark.journal (
   number bigint,                       -- Record: its sequence number. Header: the oldest record that the tables need.
   record text,                         -- Record: the changed rows, as JSON.
   PRIMARY KEY ((server), slot)
-) WITH comment = 'Leveled: the same 64 rows are overwritten. Grace of ten days: a deleted journal must not come back as an open one.'
+) WITH comment = 'Leveled compaction: the same 64 rows are overwritten. Grace of ten days: a deleted journal must not come back as an open one.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
