@@ -1,15 +1,13 @@
 /** The first command that a newcomer types. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import { createInterface } from 'node:readline';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
+import { tempDir } from './support/temp.ts';
 
 test('npm start runs the server, and builds nothing that is built', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-start-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
+  const directory = tempDir();
   const server = spawn('npm', ['start'], {
     cwd: resolve(import.meta.dirname, '..'),
     env: { ...process.env, EBBMARK_LISTEN: '127.0.0.1:0', EBBMARK_STORE: `sqlite:${directory}/ebbmark.db` },

@@ -1,10 +1,8 @@
-/** `ebbmark audit` as a person runs it. */
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { openQueue } from '../../src/index.ts';
+import { tempDir } from '../support/temp.ts';
 import { run } from './support/run.ts';
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
@@ -12,8 +10,7 @@ vi.setConfig({ testTimeout: 180_000 });
 
 /** A store that was worked on, and in which something is wrong then. */
 async function damagedStore(sql = ''): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-audit-'));
-  onTestFinished(() => rm(directory, { recursive: true, force: true }));
+  const directory = tempDir();
   const path = join(directory, 'queue.db');
   const queue = await openQueue({ store: `sqlite:${path}` });
   await queue.enqueue('mail', [{ payload: 1 }, { payload: 2, messageId: 'm' }]);

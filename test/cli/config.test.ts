@@ -1,7 +1,6 @@
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import {
   ConfigError,
   type Environment,
@@ -13,6 +12,7 @@ import {
   settingsTable,
   unknownSettings,
 } from '../../src/cli/config.ts';
+import { tempDir } from '../support/temp.ts';
 
 const faultsOf = (flags: object, env: Environment): readonly string[] => {
   try {
@@ -309,8 +309,7 @@ describe('a keyspace of Cassandra', () => {
   });
 
   it('is reached with a user, a password and certificates, from flags and environment', async () => {
-    const directory = await mkdtemp(join(tmpdir(), 'ebbmark-config-'));
-    onTestFinished(() => rm(directory, { recursive: true }));
+    const directory = tempDir();
     const file = join(directory, 'any.pem');
     await writeFile(file, 'text\n');
     const env = {

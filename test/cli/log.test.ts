@@ -3,12 +3,12 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { LogStream } from '../../src/cli/log-stream.ts';
+import { freePort } from '../support/free-port.ts';
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
 vi.setConfig({ testTimeout: 180_000 });
@@ -74,15 +74,6 @@ describe('the stream of lines', () => {
     expect(taken).toEqual(['a\n']);
   });
 });
-
-async function freePort(): Promise<number> {
-  const probe = createServer().listen(0, '127.0.0.1');
-  await once(probe, 'listening');
-  const { port } = probe.address() as { port: number };
-  probe.close();
-  await once(probe, 'close');
-  return port;
-}
 
 /** A server whose standard output nobody reads yet, or that writes it to a file. */
 async function unread(stdout: 'pipe' | number) {

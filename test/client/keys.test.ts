@@ -1,11 +1,11 @@
 /** The key that a client shows: given, of the environment, or of a file. */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Client, type ClientOptions, keyFromEnvironment, QueueError } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
 import { eventually, startServer } from '../http/support/server.ts';
+import { tempDir } from '../support/temp.ts';
 
 async function startWithKeys() {
   const server = await startServer({ needsKeys: true });
@@ -51,8 +51,7 @@ it('a key of the environment, or of a file, is shown where none is given', async
   const { server, connect, setEnv } = await startWithKeys();
   const { key } = await server.newKey();
   await expect(connect().publisher().publish('a', 1)).rejects.toMatchObject({ code: 'unauthenticated' });
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-key-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
+  const directory = tempDir();
   await writeFile(join(directory, 'key'), `${key}\n`);
   setEnv('EBBMARK_KEY_FILE', join(directory, 'key'));
   await connect().publisher().publish('a', 1);

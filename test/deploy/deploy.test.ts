@@ -1,22 +1,21 @@
 /** The files that users copy to run Ebbmark: what can be checked without Docker, systemd or Kubernetes running. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
 import { SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
+import { tempDir } from '../support/temp.ts';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 const read = (path: string): Promise<string> => readFile(join(root, path), 'utf8');
 
 async function scratch(): Promise<string> {
-  const path = await mkdtemp(join(tmpdir(), 'ebbmark-deploy-'));
-  onTestFinished(() => rm(path, { recursive: true, force: true }));
+  const path = tempDir();
   return path;
 }
 

@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
-import pg from 'pg';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type AwsServer, motoFault, s3Of, sqsOf, startMoto } from '../support/aws.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../support/postgres.ts';
@@ -19,9 +19,7 @@ describe.skipIf(fault !== null)(`from S3 to PostgreSQL${fault === null ? '' : ` 
   let pool: pg.Pool;
   beforeAll(async () => {
     [aws, database] = await Promise.all([startMoto(), startPostgres()]);
-    pool = new pg.Pool(database.connection);
-    // The pool lets go of a connection before it is closed, and the server may end in between.
-    pool.on('connect', (client) => client.on('error', () => {}));
+    pool = database.pool();
   }, 600_000);
   afterAll(async () => {
     await pool?.end();

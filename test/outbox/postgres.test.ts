@@ -1,7 +1,7 @@
 import { sql as ofDrizzle } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { Kysely, sql as ofKysely, PostgresDialect } from 'kysely';
-import { Pool } from 'pg';
+import type { Pool } from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Outbox, postgres, taskText } from '../../src/outbox/index.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../support/postgres.ts';
@@ -13,9 +13,7 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
 
   beforeAll(async () => {
     server = await startPostgres();
-    pool = new Pool(server.connection);
-    // The pool lets go of a connection before it is closed, and the server may end in between.
-    pool.on('connect', (client) => client.on('error', () => {}));
+    pool = server.pool();
   });
   afterAll(async () => {
     await pool.end();

@@ -1,11 +1,11 @@
 /** The examples for web frameworks, on a real server: each takes a request, publishes a task, and stops on SIGTERM. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { startServer } from '../http/support/server.ts';
+import { freePort } from '../support/free-port.ts';
 import { install, type Project, root, run, TSC } from './project.ts';
 
 let project: Project;
@@ -15,14 +15,6 @@ beforeAll(async () => {
   await run(process.execPath, [TSC, '-p', 'nest'], { cwd: project.path });
 });
 afterAll(() => project?.remove());
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as { port: number };
-  await new Promise((resolve) => server.close(resolve));
-  return port;
-}
 
 function start(args: readonly string[], env: Readonly<Record<string, string>>): ChildProcess {
   const stdio = ['ignore', 'pipe', 'inherit'] as const;

@@ -1,9 +1,6 @@
-/** The least time between two leases of a topic, over all that a server may have forgotten or never knew. */
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 
 const DAY_MS = 86_400_000;
 const HOUR_MS = 3_600_000;
@@ -20,9 +17,7 @@ test.each([1, 3])('counts from a lease before it was set, at weight %i', async (
 });
 
 test.each([0, 1, 3, 6])('holds over a restart after %i h, when what was leased is long gone', async (hours) => {
-  const folder = await mkdtemp(join(tmpdir(), 'ebbmark-interval-'));
-  onTestFinished(() => rm(folder, { recursive: true }));
-  const it = await testQueue({ path: join(folder, 'tasks.db') });
+  const it = await testQueue({ path: tempFile() });
   await it.queue.configure('a', { minIntervalMs: DAY_MS });
   await it.queue.enqueue('a', [{ payload: 1, priority: 9 }]);
   await ackAll(it.queue, await it.queue.lease());

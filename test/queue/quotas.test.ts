@@ -1,10 +1,7 @@
-/** Quotas of what may wait in a topic, and of what an embedded store may hold. */
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { EnqueueResult, TaskInput } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 
 const some = (count: number, task: Partial<TaskInput> = {}): TaskInput[] =>
   Array.from({ length: count }, (_, index) => ({ payload: index, ...task }));
@@ -126,9 +123,7 @@ describe('a quota of tasks', () => {
 });
 
 test('what waits is counted to one after a restart, however much it is', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-quotas-'));
-  onTestFinished(() => rm(directory, { recursive: true, force: true }));
-  const it = await testQueue({ path: join(directory, 'queue.db') });
+  const it = await testQueue({ path: tempFile() });
   await it.queue.configure('t', { maxWaiting: 11_000, maxWaitingBytes: 10_000_000 });
   const ids: string[] = [];
   for (let index = 0; index < 11; index++) ids.push(...(await it.queue.enqueue('t', some(1_000))).map(({ id }) => id!));

@@ -1,14 +1,10 @@
-/** Schedules: when they fire, that each firing is one task whatever happens, and what is refused. */
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { timetableOf } from '../../src/api/cron.ts';
 import type { Queue, ScheduleInput } from '../../src/api/queue.ts';
 import { dueFirings, type Timetable } from '../../src/core/schedule.ts';
 import { firedFor as firedForIn, seconds } from '../support/firings.ts';
-import type { ManualEnvironment } from '../support/manual-environment.ts';
 import { testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 
 /** The clock of a test begins 20 s before a full hour, at 22:13:20 UTC. */
 const START = 1_700_000_000_000;
@@ -16,12 +12,6 @@ const EVERY_SECOND = { topic: 't', pattern: '* * * * * *', payload: { n: 1 } };
 const iso = (at: number): string => new Date(at).toISOString();
 const at = (text: string): number => Date.parse(text);
 const firedFor = (queue: Queue, topic = 't') => firedForIn(queue, topic);
-
-async function tempFile(): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-schedules-'));
-  onTestFinished(() => rm(directory, { recursive: true, force: true }));
-  return join(directory, 'queue.db');
-}
 
 describe('a schedule', () => {
   test('that is paused puts nothing in, and makes up for nothing when it goes on', async () => {
@@ -169,7 +159,7 @@ describe('a schedule', () => {
 
 describe('one that fired while the clock was a day ahead', () => {
   const ahead = async () => {
-    const queue = await testQueue({ path: await tempFile() });
+    const queue = await testQueue({ path: tempFile() });
     queue.env.correct(86_400_000);
     await queue.queue.setSchedule('s', EVERY_SECOND);
     await queue.env.advance(2_500);
@@ -196,7 +186,7 @@ describe('one that fired while the clock was a day ahead', () => {
 
 describe('each firing is one task', () => {
   test('also where servers were stopped between them', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(2_400);
     const second = await restart();
@@ -213,7 +203,7 @@ describe('each firing is one task', () => {
 
 describe('firings that were missed', () => {
   test('are made up for, each of them, after a short time without a server', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(1_000);
     await queue.stop();
@@ -225,7 +215,7 @@ describe('firings that were missed', () => {
   });
 
   test('are counted after a long one, and the last is made up for', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *' });
     await queue.stop();
     await env.advance(3 * 86_400_000);
@@ -237,7 +227,7 @@ describe('firings that were missed', () => {
   });
 
   test('are made up for as far back as the schedule says', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *', catchUpMs: 3 * 3_600_000 });
     await queue.setSchedule('last', { ...EVERY_SECOND, topic: 'last', pattern: '0 * * * *', catchUpMs: 0 });
     await queue.stop();
@@ -417,13 +407,3 @@ describe('input that is refused', () => {
     await expect(queue.deleteSchedule(name)).rejects.toMatchObject(refusal);
   });
 });
-
-/** Lets time pass until something is answered. */
-async function _soon<T>(env: ManualEnvironment, call: Promise<T>): Promise<T> {
-  let isOver = false;
-  const over = call.finally(() => {
-    isOver = true;
-  });
-  while (!isOver) await env.advance(10);
-  return over;
-}

@@ -1,6 +1,3 @@
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { EnqueueResult, Queue } from '../../src/api/queue.ts';
@@ -8,17 +5,12 @@ import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 
 const idOf = (result: EnqueueResult): string => {
   if (result.id === null) throw new Error(result.detail);
   return result.id;
 };
-
-async function tempFile(): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-queue-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
-  return join(directory, 'queue.db');
-}
 
 test('the id of a delayed task is one of its own topic alone, though all topics wait together', async () => {
   const { queue } = await testQueue();
@@ -338,7 +330,7 @@ describe('delays and times to live', () => {
   });
 
   test('delayed tasks come up after a restart', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.enqueue('d', [
       { payload: 1, delayMs: 60_000 },
       { payload: 2, runAt: env.now() + 1_000_000 },
@@ -868,7 +860,7 @@ describe('topics', () => {
   });
 
   test('a purge leaves counts as they are then, delayed and dead ones included, and frees their ids', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.configure('t', { maxAttempts: 1 });
     await queue.enqueue('t', { payload: 'dead' });
     await queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId }] });
@@ -891,7 +883,7 @@ describe('topics', () => {
   });
 
   test('a purge of more than is counted at a start is seen after one', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile() });
+    const { queue, env, restart } = await testQueue({ path: tempFile() });
     for (let index = 0; index < 13; index++)
       await queue.enqueue(
         't',
@@ -1013,7 +1005,7 @@ describe('topics', () => {
   });
 
   test('everything is there after a restart', async () => {
-    const { queue, env, restart } = await testQueue({ path: await tempFile(), segmentSize: 10 });
+    const { queue, env, restart } = await testQueue({ path: tempFile(), segmentSize: 10 });
     await queue.configure('t', { maxInFlight: 30 });
     await queue.enqueue(
       't',

@@ -4,7 +4,8 @@
  * over the files that shares nothing with the crawler. Run by `npx vitest run --project slow test/slow/crawl.test.ts`.
  */
 import { afterAll, expect, it } from 'vitest';
-import { readPages, startCrawler, tempDir } from '../crawler/support/crawling.ts';
+import { readPages, startCrawler } from '../crawler/support/crawling.ts';
+import { tempDir } from '../support/temp.ts';
 import { docsTree, reachable, serveDocs } from './support/docs-site.ts';
 
 const CONCURRENCY = 8;

@@ -4,8 +4,9 @@ import { type CrawlOptions, crawl } from '../../crawler-example/crawler.ts';
 import { newGet } from '../../crawler-example/fetch.ts';
 import { Pages } from '../../crawler-example/pages.ts';
 import { openQueue } from '../../src/index.ts';
-import { readPages, startCrawler, tempDir } from '../crawler/support/crawling.ts';
+import { readPages, startCrawler } from '../crawler/support/crawling.ts';
 import { type Answer, links, send, serve, site } from '../crawler/support/web.ts';
+import { tempDir } from '../support/temp.ts';
 
 const QUICK = { concurrency: 8, delayMs: 0, backoffMs: 10, leaseMs: 30_000, log: () => {} };
 const moved = (location: string): Answer => ({ status: 302, headers: { location } });

@@ -4,8 +4,6 @@
  * a log or on standard error.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Pool } from 'undici';
@@ -15,6 +13,7 @@ import { formatKey } from '../../src/core/api-key.ts';
 import { type Running, run, start } from '../cli/support/run.ts';
 import { connectRaw, eventually } from '../http/support/server.ts';
 import { makeAuthority, writeFiles } from '../support/authority.ts';
+import { tempDir } from '../support/temp.ts';
 import { type Place, secrets, secretsIn } from './support/secrets.ts';
 
 /** Those that belong to nobody who calls: no answer may have them. */
@@ -268,8 +267,7 @@ function expectAnswers({ answers }: Driver): void {
 }
 
 async function newDirectory(): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-secrets-'));
-  onTestFinished(() => rm(directory, { recursive: true, force: true }));
+  const directory = tempDir();
   return directory;
 }
 

@@ -1,11 +1,9 @@
 /** The file of a queue that took in 200,000 tasks of a kilobyte, and was drained. */
 import { statSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { eventually } from '../http/support/server.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 
 const TASKS = 200_000;
 const TOPICS = 20;
@@ -15,9 +13,7 @@ const LONGEST_MS = 1_000;
 const FREE_TURNS = 20;
 
 it('shrinks to what it was, and no call waits for it', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-space-'));
-  onTestFinished(() => rm(directory, { recursive: true, force: true }));
-  const path = join(directory, 'queue.db');
+  const path = tempFile();
   const bytes = () => statSync(path).size + (statSync(`${path}-wal`, { throwIfNoEntry: false })?.size ?? 0);
   const { queue, env } = await testQueue({ path });
   for (let n = 0; n < TOPICS; n++) await queue.configure(`t${n}`, { retentionMs: 300_000 });

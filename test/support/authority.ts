@@ -1,8 +1,7 @@
 /** Certificates as the tests need them, right and wrong, made in memory. */
 import 'reflect-metadata';
 import { webcrypto } from 'node:crypto';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import {
   BasicConstraintsExtension,
@@ -13,7 +12,7 @@ import {
   SubjectAlternativeNameExtension,
   X509CertificateGenerator,
 } from '@peculiar/x509';
-import { onTestFinished } from 'vitest';
+import { tempDir } from './temp.ts';
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 /** Too short for OpenSSL, which has its own opinion when it is to use it. */
@@ -101,8 +100,7 @@ export async function makeAuthority(name: string): Promise<Authority> {
 
 /** Writes texts to files that only their owner may read, in a directory that goes with the test. @returns their paths */
 export async function writeFiles<N extends string>(texts: Readonly<Record<N, string>>): Promise<Record<N, string>> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-tls-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
+  const directory = tempDir();
   const paths = {} as Record<N, string>;
   for (const name in texts) {
     paths[name] = join(directory, name);

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
-import type { PoolConfig } from 'pg';
+import pg, { type PoolConfig } from 'pg';
 
 const run = promisify(execFile);
 const DEBIAN = '/usr/lib/postgresql';
@@ -29,6 +29,8 @@ export const noPostgres =
 export interface PostgresServer {
   /** For a pool or a client of `pg`. */
   readonly connection: PoolConfig;
+  /** Opens a pool that the caller must end. */
+  pool(): pg.Pool;
   /** Ends it. Without `isLast` its data stays, and `start` goes on with it. */
   stop(): Promise<void>;
 }
@@ -62,8 +64,11 @@ export async function startPostgres(...settings: readonly string[]): Promise<Pos
     });
     void ended.then(() => reject(new Error(`PostgreSQL did not start:\n${lines.join('\n')}`)));
   });
+  const connection = { host: directory, user: 'postgres', database: 'postgres' };
   return {
-    connection: { host: directory, user: 'postgres', database: 'postgres' },
+    connection,
+    // Ignore connection errors: `pool.end()` resolves before its sockets close, and the server may stop in between.
+    pool: () => new pg.Pool(connection).on('connect', (client) => client.on('error', () => {})),
     stop: async () => {
       process.off('exit', kill);
       server.kill('SIGINT');

@@ -1,16 +1,16 @@
 /** It is the queue: every call is answered as anywhere else; and what makes it fit for tests. */
 import { execFile } from 'node:child_process';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import type { TestQueueOptions } from '../../src/testing/index.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';
+import { tempDir } from '../support/temp.ts';
 import { payloads, started } from './support/testing.ts';
 
 const run = promisify(execFile);
@@ -165,8 +165,7 @@ test('all topics are looked at, also where there are more than one page of them'
 });
 
 test('a process that forgets to stop it ends all the same, whatever waits', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-testing-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
+  const directory = tempDir();
   await writeFile(
     join(directory, 'program.mts'),
     `import { TestQueue } from ${JSON.stringify(join(root, 'src/testing/index.ts'))};

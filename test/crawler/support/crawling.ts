@@ -1,18 +1,9 @@
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import Database from 'better-sqlite3';
 import { onTestFinished } from 'vitest';
 import type { PageRow } from '../../../crawler-example/pages.ts';
-
-/** A directory that is removed after its test. */
-export function tempDir(): string {
-  const dir = mkdtempSync(join(tmpdir(), 'ebbmark-crawl-'));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 /** Starts the crawler as a process. Rejects unless it exits with 0. */
 export function startCrawler(args: readonly string[], env: NodeJS.ProcessEnv = {}) {

@@ -5,10 +5,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmod, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, vi } from 'vitest';
+import { freePort } from '../../support/free-port.ts';
 import { noPostgres, startPostgres } from '../../support/postgres.ts';
 import { blocksOf, ROOT, readPage } from './markdown.ts';
 
@@ -130,15 +130,6 @@ async function install(directory: string): Promise<void> {
   const command = join(directory, 'node_modules/.bin/ebbmark');
   await writeFile(command, `#!/bin/sh\nexec "${process.execPath}" "${join(ROOT, 'dist/bin.cjs')}" "$@"\n`);
   await chmod(command, 0o755);
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as { readonly port: number };
-  server.close();
-  await once(server, 'close');
-  return port;
 }
 
 class Running {

@@ -1,4 +1,3 @@
-import pg from 'pg';
 import { describe } from 'vitest';
 import { postgres } from '../../../src/ingest/postgres/index.ts';
 import { noPostgres, startPostgres } from '../../support/postgres.ts';
@@ -7,9 +6,7 @@ import { sinkConformance } from './sink.ts';
 describe.skipIf(noPostgres !== null)(`PostgreSQL${noPostgres === null ? '' : ` (not: ${noPostgres})`}`, () => {
   sinkConformance('a pool of pg', async () => {
     const server = await startPostgres();
-    const [pool, other] = [new pg.Pool(server.connection), new pg.Pool(server.connection)];
-    // A pool lets go of a connection before it is closed, and the server may end in between.
-    for (const each of [pool, other]) each.on('connect', (client) => client.on('error', () => {}));
+    const [pool, other] = [server.pool(), server.pool()];
     await pool.query('CREATE TABLE numbers (n integer)');
     return {
       sink: postgres(pool),

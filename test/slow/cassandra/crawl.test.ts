@@ -2,9 +2,10 @@
 import type { RequestListener } from 'node:http';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { migrateStore } from '../../../src/index.ts';
-import { readPages, startCrawler, tempDir } from '../../crawler/support/crawling.ts';
+import { readPages, startCrawler } from '../../crawler/support/crawling.ts';
 import { links, send, serve } from '../../crawler/support/web.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
+import { tempDir } from '../../support/temp.ts';
 
 const DELAY_MS = 100;
 const HOSTS = 6;

@@ -2,11 +2,12 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, writeFile } from 'node:fs/promises';
-import { connect, createServer } from 'node:net';
+import { connect } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as wait } from 'node:timers/promises';
 import cassandra from 'cassandra-driver';
+import { freePort } from '../free-port.ts';
 import { cassandraJars } from './jars.ts';
 
 const { RoundRobinPolicy } = cassandra.policies.loadBalancing;
@@ -114,16 +115,6 @@ async function metOthers({ address, cqlPort }: NodeOptions, others: number): Pro
   } finally {
     await client.shutdown();
   }
-}
-
-/** A port that is free on loopback addresses. */
-export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as { port: number };
-  server.close();
-  await once(server, 'close');
-  return port;
 }
 
 /** Whether a node takes connections. */

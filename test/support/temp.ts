@@ -1,0 +1,14 @@
+/** Temporary directories and files, which are deleted when the current test ends. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { onTestFinished } from 'vitest';
+
+export function tempDir(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'ebbmark-test-'));
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+/** Returns a path for a SQLite store that does not exist yet. */
+export const tempFile = (): string => join(tempDir(), 'queue.db');
