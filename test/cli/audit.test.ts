@@ -1,3 +1,4 @@
+/** `ebbmark audit` as a person runs it. */
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';

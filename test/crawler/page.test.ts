@@ -66,11 +66,11 @@ describe('readPage', () => {
     expect(title(Buffer.from('<title>ä</title>'), 'no-such-charset')).toBe('ä');
   });
 
-  it('bears anything', () => {
+  it('survives malformed and hostile pages', () => {
     for (const html of ['', '<', '<a href', '<a href="', '<title', '</p></p>', '\0\0\0', '<a href="http://[">']) {
       expect(parse(html).links).toEqual([]);
     }
-    // 1.6 MB that would take the parser minutes to close.
+    // Closing these 1.6 MB of nested tags would take the parser minutes.
     expect(parse(`<a href="x">${'<b>'.repeat(500_000)}<a href="y">`).links).toEqual(['http://docs.test/a/x']);
     const many = Array.from({ length: 20_000 }, (_, i) => `<a href="${i}"></a>`).join('');
     expect(parse(many).links).toHaveLength(10_000);

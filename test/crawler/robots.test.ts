@@ -14,14 +14,14 @@ describe('parseRobots', () => {
     ['User-agent: *\nDisallow:', '/x', true],
     ['User-agent: *\nDisallow: /x', '/xy', false],
     ['User-agent: *\nDisallow: /x', '/y/x', true],
-    // The longest match wins, and at the same length allow does.
+    // The longest match wins. At equal lengths, Allow wins.
     ['User-agent: *\nDisallow: /x\nAllow: /x/y', '/x/y/z', true],
     ['User-agent: *\nAllow: /x\nDisallow: /x/y', '/x/y/z', false],
     ['User-agent: *\nDisallow: /x\nAllow: /x', '/x', true],
     ['User-agent: *\nDisallow: /*.pdf$', '/a/b.pdf', false],
     ['User-agent: *\nDisallow: /*.pdf$', '/a/b.pdf?x', true],
     ['User-agent: *\nDisallow: /a?b', '/a?b=1', false],
-    // Our own group replaces the one for all.
+    // The crawler's own group replaces the group `*`.
     ['User-agent: *\nDisallow: /\n\nUser-agent: Ebbmark-Crawler\nDisallow: /x', '/y', true],
     ['User-agent: ebbmark-crawler/1.0 (x)\nDisallow: /', '/y', false],
     ['User-agent: otherbot\nDisallow: /', '/y', true],
@@ -51,7 +51,7 @@ describe('parseRobots', () => {
     expect(parseRobots('http://a.org', 'User-agent: b\nCrawl-delay: 9').crawlDelayMs).toBeNull();
   });
 
-  it('keeps away where the rules are too costly to judge by', () => {
+  it('disallows everything if the rules are too costly to evaluate', () => {
     expect(allows(`User-agent: *\n${'Disallow: /*a*b*c*d*e*f\n'.repeat(10_000)}`, '/x')).toBe(false);
   });
 });
@@ -74,7 +74,7 @@ describe('fetchRobots', () => {
     await expect(fetchRobots(get, origin)).rejects.toMatchObject({ retryAfterMs: 90_000 });
   });
 
-  it('follows five redirects, and takes a sixth for no file', async () => {
+  it('follows five redirects, and treats a sixth as a missing file', async () => {
     let hops = 5;
     const { origin } = await serve((_, r) =>
       send(r, hops-- > 0 ? { status: 301, headers: { location: '/r' } } : { body: 'rules' }),

@@ -159,7 +159,7 @@ test('a pipeline that is drained stores what it has read, and the next one goes 
   expect(queue.status()).toMatchObject({ ready: 1, leased: 0 });
   const second = make({ messages: named, read: counting(1_000) });
   void second.run();
-  // Far sooner than the first one would be stale, which takes two minutes.
+  // The second pipeline continues at once. It does not wait two minutes for the first to become stale.
   await eventually(() => second.counts.acknowledged === 1);
   expect(texts()).toEqual(range('long', 1_000));
 });
@@ -175,7 +175,7 @@ test('messages about the same input are acknowledged, and it is read once', asyn
   expect(texts()).toEqual(range('a', 3));
 });
 
-test('a message that cannot be understood is left to the queue; what it names besides is read', async () => {
+test('a malformed message stays in the queue, but its valid inputs are read', async () => {
   const { queue, texts, publish, pipeline: make, warnings } = await startWorld();
   await publish('good', 'half', 'nothing', 'thrown');
   const pipeline = make({
@@ -196,7 +196,7 @@ test('a message that cannot be understood is left to the queue; what it names be
   ]);
 });
 
-test('backfill reads what a reader lists, and passes over what is done', async () => {
+test('backfill reads the listed inputs, and skips finished ones', async () => {
   const { texts, pipeline: make } = await startWorld();
   const { read } = counting(2);
   const list = async function* (names: readonly string[]) {

@@ -1,4 +1,4 @@
-/** Formats and files: plain, compressed, from any position on. */
+/** Tests the formats and the file reader: plain and compressed, resumed from each position. */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -28,7 +28,7 @@ const path = (): string => join(directory, 'data');
 const read = async <R>(reader: Reader<R>, uri: string, from: string | null = null): Promise<readonly Step<R>[]> =>
   stepsOf(reader, rawUri({ payload: uri }).inputs[0]!, from);
 
-/** In two members. */
+/** Compresses the text as two gzip members. */
 const gzip = (text: string): Buffer => {
   const bytes = Buffer.from(text);
   const half = Math.floor(bytes.length / 2);
@@ -38,7 +38,7 @@ const gzip = (text: string): Buffer => {
 const words = fc.string({ unit: 'grapheme' }).filter((text) => !/[\r\n]/.test(text) && !text.startsWith('\uFEFF'));
 const ends = fc.constantFrom('\n', '\r\n');
 
-/** Reads a text in all ways: from the beginning, and on from each position. */
+/** Checks that a text gives the expected records, from the start and when resumed from each position. */
 async function expectEverywhere<R>(format: Format<R>, text: string, expected: readonly R[]): Promise<void> {
   for (const bytes of [Buffer.from(text), gzip(text)]) {
     await writeFile(path(), bytes);
@@ -52,11 +52,11 @@ async function expectEverywhere<R>(format: Format<R>, text: string, expected: re
 }
 
 describe('formats', () => {
-  it('lines go on from any position', async () => {
+  it('lines resume from any position', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(words, { maxLength: 5 }), ends, fc.boolean(), async (all, end, isEnded) => {
         const text = all.join(end) + (isEnded && all.length > 0 ? end : '');
-        // Without its end, an empty last line is none.
+        // An empty last line counts only if a line break ends it.
         const expected = !isEnded && all.at(-1) === '' ? all.slice(0, -1) : all;
         await expectEverywhere(lines(), text, expected);
       }),
@@ -64,7 +64,7 @@ describe('formats', () => {
     );
   });
 
-  it('JSON lines go on from any position', async () => {
+  it('JSON lines resume from any position', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(fc.jsonValue(), { maxLength: 5 }), ends, async (all, end) => {
         const text = `\uFEFF${all.map((value) => JSON.stringify(value)).join(end + end)}`;
@@ -74,7 +74,7 @@ describe('formats', () => {
     );
   });
 
-  it('CSV goes on from any position, with its headers, over quoted line breaks', async () => {
+  it('CSV resumes from any position, with its headers, over quoted line breaks', async () => {
     const cells = fc.string({ unit: fc.constantFrom('a', 'ü', '"', ',', '\n', '\r', ' ') });
     const quoted = (cell: string): string => `"${cell.replaceAll('"', '""')}"`;
     await fc.assert(
@@ -227,7 +227,7 @@ describe('http', () => {
   });
   afterAll(() => new Promise((resolve) => server.close(resolve)));
 
-  it.each([true, false])('goes on from any position, where the server sends parts: %s', async (sendsParts) => {
+  it.each([true, false])('resumes from any position, where the server sends parts: %s', async (sendsParts) => {
     isRanged = sendsParts;
     const steps = await read(http({ format: lines() }), `${url}/moved`);
     expect(steps.map(({ record }) => record)).toEqual(['1', '2', '3']);
@@ -236,7 +236,7 @@ describe('http', () => {
     }
   });
 
-  it('says what it was answered', async () => {
+  it('reports the status of a failed request', async () => {
     await expect(read(http({ format: lines() }), `${url}/none`)).rejects.toThrow(
       '/none answers 404: it does not exist',
     );

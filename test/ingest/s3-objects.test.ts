@@ -1,4 +1,4 @@
-/** Objects of a real server: what its notifications name, what is read of it, and what a listing finds. */
+/** Tests the S3 reader against a real server: notifications, reads and listings. */
 import { gzipSync } from 'node:zlib';
 import type { S3 } from '@aws-sdk/client-s3';
 import type { SQS } from '@aws-sdk/client-sqs';
@@ -31,7 +31,7 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
     stepsOf(s3Objects({ client: s3, format: lines(), missing }), input, from);
   const textOf = async (input: Input): Promise<string> => (await read(input)).map(({ record }) => record).join('|');
 
-  /** The inputs of all notifications that have come. */
+  /** Returns the inputs of all notifications in the queue. */
   async function notified(queueUrl: string): Promise<readonly Input[]> {
     const inputs: Input[] = [];
     for (;;) {
@@ -75,7 +75,7 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
   it.each([
     ['plain', (text: string) => Buffer.from(text)],
     ['gzip', (text: string) => gzipSync(text)],
-  ])('goes on from any position: %s', async (name, stored) => {
+  ])('resumes from any position: %s', async (name, stored) => {
     await s3.createBucket({ Bucket: name });
     await put(name, 'key', stored('1\n2\n3\n'));
     const [input] = await listed(name);
@@ -92,7 +92,7 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
     await expect(read(first!)).rejects.toMatchObject({ name: 'UnrecoverableError', message: /has been overwritten/ });
     expect(await read(first!, null, 'skip')).toEqual([]);
     expect(await textOf(second!)).toBe('3|4');
-    // An address alone tells no contents. From the first part on they are known.
+    // A plain URI has no ETag. The reader pins the content once it has read the first part.
     const address = rawUri({ payload: 's3://overwritten/key' }).inputs[0]!;
     const [step] = await read(address);
     await put('overwritten', 'key', '5\n6\n');

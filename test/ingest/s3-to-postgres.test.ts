@@ -26,7 +26,7 @@ describe.skipIf(fault !== null)(`from S3 to PostgreSQL${fault === null ? '' : ` 
     await Promise.all([aws?.stop(), database?.stop()]);
   });
 
-  /** An example as a process, which finds the servers by the variables that their clients know. */
+  /** Starts an example as a process. Environment variables point it to the test servers. */
   function start(example: string, argument: string) {
     const child = spawn(process.execPath, ['--import', 'tsx', `examples/${example}.ts`, argument], {
       cwd: ROOT,
@@ -53,7 +53,7 @@ describe.skipIf(fault !== null)(`from S3 to PostgreSQL${fault === null ? '' : ` 
       if (code !== 0) throw new Error(`${example} ended with ${code}:\n${errors}`);
       return out.trim();
     });
-    // Whoever waits for it later learns of it all the same.
+    // Avoid an unhandled rejection. A later `await` still sees the error.
     success.catch(() => {});
     return { stop: () => child.kill('SIGTERM'), success };
   }
@@ -83,7 +83,7 @@ describe.skipIf(fault !== null)(`from S3 to PostgreSQL${fault === null ? '' : ` 
       await s3.putObject({ Bucket: 'logs', Key, Body: Key.endsWith('.gz') ? gzipSync(text) : text });
     };
     for (let i = 0; i < 30; i++) await put(i % 2 === 0 ? `a b/${i}.ndjson` : `${i}.ndjson.gz`, i * 10);
-    // Longer than a batch of the pipeline.
+    // This object spans several batches of the pipeline.
     await put('long.ndjson.gz', 5_000);
     // A duplicate may stay hidden for two minutes: an object that another worker reads is left to that worker.
     const isOver = async (): Promise<void> => {

@@ -1,4 +1,6 @@
-/** What is particular to SQS: how many calls a message costs, and how long it may be hidden. The rest is in the conformance suite. */
+/**
+ * Tests the behaviour that only SQS has: the number of calls for each message, and the limit on visibility time-outs.
+ */
 import type { SQS } from '@aws-sdk/client-sqs';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Message, QueuePort } from '../../src/ingest/ports.ts';
@@ -41,7 +43,7 @@ describe.skipIf(fault !== null)(`SQS${fault === null ? '' : ` (not: ${fault})`}`
         return (target[method] as (...args: unknown[]) => unknown).bind(target);
       },
     });
-    // The check of the client is no call.
+    // The adapter's validation of the client sends no request.
     const queue = sqs({ queueUrl, client: counted });
     calls = 0;
     return { queue, calls: () => calls };
@@ -68,11 +70,11 @@ describe.skipIf(fault !== null)(`SQS${fault === null ? '' : ` (not: ${fault})`}`
     expect(await queue.receive(1, 60_000, never)).toMatchObject([{ id: message!.id, attempt: 2 }]);
   });
 
-  it('a quarter of a call a message is enough', async () => {
+  it('needs at most one call for four messages', async () => {
     const { queue, calls } = await queueOf('calls', 500);
     const all = await receiveAll(queue, 500);
     expect(new Set(all.map(({ payload }) => payload)).size).toBe(500);
-    // One by one, as a pipeline may settle them.
+    // Settle each message separately, as a pipeline may.
     const refused = await Promise.all(receipts(all).map((receipt) => queue.acknowledge([receipt])));
     expect(refused.flat()).toEqual([]);
     expect(calls() / 500).toBeLessThanOrEqual(0.25);
@@ -91,12 +93,12 @@ describe.skipIf(fault !== null)(`SQS${fault === null ? '' : ` (not: ${fault})`}`
     expect(await queue.modifyDeadlines([message!.receipt], 24 * 3_600_000)).toEqual([]);
   });
 
-  it('hears a stop while it waits, and a queue that is gone is an error', async () => {
+  it('aborts a long poll, and reports a deleted queue', async () => {
     const { queue } = await queueOf('stop', 0);
     const stop = new AbortController();
     const receiving = queue.receive(10, 600_000, stop.signal);
     stop.abort();
-    // Else it would wait for 20 s.
+    // Without the abort, the call would wait for 20 s.
     const began = performance.now();
     expect(await receiving).toEqual([]);
     expect(performance.now() - began).toBeLessThan(15_000);

@@ -1,4 +1,4 @@
-/** What the outbox has to do on every database. */
+/** The conformance suite of the outbox, for all databases. */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { type LeasedTask, openQueue, type Queue } from '../../src/index.ts';
 import type { OutboxDatabase } from '../../src/outbox/database.ts';
@@ -6,9 +6,9 @@ import { Outbox } from '../../src/outbox/index.ts';
 
 export interface World<T> {
   readonly database: OutboxDatabase<T>;
-  /** Runs `work` in a transaction of the user's, and rolls it back where that throws. */
+  /** Runs `work` in an application transaction, and rolls back if it throws. */
   transaction(work: (transaction: T) => unknown): Promise<void>;
-  /** Notes a word in a table of the user's. */
+  /** Inserts a word into an application table. */
   note(transaction: T, word: string): unknown;
   notes(): Promise<readonly string[]>;
 }
@@ -75,7 +75,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
         for (let index = from; index < from + 100; index++) await outbox.publish(open, 'steps', index);
       });
     }
-    // As if the relay had died after its enqueue: the rows are still there, and the next one sends them again.
+    // Simulate a relay that dies after its enqueue: the rows remain, and the next relay sends them again.
     let failures = 3;
     const remove = vi.spyOn(database, 'remove').mockImplementation(async (ids) => {
       if (failures-- > 0) throw new Error('the connection is gone');
@@ -122,7 +122,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
       return { charged: true };
     });
     await expect(handler(task!)).resolves.toEqual({ charged: true });
-    // The worker died before it could tell the queue, and its task came to two others.
+    // Simulate a worker that died before its ack: two other workers receive the task.
     await expect(Promise.all([handler(task!), handler(task!)])).resolves.toEqual([
       { charged: true },
       { charged: true },

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { taskText } from '../../src/outbox/index.ts';
 
-test('what the queue would refuse is refused before the transaction commits', () => {
+test('an invalid task is refused before the transaction commits', () => {
   expect(() => taskText('', 1)).toThrow('topic-invalid');
   expect(() => taskText('mail', Number.NaN)).toThrow('/payload: NaN is not a JSON value');
   expect(() => taskText('mail', 1, { onDuplicate: 'again' })).toThrow('`keep` or `replace`');

@@ -1,11 +1,11 @@
-/** What JavaScript lets through and the types do not: it is refused in process as over HTTP. */
+/** The embedded queue validates input that bypasses the types, as the HTTP API does. */
 import { expect, test } from 'vitest';
 import type { LeaseRequest, SettleRequest } from '../../src/api/queue.ts';
 import { Client } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
 import { testQueue } from '../support/queue.ts';
 
-// As a program without types would.
+// Bypasses the compiler, like a caller in plain JavaScript.
 const untyped = <T>(value: unknown): T => value as T;
 
 test.each<[input: unknown, message: RegExp]>([

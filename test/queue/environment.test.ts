@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { steadyClock, systemEnvironment } from '../../src/api/environment.ts';
 
 describe('a token', () => {
-  it('is 128 bits in base64url, and no option of a command line', () => {
+  it('is 128 bits in base64url, and never looks like a command-line option', () => {
     const { token } = systemEnvironment();
     const tokens = Array.from({ length: 2_000 }, token);
     for (const one of tokens) expect(one).toMatch(/^\w[\w-]{21}$/);
@@ -62,7 +62,7 @@ describe('the steady clock', () => {
     expect(now()).toBe(at.wall);
   });
 
-  it('believes a jump only once it has lasted', () => {
+  it('follows a jump only once it has lasted', () => {
     const now = clock();
     now();
     at.wall += 3_600_000;

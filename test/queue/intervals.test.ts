@@ -1,3 +1,4 @@
+/** Tests that `minIntervalMs` holds across changes of settings, restarts and clock corrections. */
 import { expect, test } from 'vitest';
 import { ackAll, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
@@ -16,14 +17,14 @@ test.each([1, 3])('counts from a lease before it was set, at weight %i', async (
   expect(await queue.lease()).toHaveLength(1);
 });
 
-test.each([0, 1, 3, 6])('holds over a restart after %i h, when what was leased is long gone', async (hours) => {
+test.each([0, 1, 3, 6])('holds over a restart after %i h, although the leased task is deleted', async (hours) => {
   const it = await testQueue({ path: tempFile() });
   await it.queue.configure('a', { minIntervalMs: DAY_MS });
   await it.queue.enqueue('a', [{ payload: 1, priority: 9 }]);
   await ackAll(it.queue, await it.queue.lease());
   for (let tenMinutes = 0; tenMinutes < 6 * hours; tenMinutes++) await it.env.advance(HOUR_MS / 6);
   await it.restart();
-  // Into another log than that of the lease, and into one that was never leased from.
+  // Use another priority, whose log has never had a lease.
   await it.queue.enqueue('a', [{ payload: 2, priority: 1 }]);
   await it.queue.configure('b', { minIntervalMs: DAY_MS });
   await it.queue.enqueue('b', [{ payload: 3 }]);
@@ -36,7 +37,7 @@ test.each([
   ['cooldownMs', { cooldownMs: 1_000 }],
   ['minIntervalMs', { minIntervalMs: 1_000 }],
   ['rate', { rate: { tasks: 1, perMs: 1_000, burst: 1 } }],
-])('%s is as long where the clock is corrected on the way', async (_limit, patch) => {
+])('%s keeps its length if the clock is corrected', async (_limit, patch) => {
   const { queue, env } = await testQueue();
   await queue.configure('a', patch);
   await queue.enqueue('a', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);

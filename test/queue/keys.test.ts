@@ -1,4 +1,4 @@
-/** API keys on a store whose answers the test holds back, loses or refuses, and on a clock that it moves. */
+/** Tests API keys with a manual clock, and a store whose answers the test can delay, lose or refuse. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { type KeyInput, Keyring, type KeyStore, type StoredKeys } from '../../src/api/keys.ts';
@@ -22,7 +22,7 @@ function newWorld() {
   return {
     env,
     tables,
-    /** A server's keys, and the way of its calls to the store. */
+    /** Returns the keys of one server, and the controls for its store calls. */
     server() {
       const way = { carrier: directly, reads: 0 };
       const call = <T>(run: () => T): Promise<T> => {
@@ -50,7 +50,7 @@ function newWorld() {
 const INPUT: KeyInput = { name: 'mailer', roles: ['consume'] };
 
 describe('a key', () => {
-  it('is told once, and kept as a hash', async () => {
+  it('is returned once, and stored as a hash', async () => {
     const { tables, server } = newWorld();
     const { keys } = server();
     const made = await keys.createKey({
@@ -79,7 +79,7 @@ describe('a key', () => {
     expect(JSON.stringify(tables.keys)).not.toContain(key.slice(-72, -8));
   });
 
-  it('is good until it expires, by the clock of the store', async () => {
+  it('is valid until it expires, by the clock of the store', async () => {
     const { env, server } = newWorld();
     const { keys } = server();
     const { key } = await keys.createKey({ ...INPUT, ttlMs: 1_000 });
@@ -91,14 +91,14 @@ describe('a key', () => {
     expect(await keys.hasAny()).toBe(false);
   });
 
-  it('is none with another secret, another id, or mistyped', async () => {
+  it('is invalid with a wrong secret, a wrong id or a typo', async () => {
     const { keys } = newWorld().server();
     const [one, two] = [await keys.createKey(INPUT), await keys.createKey(INPUT)];
     const other = two.key.replace(two.id, one.id);
     for (const text of ['', one.id, other, `${one.key}0`, one.key.slice(1)]) expect(await keys.check(text)).toBeNull();
   });
 
-  it('is revoked once: the time of the first stays', async () => {
+  it('keeps the time of its first revocation', async () => {
     const { env, server } = newWorld();
     const { keys } = server();
     const { id, key } = await keys.createKey(INPUT);
@@ -137,7 +137,7 @@ describe('a key', () => {
 });
 
 describe('lists', () => {
-  it('go by the time keys were made, page by page', async () => {
+  it('are listed by creation time, page by page', async () => {
     const { env, server } = newWorld();
     const { keys } = server();
     const ids: string[] = [];
@@ -157,7 +157,7 @@ describe('lists', () => {
     await expect(keys.listKeys({ limit: 0 })).rejects.toMatchObject({ code: 'invalid-input' });
   });
 
-  it('forget a key a month after its end, with the next that is made', async () => {
+  it('drop a key a month after its end, when the next key is created', async () => {
     const { env, tables, server } = newWorld();
     const { keys } = server();
     const revoked = await keys.createKey(INPUT);
@@ -172,7 +172,7 @@ describe('lists', () => {
     expect(tables.keys.keys.map(({ name }) => name)).toEqual(['stays', 'new', 'newer']);
   });
 
-  it('hold so many, and no more; those that ended make room', async () => {
+  it('have a maximum size, and ended keys make room', async () => {
     const { tables, server } = newWorld();
     const { keys } = server();
     const rows = Array.from(
@@ -192,14 +192,14 @@ describe('lists', () => {
 });
 
 describe('several servers', () => {
-  it('go by a revocation at once where it was made, and elsewhere within five seconds', async () => {
+  it('apply a revocation at once on its server, and on others within five seconds', async () => {
     const { env, server } = newWorld();
     const [here, there] = [server(), server()];
     const { id, key } = await here.keys.createKey(INPUT);
     expect(await there.keys.check(key)).not.toBeNull();
     await here.keys.revokeKey(id);
     expect(await here.keys.check(key)).toBeNull();
-    // Called all the time: it looks every two seconds, and nobody waits for that.
+    // Under constant calls, the server refreshes every two seconds, and no call waits for the refresh.
     let good = 0;
     for (let ms = 0; ms < REVOKED_BY_MS; ms += 100) {
       if ((await there.keys.check(key)) !== null) good = ms;
@@ -208,7 +208,7 @@ describe('several servers', () => {
     expect(good).toBeLessThanOrEqual(2_000);
   });
 
-  it('go by it after five seconds also where nobody called before', async () => {
+  it('apply a revocation after five seconds, also on an idle server', async () => {
     const { env, server } = newWorld();
     const [here, there] = [server(), server()];
     const { id, key } = await here.keys.createKey(INPUT);
@@ -227,7 +227,7 @@ describe('several servers', () => {
     expect(await there.keys.check(key)).not.toBeNull();
   });
 
-  it('make and revoke keys at the same time, and all of it counts', async () => {
+  it('make and revoke keys at the same time, and lose no change', async () => {
     const { tables, server } = newWorld();
     const servers = [server(), server(), server()];
     const old = await servers[0]!.keys.createKey(INPUT);
@@ -239,7 +239,7 @@ describe('several servers', () => {
     for (const { keys } of servers) expect(await keys.check(old.key)).toBeNull();
   });
 
-  it('are not asked again for each call: keys are held in memory', async () => {
+  it('cache keys instead of reading them for each call', async () => {
     const { env, server } = newWorld();
     const { keys, way } = server();
     const { key } = await keys.createKey(INPUT);
@@ -251,12 +251,12 @@ describe('several servers', () => {
     expect(way.reads).toBe(1);
   });
 
-  it('are not set back by an answer that comes late', async () => {
+  it('ignore a stale answer of the store', async () => {
     const { env, server } = newWorld();
     const { keys, way } = server();
     const { id, key } = await keys.createKey(INPUT);
     await env.advance(REVOKED_BY_MS);
-    // What the store says now, but told later.
+    // Read the store now, but deliver the answer later.
     const told = deferred<void>();
     way.carrier = async (run) => {
       const answer = run();
@@ -273,36 +273,39 @@ describe('several servers', () => {
   });
 });
 
-describe('trouble with the store', () => {
+describe('store failures', () => {
   it.each([
     ['that cannot be reached', outOfReach],
     ['that does not answer', never],
-  ])('%s: keys go on for five minutes, then nobody is let in, until it is back', async (_what, trouble) => {
-    const { env, server } = newWorld();
-    const { keys, way } = server();
-    const { key } = await keys.createKey(INPUT);
-    const check = async () => {
-      const checking = keys.check(key).then(
-        (row) => (row === null ? 'refused' : 'good'),
-        (error: { code: string }) => error.code,
-      );
-      await env.advance(2_000);
-      return checking;
-    };
-    way.carrier = trouble;
-    const from = env.monotonic();
-    const answers = new Set<string>();
-    while (env.monotonic() - from < OUTAGE_MS - 4_000) answers.add(await check());
-    expect([...answers]).toEqual(['good']);
-    await env.advance(4_000);
-    expect(await check()).toBe('store-unavailable');
-    expect(await check()).toBe('store-unavailable');
-    if (trouble === never) return;
-    way.carrier = directly;
-    expect(await check()).toBe('good');
-  });
+  ])(
+    '%s: cached keys work for five minutes, then all calls are refused until the store returns',
+    async (_what, trouble) => {
+      const { env, server } = newWorld();
+      const { keys, way } = server();
+      const { key } = await keys.createKey(INPUT);
+      const check = async () => {
+        const checking = keys.check(key).then(
+          (row) => (row === null ? 'refused' : 'good'),
+          (error: { code: string }) => error.code,
+        );
+        await env.advance(2_000);
+        return checking;
+      };
+      way.carrier = trouble;
+      const from = env.monotonic();
+      const answers = new Set<string>();
+      while (env.monotonic() - from < OUTAGE_MS - 4_000) answers.add(await check());
+      expect([...answers]).toEqual(['good']);
+      await env.advance(4_000);
+      expect(await check()).toBe('store-unavailable');
+      expect(await check()).toBe('store-unavailable');
+      if (trouble === never) return;
+      way.carrier = directly;
+      expect(await check()).toBe('good');
+    },
+  );
 
-  it('at the start: nobody can say who may come in', async () => {
+  it('at the start: no key can be verified', async () => {
     const { server } = newWorld();
     const { keys, way } = server();
     way.carrier = outOfReach;
@@ -310,7 +313,7 @@ describe('trouble with the store', () => {
     await expect(keys.hasAny()).rejects.toMatchObject({ code: 'store-unavailable' });
   });
 
-  it('a change that was made, though nobody heard of it, makes one key', async () => {
+  it('a create call whose answer was lost makes only one key', async () => {
     const { tables, server } = newWorld();
     const { keys, way } = server();
     let lost = 1;

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { throttledWarnings } from '../../src/api/logger.ts';
 
-test('one line of each message goes out in ten seconds, and tells of the others', () => {
+test('each message is logged once in ten seconds, with a count of its repeats', () => {
   const lines: unknown[] = [];
   let now = 5;
   const warn = throttledWarnings({ warn: (fields, message) => lines.push([message, fields]) }, () => now);

@@ -1,3 +1,4 @@
+/** Tests the quotas on a topic's waiting tasks, and the size limit of an embedded store. */
 import { describe, expect, test } from 'vitest';
 import type { EnqueueResult, TaskInput } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
@@ -6,11 +7,11 @@ import { tempFile } from '../support/temp.ts';
 const some = (count: number, task: Partial<TaskInput> = {}): TaskInput[] =>
   Array.from({ length: count }, (_, index) => ({ payload: index, ...task }));
 const codes = (results: readonly EnqueueResult[]) => results.map((result) => (result.id === null ? result.code : 'in'));
-/** What a task with this payload takes, as a quota counts it. */
+/** The size of a task with this payload, as the quota counts it. */
 const sizeOf = (payload: string): number => 120 + JSON.stringify(payload).length;
 
 describe('a quota of tasks', () => {
-  test('lets in as many as may wait, ready and delayed, and refuses the others one by one', async () => {
+  test('counts ready and delayed tasks, and refuses each excess task separately', async () => {
     const { queue } = await testQueue();
     await queue.configure('t', { maxWaiting: 3 });
     const first = await queue.enqueue('t', [{ payload: 1 }, { payload: 2, delayMs: 60_000 }]);
@@ -23,13 +24,13 @@ describe('a quota of tasks', () => {
     expect(queue.status()).toMatchObject({ enqueued: 8, refused: 3 });
   });
 
-  test('what is leased does not wait; what comes back is never refused', async () => {
+  test('does not count leased tasks, and never refuses a retry', async () => {
     const { queue, env } = await testQueue();
     await queue.configure('t', { maxWaiting: 2, backoffMs: 1_000, maxBackoffMs: 1_000 });
     await queue.enqueue('t', some(2));
     const leased = await queue.lease({ max: 2, leaseMs: 5_000 });
     expect(codes(await queue.enqueue('t', some(3)))).toEqual(['in', 'in', 'topic-full']);
-    // One comes back at once, the other when its lease is over: four wait where two may.
+    // One task returns by a nack, the other by an expired lease. Then four tasks wait, although the quota is two.
     await queue.settle({ nack: [{ leaseId: leased[0]!.leaseId }] });
     await env.advance(10_000);
     expect((await queue.topic('t')).counts).toMatchObject({ ready: 4, delayed: 0, leased: 0 });
@@ -38,7 +39,7 @@ describe('a quota of tasks', () => {
     expect(codes(await queue.enqueue('t', some(2)))).toEqual(['in', 'topic-full']);
   });
 
-  test('many calls at once get what there is room for, and no more', async () => {
+  test('holds under concurrent calls', async () => {
     const { queue } = await testQueue();
     await queue.configure('t', { maxWaiting: 100 });
     const results = await Promise.all(Array.from({ length: 60 }, () => queue.enqueue('t', some(3))));
@@ -65,7 +66,7 @@ describe('a quota of tasks', () => {
       { payload: 1, messageId: 'b' },
     ]);
     expect(codes(mixed)).toEqual(['topic-full', 'in', 'topic-full']);
-    // Whoever has its task in may change it.
+    // A full topic still lets a producer replace an existing task.
     await queue.enqueue('t', { payload: 'new', messageId: 'a', onDuplicate: 'replace' });
     expect((await queue.taskByMessageId('t', 'a')).payload).toBe('new');
     expect((await queue.topic('t')).counts.ready).toBe(2);
@@ -101,7 +102,7 @@ describe('a quota of tasks', () => {
     });
   });
 
-  test('a schedule passes over what finds no room, and goes on at its next time', async () => {
+  test('a schedule skips a firing into a full topic, and fires again at its next time', async () => {
     const { queue, env } = await testQueue();
     await queue.configure('t', { maxWaiting: 1 });
     await queue.enqueue('t', { payload: 'first' });
@@ -111,7 +112,7 @@ describe('a quota of tasks', () => {
       fired: 0,
       refusal: '1 tasks are waiting in the topic, and its quota is 1 (maxWaiting)',
     });
-    // One try a time, not more.
+    // Each firing is tried only once.
     const { refused } = queue.status();
     expect(refused).toBeGreaterThanOrEqual(2);
     expect(refused).toBeLessThanOrEqual(3);
@@ -122,7 +123,7 @@ describe('a quota of tasks', () => {
   });
 });
 
-test('what waits is counted to one after a restart, however much it is', async () => {
+test('the count of waiting tasks is exact after a restart', async () => {
   const it = await testQueue({ path: tempFile() });
   await it.queue.configure('t', { maxWaiting: 11_000, maxWaitingBytes: 10_000_000 });
   const ids: string[] = [];
@@ -134,7 +135,7 @@ test('what waits is counted to one after a restart, however much it is', async (
 });
 
 describe('a quota of bytes', () => {
-  test('counts payloads, ready and delayed, and lets in what still fits', async () => {
+  test('counts payloads, ready and delayed, and accepts each task that still fits', async () => {
     const { queue, env } = await testQueue();
     const large = 'x'.repeat(1_000);
     await queue.configure('t', { maxWaitingBytes: 2 * sizeOf(large) + sizeOf('s') });
@@ -159,7 +160,7 @@ describe('a quota of bytes', () => {
     ]);
   });
 
-  test('a task that is larger than all of it is told so', async () => {
+  test('a task larger than the whole quota gets its own error', async () => {
     const { queue } = await testQueue();
     await queue.configure('t', { maxWaitingBytes: 500 });
     const [result] = await queue.enqueue('t', [{ payload: 'x'.repeat(500) }]);
@@ -182,8 +183,8 @@ describe('a quota of bytes', () => {
   });
 });
 
-describe('a store that may hold only so much', () => {
-  test('takes nothing new when it is full, and goes on with what it has', async () => {
+describe('a store with a size limit', () => {
+  test('refuses new tasks when full, and still serves existing ones', async () => {
     const { queue, env } = await testQueue({ maxBytes: 1024 * 1024 });
     await queue.enqueue('t', { payload: 1, messageId: 'known' });
     const payload = 'x'.repeat(50_000);
@@ -197,7 +198,8 @@ describe('a store that may hold only so much', () => {
     expect(codes(await queue.enqueue('other', [{ payload: 1 }]))).toEqual(['store-full']);
     await expect(queue.enqueue('t', { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
     expect(await queue.enqueue('t', { payload: 1, messageId: 'known' })).toMatchObject({ deduplicated: true });
-    // Leases, retries, results and settings go on; what was done is deleted after its retention, and makes room.
+    // Leases, retries, results and settings still work. Settled tasks are deleted after their retention, which makes
+    // room.
     await queue.configure('t', { retentionMs: 300_000 });
     const [back, ...tasks] = await queue.lease({ max: 100 });
     expect(tasks).toHaveLength(taken.length);

@@ -1,3 +1,4 @@
+/** Tests schedules: their firing times, exactly one task for each firing, and invalid input. */
 import { describe, expect, test } from 'vitest';
 import { timetableOf } from '../../src/api/cron.ts';
 import type { Queue, ScheduleInput } from '../../src/api/queue.ts';
@@ -6,7 +7,7 @@ import { firedFor as firedForIn, seconds } from '../support/firings.ts';
 import { testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 
-/** The clock of a test begins 20 s before a full hour, at 22:13:20 UTC. */
+/** The initial time of the test clock: 22:13:20 UTC. */
 const START = 1_700_000_000_000;
 const EVERY_SECOND = { topic: 't', pattern: '* * * * * *', payload: { n: 1 } };
 const iso = (at: number): string => new Date(at).toISOString();
@@ -14,7 +15,7 @@ const at = (text: string): number => Date.parse(text);
 const firedFor = (queue: Queue, topic = 't') => firedForIn(queue, topic);
 
 describe('a schedule', () => {
-  test('that is paused puts nothing in, and makes up for nothing when it goes on', async () => {
+  test('that is paused does not fire, and does not catch up when it resumes', async () => {
     const { queue, env } = await testQueue();
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(2_000);
@@ -83,7 +84,7 @@ describe('a schedule', () => {
     expect((await queue.schedule('tick')).payload).toEqual(new Uint8Array([1, 2]));
   });
 
-  test('set again as it is changes nothing', async () => {
+  test('is unchanged by an identical update', async () => {
     const { queue, env } = await testQueue();
     const made = await queue.setSchedule('tick', { ...EVERY_SECOND, payload: new Uint8Array([1, 2]) });
     await env.advance(1_500);
@@ -93,23 +94,23 @@ describe('a schedule', () => {
     expect(await firedFor(queue)).toEqual(seconds(START, START + 3_000));
   });
 
-  test('that is changed goes on from where it was', async () => {
+  test('that is changed continues from its last firing', async () => {
     const { queue, env } = await testQueue();
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *' });
     await env.advance(40 * 60_000);
-    // 22:53:20; the hour before has not been full since it was made, and is not made up for by minutes.
+    // It is 22:53:20. The old pattern has not fired yet, and the new pattern does not catch up on past minutes.
     const changed = await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '*/10 * * * *' });
     expect(changed).toMatchObject({ fired: 0, missed: 0, createdAt: START, updatedAt: env.now() });
     await env.advance(10 * 60_000);
     expect((await firedFor(queue)).map(iso)).toEqual(['2023-11-14T23:00:00.000Z']);
-    // Another payload, another priority: the times are the same, and none is fired again.
+    // A change of payload or priority keeps the firing times, and repeats no firing.
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '*/10 * * * *', payload: 'new', priority: 9 });
     await env.advance(7 * 60_000);
     expect(await queue.lease({ max: 5 })).toMatchObject([{ payload: 'new' }, { payload: { n: 1 } }]);
     expect(await queue.schedule('s')).toMatchObject({ fired: 2, missed: 0 });
   });
 
-  test('that is deleted fires no more; what it has enqueued stays, and one made anew is another one', async () => {
+  test('that is deleted stops firing and keeps its tasks; its name can be reused', async () => {
     const { queue, env } = await testQueue();
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(2_000);
@@ -131,7 +132,7 @@ describe('a schedule', () => {
     expect((await queue.topic('t')).counts.ready).toBe(2);
   });
 
-  test('of which a firing is refused says why, and goes on', async () => {
+  test('reports a refused firing, and continues', async () => {
     const { queue, env } = await testQueue();
     await queue.configure('t', { bands: [1, 101] });
     await queue.setSchedule('s', { ...EVERY_SECOND, priority: 500 });
@@ -146,7 +147,7 @@ describe('a schedule', () => {
     expect(await queue.schedule('s')).toMatchObject({ fired: 2, refusal: null });
   });
 
-  test('beside many others of the same moment', async () => {
+  test('fires together with many others that are due at the same time', async () => {
     const { queue, env } = await testQueue();
     const names = Array.from({ length: 300 }, (_, index) => `s${index}`);
     for (const name of names) await queue.setSchedule(name, { ...EVERY_SECOND, pattern: '0 23 * * *', payload: name });
@@ -197,12 +198,10 @@ describe('each firing is one task', () => {
     expect(await third.schedule('s')).toMatchObject({ fired: 6, missed: 0 });
     await second.stop();
   });
-
-  // A topic may forget message ids at once, or never: a firing's is kept all the same.
 });
 
 describe('firings that were missed', () => {
-  test('are made up for, each of them, after a short time without a server', async () => {
+  test('are all caught up after a short outage', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(1_000);
@@ -214,7 +213,7 @@ describe('firings that were missed', () => {
     expect(again.status()).toMatchObject({ firings: 51, firingsMissed: 0 });
   });
 
-  test('are counted after a long one, and the last is made up for', async () => {
+  test('are counted after a long outage, and the last is caught up', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *' });
     await queue.stop();
@@ -226,7 +225,7 @@ describe('firings that were missed', () => {
     expect(again.status()).toMatchObject({ firings: 1, firingsMissed: 71 });
   });
 
-  test('are made up for as far back as the schedule says', async () => {
+  test('are caught up as far back as catchUpMs', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *', catchUpMs: 3 * 3_600_000 });
     await queue.setSchedule('last', { ...EVERY_SECOND, topic: 'last', pattern: '0 * * * *', catchUpMs: 0 });
@@ -243,14 +242,14 @@ describe('firings that were missed', () => {
     expect(await again.schedule('last')).toMatchObject({ fired: 2, missed: 23 });
   });
 
-  test('are counted no further than so many', () => {
+  test('are counted up to a limit', () => {
     const everySecond = timetableOf('* * * * * *', 'UTC');
     const now = START + 10 * 86_400_000;
     const due = dueFirings({ firedUpTo: START, catchUpMs: 2_500 }, everySecond, now);
     expect(due).toEqual({ times: [now - 2_000, now - 1_000, now], missed: 100, nextAt: now + 1_000 });
   });
 
-  test('are counted no further than so many where only the last is made up for', () => {
+  test('are counted up to a limit if only the last is caught up', () => {
     const everyMinute = timetableOf('* * * * *', 'UTC');
     const now = START + 10 * 86_400_000;
     const last = now - 20_000;
@@ -258,7 +257,7 @@ describe('firings that were missed', () => {
     expect(due).toEqual({ times: [last], missed: 99, nextAt: last + 60_000 });
   });
 
-  test('that are many are enqueued in several rounds', () => {
+  test('are enqueued in several steps if there are many', () => {
     const times = Array.from({ length: 45 }, (_, index) => index + 1);
     const timetable: Timetable = {
       next: (after) => times.find((time) => time > after) ?? null,
@@ -288,7 +287,7 @@ describe('when a pattern fires', () => {
     return found;
   };
 
-  test('a time that is left out in spring: right behind the gap', () => {
+  test('a time that is skipped in spring: right after the gap', () => {
     expect(times('30 2 * * *', 'Europe/Berlin', '2025-03-29T12:00:00Z', 2)).toEqual([
       '2025-03-30T01:00:00Z',
       '2025-03-31T00:30:00Z',
@@ -339,7 +338,7 @@ describe('when a pattern fires', () => {
     expect(times(pattern, 'UTC', '2025-01-01T00:00:00Z', 2)).toEqual(expected);
   });
 
-  test('is told strictly behind a time, and strictly before one', () => {
+  test('the next and the previous firing exclude the given time', () => {
     const { next, previous } = timetableOf('* * * * * *', 'UTC');
     expect([next(START - 1), next(START), next(START + 999)]).toEqual([START, START + 1_000, START + 1_000]);
     expect([previous(START), previous(START + 1)]).toEqual([START - 1_000, START]);
@@ -385,7 +384,7 @@ describe('input that is refused', () => {
     expect((await queue.schedules()).schedules).toEqual([]);
   });
 
-  test('a payload that is too large, a topic that can be none, no object', async () => {
+  test('a payload that is too large, an invalid topic, a non-object', async () => {
     const { queue } = await testQueue();
     const set = (input: unknown) => queue.setSchedule('s', input as ScheduleInput);
     await expect(set({ ...good, payload: 'x'.repeat(256 * 1024) })).rejects.toMatchObject({

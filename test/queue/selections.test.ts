@@ -1,4 +1,4 @@
-/** Leases that ask for some topics or tiers, one after the other, while tasks come and go: they get what a list would say. */
+/** Compares leases by topic, prefix and priority with a simple reference model, while tasks come and go. */
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { TestQueue } from '../../src/testing/index.ts';
@@ -8,7 +8,7 @@ const SELECTIONS = [['a/*'], ['a*'], ['b/*', 'c'], ['c', 'a/1', 'x*'], ['*'], nu
 
 type Selection = (typeof SELECTIONS)[number];
 
-/** Topics that have something, next first, and the priorities of their tasks. */
+/** The reference model: ready topics in round-robin order, with the priorities of their tasks. */
 class List {
   readonly #ready = new Map<string, number[]>();
 
@@ -27,7 +27,7 @@ class List {
     });
   }
 
-  /** Which topic is next. */
+  /** Returns the topic that the next lease must serve. */
   next(selection: Selection, priorities?: readonly number[]): string | null {
     return this.#asked(selection, priorities)[0]?.[0] ?? null;
   }
@@ -58,16 +58,16 @@ const step = fc.oneof(
     selection: fc.constantFrom(...SELECTIONS),
     tier: fc.integer({ min: 4, max: 6 }),
   }),
-  // Long enough for a topic to leave memory.
+  // Wait long enough for an idle topic to be evicted.
   fc.record({ kind: fc.constant('rest' as const) }),
 );
 
-test('of the topics asked for the one that waits longest is next, or the highest tier', async () => {
+test('a lease serves the selected topic that has waited longest, or the highest tier', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 80, size: 'max' }), async (steps) => {
       const queue = await TestQueue.start();
       const list = new List();
-      // Of these, what was settled is deleted by then.
+      // These topics have a short retention, so the wait also deletes their settled tasks.
       for (const topic of ['a/1', 'b/2']) await queue.configure(topic, { retentionMs: 300_000 });
       for (const one of steps) {
         if (one.kind === 'rest') {

@@ -1,4 +1,4 @@
-/** Who is served how often: topics by weight, tiers by share. */
+/** Tests how leases are divided: among topics by weight, and among tiers by share. */
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask, Queue } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
@@ -38,7 +38,7 @@ describe('weight', () => {
     expect(Object.fromEntries(counts)).toEqual({ a: 10, b: 30, c: 20 });
   });
 
-  test('of a topic that has nothing left keeps nobody waiting', async () => {
+  test('of an empty topic delays no other topic', async () => {
     const { queue } = await testQueue();
     await queue.configure('heavy', { weight: 1_000 });
     await queue.enqueue('heavy', many(2));

@@ -1,4 +1,4 @@
-/** What the status of a server says of its waiting tasks. */
+/** Tests the figures on waiting tasks and leases in a server's status. */
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { scratch } from '../storage/sqlite/support.ts';
@@ -45,7 +45,7 @@ test('is known after a restart', async () => {
   expect((await restart()).status().oldestReadyMs).toBe(5_000);
 });
 
-test('how many leases are held is counted as they come and go', async () => {
+test('the number of open leases follows leases, settlements and expiries', async () => {
   const { queue, env } = await testQueue();
   const held = (): number => queue.status().leased;
   expect(held()).toBe(0);
@@ -70,7 +70,7 @@ test('how many leases are held is counted as they come and go', async () => {
   await queue.settle({ ack: [{ leaseId: acked!.leaseId }], extend: [{ leaseId: extended!.leaseId, leaseMs: 60_000 }] });
   expect(held()).toBe(3);
   await env.advance(15_000);
-  // Two have lapsed.
+  // Two leases have expired.
   expect(held()).toBe(1);
   expect(await queue.lease({ max: 8 })).toHaveLength(1);
   expect(held()).toBe(2);

@@ -1,4 +1,4 @@
-/** What looks at all topics: pages of names, and the busiest, where there are more than one slice of them. */
+/** Tests the queries that scan all topics, with more topics than one step of a scan covers. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { openQueue } from '../../src/open.ts';
@@ -31,7 +31,7 @@ test('pages go through all names in their order, each once', async () => {
   expect(some.after).toBe('t10902');
 });
 
-test('the busiest come first, and others get their turn while they are looked for', async () => {
+test('the busiest topics come first, and the scan does not block other calls', async () => {
   for (const [index, count] of [300, 5, 40].entries()) {
     await queue.enqueue(
       `t${index}`,

@@ -12,7 +12,7 @@ const idOf = (result: EnqueueResult): string => {
   return result.id;
 };
 
-test('the id of a delayed task is one of its own topic alone, though all topics wait together', async () => {
+test('the id of a delayed task is valid only in its own topic', async () => {
   const { queue } = await testQueue();
   const id = idOf(await queue.enqueue('mine', { payload: 1, delayMs: 5_000 }));
   expect(await queue.task('mine', id)).toMatchObject({ topic: 'mine', state: 'delayed' });
@@ -26,7 +26,7 @@ test('the id of a delayed task is one of its own topic alone, though all topics 
 });
 
 describe('enqueue and lease', () => {
-  test('hands a task out as it was put in', async () => {
+  test('delivers a task as it was enqueued', async () => {
     const { queue } = await testQueue();
     const metadata = { traceparent: '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01', ключ: 'значение' };
     const payload = { url: 'https://example.org/', depth: 3, nested: [null, true, 'ü'] };
@@ -89,7 +89,7 @@ describe('enqueue and lease', () => {
     expect((await queue.lease({ max: 6 })).map((task) => task.topic).sort()).toEqual(['a', 'a', 'b', 'b', 'c', 'c']);
   });
 
-  test('answers with what there was, and leaves what came meanwhile to the next call', async () => {
+  test('leaves tasks that arrive during a lease call to the next call', async () => {
     const { queue } = await testQueue();
     await queue.enqueue('t', { payload: 1 });
     let isOver = false;
@@ -186,7 +186,7 @@ describe('enqueue and lease', () => {
     },
   );
 
-  test('what it costs when callers go away does not grow with those that stay', async () => {
+  test('the cost of a disconnect does not grow with the number of waiting callers', async () => {
     const { queue, env } = await testQueue();
     const callers = Array.from({ length: 500 }, () => new AbortController());
     const wait = ({ signal }: AbortController, index: number) => {
@@ -399,7 +399,7 @@ describe('settling', () => {
     expect((await ackAll(queue, [fresh!])).ack[0]!.ok).toBe(true);
   });
 
-  test('a late ack is good as long as nobody has moved the task', async () => {
+  test('a late ack succeeds until the task is requeued', async () => {
     const { queue, env } = await testQueue();
     await queue.enqueue('s', { payload: 1 });
     const [task] = await queue.lease({ leaseMs: 1_000 });
@@ -533,7 +533,7 @@ describe('settling', () => {
     await ackAll(queue, back);
     const [held] = (await queue.cursors('busy')).priorities;
     expect(held).toMatchObject({ completionCursor: 0, oldestUnsettled: { entry: 0, task: slow!.id } });
-    // Segments around it go after the retention all the same.
+    // Segments before and after the long-running task are still deleted after their retention.
     await queue.configure('busy', { retentionMs: 300_000 });
     for (let index = 0; index < 45; index++) {
       await env.advance(9_000);
@@ -724,7 +724,7 @@ describe('message ids', () => {
   });
 });
 
-describe('looking and changing from outside', () => {
+describe('admin calls', () => {
   test('cancel of a ready, a delayed and a leased task', async () => {
     const { queue } = await testQueue();
     const [leased, ready, delayed] = (
@@ -772,7 +772,7 @@ describe('looking and changing from outside', () => {
   test('waits no longer than asked while the store’s clock stands still', async () => {
     const env = manualEnvironment();
     const at = env.now();
-    // So it does for an hour where the machine's is set back by one.
+    // The store's clock also stands still for an hour if the system clock is set back by an hour.
     const store = new SqliteStore(':memory:', { now: () => at });
     const queue = await EngineQueue.start(store, { ...env, now: () => at, soon: setImmediate }, silentLogger);
     onTestFinished(() => queue.stop());
@@ -812,7 +812,7 @@ describe('looking and changing from outside', () => {
     expect((await queue.tasks('l', { limit: 1000 })).tasks.length).toBe(31);
   });
 
-  test('a topic that was never used is not there, and looking at it leaves nothing', async () => {
+  test('a topic that was never used is not there, and a read does not create it', async () => {
     const { queue } = await testQueue();
     await expect(queue.topic('nothing')).rejects.toMatchObject({ code: 'topic-not-found' });
     expect((await queue.topics()).topics).toEqual([]);
@@ -899,7 +899,7 @@ describe('topics', () => {
     await expect(again.purge('never')).rejects.toMatchObject({ code: 'topic-not-found' });
   });
 
-  test('looking at a topic that does not exist says so, and leaves nothing in memory', async () => {
+  test('a read of a missing topic fails, and leaves nothing in memory', async () => {
     const { queue } = await testQueue();
     const noTopic = { code: 'topic-not-found' };
     const id = idOf(await queue.enqueue('t', { payload: 1, messageId: 'x' }));
@@ -924,7 +924,7 @@ describe('topics', () => {
     expect(await drained).toBe(true);
   });
 
-  test('retention trims what is settled', async () => {
+  test('retention trims settled tasks', async () => {
     const { queue, env } = await testQueue({ segmentSize: 10 });
     await queue.configure('t', { retentionMs: 300_000 });
     const ids = (
@@ -944,7 +944,7 @@ describe('topics', () => {
     expect(queue.status().activeTopics).toBeLessThanOrEqual(1);
   });
 
-  test('retention trims what is settled around a task that takes long, which the cursors name', async () => {
+  test('retention trims settled tasks around a task that takes long, which the cursors name', async () => {
     const { queue, env } = await testQueue({ segmentSize: 10 });
     await queue.configure('t', { retentionMs: 300_000 });
     await queue.enqueue(
@@ -957,7 +957,7 @@ describe('topics', () => {
     expect((await queue.cursors('t')).priorities).toMatchObject([{ segments: 5, oldestUnsettled: { task: slow!.id } }]);
     await env.advance(360_000);
     expect((await queue.cursors('t')).priorities).toMatchObject([
-      // The first one, in which the slow task stands, and the last one, which is not full.
+      // Two segments remain: the first holds the slow task, and the last is not full.
       { scanCursor: 45, completionCursor: 0, trimmed: 0, segments: 2, oldestUnsettled: { entry: 0, task: slow!.id } },
     ]);
     await ackAll(queue, [slow!]);

@@ -1,4 +1,4 @@
-/** Why a topic, or a task, is not being handed out. */
+/** Tests `why`, which explains why a topic or a task is not being leased. */
 import { describe, expect, test } from 'vitest';
 import type { Explanation, SettingsPatch } from '../../src/api/queue.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
@@ -6,13 +6,13 @@ import { ackAll, testQueue } from '../support/queue.ts';
 const codes = ({ blockers }: Explanation): readonly string[] => blockers.map(({ code }) => code);
 
 describe('a topic', () => {
-  test('that nothing is in the way of', async () => {
+  test('without blockers', async () => {
     const { queue } = await testQueue();
     await queue.enqueue('t', { payload: 1 });
     expect(await queue.why('t')).toMatchObject({ topic: 't', task: null, servable: true, blockers: [] });
   });
 
-  test('that nobody has ever used', async () => {
+  test('that was never used', async () => {
     const { queue } = await testQueue();
     await expect(queue.why('t')).rejects.toMatchObject({ code: 'topic-not-found' });
   });
@@ -21,7 +21,7 @@ describe('a topic', () => {
     ['paused', { paused: true }, null],
     ['interval', { minIntervalMs: 5_000 }, 5_000],
     ['rate', { rate: { tasks: 1, perMs: 4_000, burst: 1 } }, 4_000],
-  ])('whose gate is shut: %s', async (code, patch, lasts) => {
+  ])('that a limit blocks: %s', async (code, patch, lasts) => {
     const { queue, env } = await testQueue();
     await queue.configure('t', { ...patch, paused: false });
     await env.advance(10_000);
@@ -49,7 +49,7 @@ describe('a topic', () => {
     expect(codes(await queue.why('t'))).toEqual(['blocked', 'cooldown']);
   });
 
-  test('that has as many in flight as it may tells whose they are', async () => {
+  test('at its maxInFlight names the workers', async () => {
     const { queue, env } = await testQueue();
     await queue.configure('t', { maxInFlight: 2 });
     await queue.enqueue(
@@ -65,7 +65,7 @@ describe('a topic', () => {
     });
   });
 
-  test('in which nothing is ready tells what there is, and when the next is due', async () => {
+  test('without ready tasks gives its counts and the next due time', async () => {
     const { queue, env } = await testQueue();
     await queue.enqueue('t', [{ payload: 1, delayMs: 90_000 }, { payload: 2 }]);
     await queue.lease();

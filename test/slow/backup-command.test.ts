@@ -1,4 +1,4 @@
-/** A backup of a running server, what is made of it, and what is refused. */
+/** Tests the commands `backup`, `restore` and `compact`. */
 import { copyFile, mkdtemp, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -40,7 +40,7 @@ async function opened(name: string): Promise<Queue> {
   return queue;
 }
 
-/** A backup of a store with three tasks, one of them leased; and that lease. */
+/** Backs up a store with three tasks, one of them leased. Returns that lease too. */
 async function backupOfThree(
   name = 'backup.db',
 ): Promise<{ readonly leaseId: string; readonly ids: readonly string[] }> {
@@ -56,7 +56,7 @@ const restore = (file: string, name: string, ...more: readonly string[]) =>
   run(['restore', at(file), '--store', storeAt(name), ...more]);
 
 describe('a backup of a running server', () => {
-  it('is made, restored, and goes on from its moment', async () => {
+  it('is made, restored, and continues from the time of the backup', async () => {
     const server = await serve('queue.db');
     await server.queue.enqueue('t', [{ payload: 'before' }, { payload: 'before', messageId: 'known' }]);
     const backup = await run(['backup', at('backup.db'), '--url', server.url, '--json']);
@@ -77,7 +77,7 @@ describe('a backup of a running server', () => {
     );
   });
 
-  it('replaces a file only where that was said', async () => {
+  it('replaces a file only on request', async () => {
     const server = await serve('queue.db');
     await writeFile(at('there.db'), 'mine');
     const refused = await run(['backup', at('there.db'), '--url', server.url]);
@@ -90,7 +90,7 @@ describe('a backup of a running server', () => {
     expect(await run(['backup', at('there.db'), '--url', server.url, '--force'])).toMatchObject({ code: 0 });
     const nowhere = await run(['backup', join(directory, 'no', 'x.db'), '--url', server.url]);
     expect(nowhere).toMatchObject({ code: 1, err: expect.stringContaining('does not exist') });
-    // The server can be asked again at once, whatever became of the ones before.
+    // The server accepts a new backup at once, even after a failed one.
     expect(await run(['backup', at('other.db'), '--url', server.url])).toMatchObject({ code: 0 });
   });
 
@@ -107,7 +107,7 @@ describe('a backup of a running server', () => {
     expect(await readdir(directory)).toEqual([]);
   });
 
-  it('is refused in words on a store that is no file', async () => {
+  it('is refused with a reason if the store is not a file', async () => {
     const keyspace = await run(['backup', at('x.db'), '--store', 'cassandra://127.0.0.1:9/none']);
     expect(keyspace).toMatchObject({ code: 1, err: expect.stringContaining('docs/cassandra.md') });
     const restored = await run(['restore', at('x.db'), '--store', 'cassandra://127.0.0.1:9/none']);
@@ -117,7 +117,7 @@ describe('a backup of a running server', () => {
 });
 
 describe('a backup of a store that no server has open', () => {
-  it('is made as the store is', async () => {
+  it('copies the store unchanged', async () => {
     await backupOfThree('unused.db');
     const made = await run(['backup', at('backup.db'), '--store', storeAt('first.db')]);
     expect(made).toMatchObject({ code: 0, out: expect.stringMatching(/ is complete: .*\nsha256 {2}[0-9a-f]{64}\n$/) });
@@ -125,7 +125,7 @@ describe('a backup of a store that no server has open', () => {
     expect((await run(['migrate', '--store', storeAt('restored.db')])).out).toContain('is up to date');
   });
 
-  it('is refused while one has it', async () => {
+  it('is refused while a server has the store open', async () => {
     const server = await serve('queue.db');
     const result = await run(['backup', at('backup.db'), '--store', storeAt('queue.db')]);
     expect(result).toMatchObject({ code: 1, err: expect.stringContaining(`--url ${server.url} in place of --store`) });
@@ -136,9 +136,9 @@ describe('a backup of a store that no server has open', () => {
 });
 
 describe('a restore', () => {
-  it('gives nobody a task by a lease or an id of the time that is lost', async () => {
+  it('rejects leases and task ids from after the backup', async () => {
     const { leaseId, ids } = await backupOfThree();
-    // The time that will be lost: two more are leased, one more is put in, leased, and another settled.
+    // Make changes that the restore will discard: leases, a new task and a settlement.
     const lost = await openQueue({ store: storeAt('first.db') });
     const [newer] = await lost.enqueue('t', [{ payload: 'lost', messageId: 'lost' }]);
     const tasks = await lost.lease({ topics: ['t'], max: 10, leaseMs: 600_000 });
@@ -148,7 +148,7 @@ describe('a restore', () => {
 
     expect(await restore('backup.db', 'first.db', '--force')).toMatchObject({ code: 0 });
     const queue = await opened('first.db');
-    // Other tasks stand where those stood, and are leased by others.
+    // New tasks now take the positions of the discarded tasks, and get new leases.
     const [other] = await queue.enqueue('t', [{ payload: 'other' }]);
     const again = await queue.lease({ topics: ['t'], max: 10, leaseMs: 600_000 });
     expect(again.map(({ id }) => id).sort()).toEqual([ids[1], ids[2], other!.id].sort());
@@ -165,22 +165,22 @@ describe('a restore', () => {
     }
     for (const { id } of again) expect(await queue.task('t', id)).toMatchObject({ state: 'leased', progress: null });
     await expect(queue.task('t', newer!.id!)).rejects.toMatchObject({ code: 'task-not-found' });
-    // The message id of what is lost is free, and that of what was there is not.
+    // A discarded task's message id is free again, but a restored task's id is not.
     expect(await queue.enqueue('t', { payload: 0, messageId: 'lost' })).toMatchObject({ deduplicated: false });
     expect(await queue.enqueue('t', { payload: 0, messageId: 'two' })).toMatchObject({
       id: ids[1],
       deduplicated: true,
     });
-    // A lease from before the backup is as good as it was then.
+    // A lease from before the backup is still valid.
     expect((await queue.settle({ ack: [{ leaseId }] })).ack).toMatchObject([{ ok: true }]);
     expect((await queue.settle({ ack: again.map((one) => ({ leaseId: one.leaseId })) })).ack).toEqual(
       again.map((one) => ({ leaseId: one.leaseId, ok: true })),
     );
   });
 
-  it('puts what is there aside where that was said, its log included, and else leaves it', async () => {
+  it('moves an existing store and its log aside on request, and otherwise leaves it', async () => {
     await backupOfThree();
-    // What a killed server leaves: a file and a log.
+    // Imitate a killed server, which leaves a database file and a write-ahead log.
     const old = await openQueue({ store: storeAt('old.db') });
     await old.enqueue('old', [{ payload: 'in the log' }]);
     for (const end of ['', '-wal']) await copyFile(at(`old.db${end}`), at(`queue.db${end}`));
@@ -213,7 +213,7 @@ describe('a restore', () => {
     expect((await (await opened('queue.db')).topics()).topics).toHaveLength(1);
   });
 
-  it('is refused while a server has the store, said or not', async () => {
+  it('is refused while a server has the store open, with or without the flag', async () => {
     await backupOfThree();
     const server = await serve('queue.db');
     for (const more of [[], ['--force']]) {
@@ -273,7 +273,7 @@ describe('a restore', () => {
     expect((await readFile(at('first.db'))).equals(target)).toBe(true);
   });
 
-  it('takes a backup in which something must not be only where that was said', async () => {
+  it('takes a backup that fails the audit only on request', async () => {
     await backupOfThree();
     const db = new Database(at('backup.db'));
     db.exec('DELETE FROM task WHERE id = 1');

@@ -1,7 +1,4 @@
-/**
- * Backups of a server under load: what is in them, what becomes of them where somebody is killed or a disk is full, and
- * what the queue feels of it.
- */
+/** Tests backups of a server under load: their content, their effect on latency, kills, and a full disk. */
 import { watch } from 'node:fs';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -44,7 +41,7 @@ async function fill({ queue }: ServerProcess): Promise<void> {
     );
 }
 
-/** Resolves once a backup has begun to write its file, and there is something in it. */
+/** Resolves once the backup has written its first bytes. */
 function begun(directory: string): Promise<void> {
   return new Promise((resolve) => {
     let seen = 0;
@@ -56,7 +53,7 @@ function begun(directory: string): Promise<void> {
   });
 }
 
-/** The longest of calls one after the other, in milliseconds, until told to stop. */
+/** Makes calls in a loop. The returned function stops them, and gives the longest duration in milliseconds. */
 function longestCall({ queue }: ServerProcess): () => Promise<{ longestMs: number; calls: number }> {
   let isOn = true;
   const measured = (async () => {
@@ -74,7 +71,7 @@ function longestCall({ queue }: ServerProcess): () => Promise<{ longestMs: numbe
   };
 }
 
-it('holds all that was acknowledged before it began and is not settled, and passes an audit', async () => {
+it('contains each unsettled task that was acknowledged before it began, and passes an audit', async () => {
   const { directory, server } = await place();
   await fill(server);
   const clients = new Clients('load-', [server.url]);
@@ -109,7 +106,7 @@ it('holds all that was acknowledged before it began and is not settled, and pass
   expect((await queue.topic('filled')).counts.ready).toBe(FILL_TASKS);
 });
 
-it('leaves no file where it, the server, or a restore is killed amid it; the server goes on', async () => {
+it('leaves no partial file if the backup, the server or a restore is killed', async () => {
   const { directory, store, server } = await place();
   await fill(server);
   const file = join(directory, 'backup.db');
@@ -149,7 +146,7 @@ it('leaves no file where it, the server, or a restore is killed amid it; the ser
   expect(await run(['restore', file, '--store', `sqlite:${restored}`])).toMatchObject({ code: 0 });
 });
 
-it('fails where the disk that it goes to is full, and the server is unharmed', async () => {
+it('fails if the target disk is full, and the server is unharmed', async () => {
   const { directory, server } = await place();
   await fill(server);
   const target = join(directory, 'small');
@@ -170,7 +167,7 @@ it('fails where the disk that it goes to is full, and the server is unharmed', a
   expect(await server.readiness()).toEqual({ ready: true, reasons: [] });
   await disk.grow(0);
   expect(await run(['backup', join(target, 'backup.db'), '--url', server.url])).toMatchObject({ code: 0 });
-  // A restore to a full disk leaves what was there.
+  // A restore onto a full disk leaves the existing files unchanged.
   const restored = await run(['restore', join(target, 'backup.db'), '--store', `sqlite:${join(target, 'again.db')}`]);
   expect(restored).toMatchObject({ code: 0 });
   await clients.stop();

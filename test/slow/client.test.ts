@@ -1,4 +1,4 @@
-/** The client between real processes, which are killed, stopped and restarted. */
+/** Tests the client with real server and worker processes that are killed, paused and restarted. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -16,7 +16,7 @@ interface Server {
   readonly url: string;
   readonly port: number;
   kill(signal?: NodeJS.Signals): Promise<void>;
-  /** Starts it again, on the same port and file. */
+  /** Restarts the server on the same port and file. */
   restart(): Promise<void>;
   redelivered(): Promise<number>;
 }
@@ -135,7 +135,7 @@ it.each(['SIGKILL', 'SIGTERM'] as const)(
     let done = 0;
     void client.subscriber('echo').run(
       async (task) => {
-        // The server goes when half are done.
+        // Stop the server after half of the tasks.
         if (++done === 500) await server.kill(signal).then(() => server.restart());
         return task.payload;
       },
@@ -172,7 +172,7 @@ it('workers that drain under load leave nothing that is delivered again', async 
   expect(await server.redelivered()).toBe(0);
 });
 
-it('a handler that outlives its lease while its process is stopped is called off, and its ack refused', async () => {
+it('a handler that outlives its lease while its process is stopped is aborted, and its ack refused', async () => {
   const server = await startServer();
   const client = connect(server.url);
   const handle = await client.publisher().publish('mail', 1);
@@ -198,7 +198,7 @@ it('10,000 publishes through 50 reconnections: none is lost, none is there twice
   const rounds = 50;
   for (let round = 0; round < rounds; round++) {
     for (let n = 0; n < 200; n++) published.push(publisher.publish(`topic-${n % 5}`, round * 200 + n));
-    // In every other round what the server has done by then is not heard of.
+    // In every second round, the client never receives the server's responses.
     proxy.hold(round % 2 === 0);
     const before = proxy.connections();
     for (let turns = Math.random() * 20; turns > 0; turns--) await new Promise((resolve) => setImmediate(resolve));

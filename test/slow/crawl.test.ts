@@ -1,7 +1,6 @@
 /**
- * A crawl of a real documentation tree (Debian's postgresql-doc-15, 1,169 pages) on twenty hosts, without a
- * pause and with leases of 3 s; whole, and with three kill -9 at random moments. What it should find is told by a walk
- * over the files that shares nothing with the crawler. Run by `npx vitest run --project slow test/slow/crawl.test.ts`.
+ * Crawls a real site, Debian's postgresql-doc-15 with 1,169 pages on twenty hosts, with and without kill -9. An
+ * independent walk over the files gives the expected pages.
  */
 import { afterAll, expect, it } from 'vitest';
 import { readPages, startCrawler } from '../crawler/support/crawling.ts';
@@ -42,7 +41,7 @@ it(`does the same after ${KILLS} kill -9 at random moments`, async () => {
   const { start, finish } = newCrawl();
   for (let kill = 0; kill < KILLS; kill++) {
     const crawler = start();
-    // At a quarter of the pages at the most, so that each kill finds work.
+    // Kill within the next quarter of the pages, so that each kill interrupts work.
     const moment = site.served() + 1 + Math.floor((Math.random() * expected.length) / (KILLS + 1));
     site.onServed(moment, () => crawler.child.kill('SIGKILL'));
     await expect(crawler).rejects.toMatchObject({ signal: 'SIGKILL' });

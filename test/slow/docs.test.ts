@@ -4,7 +4,7 @@ import { describe, test } from 'vitest';
 import { blocksOf, PAGES, readPage } from '../docs/support/markdown.ts';
 import { runPage } from '../docs/support/run-page.ts';
 
-/** The README has a test among the fast ones. Programs for frameworks run in the suite `package`, which installs these. */
+/** Other suites test these pages: `fast` runs the README, and `package` installs and runs the frameworks. */
 const ELSEWHERE = ['README.md', 'docs/frameworks.md', 'docs/crawlee.md'];
 
 const pages = PAGES.filter(
@@ -12,7 +12,7 @@ const pages = PAGES.filter(
     !ELSEWHERE.includes(page) && blocksOf(readPage(page)).some(({ language, file }) => language === 'sh' || file),
 );
 
-/** The README has run in both. CI has no time to run the other pages twice. */
+/** CI uses one shell, to save time. The README's own test covers both. */
 const shells = process.env.CI === undefined ? (['bash', 'zsh'] as const) : (['zsh'] as const);
 
 describe.each(shells)('in %s', (shell) => {

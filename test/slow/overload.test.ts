@@ -1,4 +1,4 @@
-/** A server in a process of its own, with many who connect and ask nothing. */
+/** Tests a server process under a flood of idle connections. */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -17,7 +17,7 @@ const MIB = 1024 ** 2;
 let directory: string;
 let server: Running;
 let url: URL;
-/** A client that was there before. */
+/** A client that connected before the flood. */
 let client: Client;
 
 const startServer = async (env: Readonly<Record<string, string>>): Promise<void> => {
@@ -47,7 +47,7 @@ const metric = async (name: string): Promise<number> =>
   Number(new RegExp(`^${name} (\\S+)$`, 'm').exec((await call('GET', '/metrics')).text)?.[1]);
 const residentMb = async (): Promise<number> => Math.round((await metric('process_resident_memory_bytes')) / MIB);
 
-/** A task goes in, comes out, and is done. @returns how long it took, in milliseconds */
+/** Enqueues, leases and acks a task. Returns the duration in milliseconds. */
 async function work(): Promise<number> {
   const startedAt = performance.now();
   expect((await call('POST', tasksPath('work'), { tasks: [{ payload: 1 }] })).status).toBe(201);
@@ -61,7 +61,7 @@ async function work(): Promise<number> {
   return performance.now() - startedAt;
 }
 
-/** Opens many connections from another process. @returns what became of them when the predicate first holds */
+/** Opens many idle connections from another process. `until` waits for their counts to satisfy a predicate. */
 function crowd(): { until(holds: (idle: Idle) => boolean): Promise<Idle>; leave(): Promise<unknown> } {
   const file = new URL('./support/idle-connections.ts', import.meta.url);
   const child = fork(file, [url.port, String(CROWD)], { execArgv: ['--import', 'tsx'] });
@@ -82,7 +82,7 @@ function crowd(): { until(holds: (idle: Idle) => boolean): Promise<Idle>; leave(
 const total = ({ open, busy, late, dropped }: Idle): number => open + busy + late + dropped;
 
 describe(`${CROWD} idle connections`, () => {
-  it('against a limit of 1,000: the others are refused, and who was connected goes on', async () => {
+  it('against a limit of 1,000: the others are refused, and existing clients continue', async () => {
     await startServer({ EBBMARK_MAX_CONNECTIONS: '1000' });
     await work();
     const before = await residentMb();
@@ -99,14 +99,14 @@ describe(`${CROWD} idle connections`, () => {
     console.log({ ...came, worked: times.length, slowestMs: Math.max(...times), residentMb: { before, during } });
     expect(came.open).toBe(999);
     expect(came.busy + came.dropped).toBe(CROWD - 999);
-    // Told at most so many at once, the rest is closed without a word; most come one after the other.
+    // The server sends 503 to a limited number of connections at a time, and drops the rest. Most get the 503.
     expect(came.busy).toBeGreaterThan(CROWD / 2);
     expect(times.length).toBeGreaterThan(0);
     expect(Math.max(...times)).toBeLessThan(2_000);
     expect(during - before).toBeLessThan(200);
     expect(await (await connectRaw(Number(url.port))).closed).toMatch(/^HTTP\/1\.1 503 /);
     await idle.leave();
-    // There is room again.
+    // New connections are accepted again.
     for (;;) {
       const answer = await fetch(`${url.origin}/healthz`).catch(() => null);
       if (answer?.status === 200) break;
@@ -114,7 +114,7 @@ describe(`${CROWD} idle connections`, () => {
     await work();
   });
 
-  it('within the limit are ended when they have asked nothing for 20 s, and nobody else notices', async () => {
+  it('within the limit are closed after 20 s without a request, which affects no other client', async () => {
     await startServer({ EBBMARK_MAX_CONNECTIONS: '12000' });
     await work();
     const before = await residentMb();

@@ -1,6 +1,6 @@
 /**
- * A schedule of every second on real server processes that are killed around its firings: as soon as a worker gets a task
- * of it, which is when the server has yet to note that it has fired. In the end there is one task a second.
+ * Kills a real server right after a firing is delivered, before the schedule has recorded that firing. The schedule
+ * must still create exactly one task for each second.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -10,10 +10,10 @@ import { firedFor, seconds } from '../support/firings.ts';
 import { kill, startAgain, startServer } from './faults/support/servers.ts';
 
 const LASTS_MS = 20_000;
-/** Of the firings that a worker gets, every so many-th is the last that the server makes. */
+/** The server is killed after this many delivered firings. */
 const KILL_EVERY = 3;
 
-// A topic that forgets message ids at once: what keeps a firing from being made twice is the schedule's own.
+// Without a dedup window, only the schedule itself can prevent a duplicate firing.
 it.each([
   ['acknowledged before the kill', true],
   ['left to its lease', false],

@@ -1,7 +1,6 @@
 /**
- * Secrets of every kind are put wherever one can be, and real processes are driven through all that they can do, with the
- * log at its most talkative: right and wrong calls, a store that fails, errors that nobody catches, a stop. None may stand in
- * a log or on standard error.
+ * Plants secrets in all inputs, then drives real processes through valid calls, invalid calls, store failures and
+ * crashes. No secret may appear in the most verbose log, or on standard error.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto';
 import { join } from 'node:path';
@@ -16,7 +15,7 @@ import { makeAuthority, writeFiles } from '../support/authority.ts';
 import { tempDir } from '../support/temp.ts';
 import { type Place, secrets, secretsIn } from './support/secrets.ts';
 
-/** Those that belong to nobody who calls: no answer may have them. */
+/** The server's own secrets, which must not appear in any response either. */
 const NEVER_ANSWERED: readonly Place[] = [
   'authorization',
   'cookie',
@@ -63,7 +62,7 @@ const task = {
   metadata: { secret: secrets.metadata },
 };
 
-/** A body that each operation takes. One that is missing here fails the test. */
+/** A valid body for each operation. The test fails if an operation has no entry. */
 const RIGHT_BODIES: Readonly<Record<string, unknown>> = {
   enqueue: {
     tasks: [{ ...task, messageId: `https://example.org/?token=${secrets.messageId}` }, task, { ...task, delayMs: 1 }],
@@ -90,10 +89,10 @@ const RIGHT_BODIES: Readonly<Record<string, unknown>> = {
   createKey: { name: 'secrets', description: secrets.metadata, roles: ['consume'] },
 };
 
-/** An API key, whoever made it. */
+/** Matches any API key. */
 const ANY_KEY = /ebb_[0-9a-f]{12}_[0-9a-f]{8}/;
 
-/** Bodies that no operation takes. */
+/** Bodies that are invalid for all operations. */
 const WRONG_BODIES: readonly (string | Uint8Array)[] = [
   `${secrets.misshapen}`,
   `{"tasks": [{"payload": "${secrets.misshapen}"`,
@@ -130,7 +129,7 @@ class Driver {
   readonly #pool: Pool;
   readonly #headers: Readonly<Record<string, string>>;
 
-  /** @param key an API key that is good */
+  /** @param key a valid API key */
   constructor(url: string, tls: object, key: string | null = null) {
     this.#headers = key === null ? HEADERS : { ...HEADERS, authorization: `Bearer ${key}` };
     this.#pool = new Pool(url, { connections: 4, connect: { ...tls } });
@@ -168,7 +167,7 @@ class Driver {
     return JSON.parse(answer!.text);
   }
 
-  /** Every operation, right and wrong. */
+  /** Calls each operation with valid and invalid input. */
   async driveAll(operations: readonly Operation[]): Promise<void> {
     for (const { id, method, path, hasBody } of operations) {
       const right = RIGHT_BODIES[id];
@@ -233,7 +232,7 @@ async function withTls() {
   return {
     files,
     clientTls: { ca: authority.ca, cert: own.cert, key: own.key },
-    /** What of the keys would be told by a log that tells them. */
+    /** Fragments of the keys that would appear in a log that leaks them. */
     keys: { key: keyText, encryptedKey: encrypted.toString().split('\n')[1]! },
     serverEnv: {
       EBBMARK_TLS_CERT: files.cert,
@@ -249,7 +248,7 @@ async function withTls() {
   };
 }
 
-/** Every line is one of the log. */
+/** Checks that each line is a log record without a secret. */
 function expectLog(out: string, keys: Readonly<Record<string, string>>): void {
   const lines = out.split('\n').filter((line) => line !== '' && line !== 'the store fails from now on');
   for (const line of lines) {
@@ -271,7 +270,7 @@ async function newDirectory(): Promise<string> {
   return directory;
 }
 
-test('none is told by a server with TLS and API keys that works, fails and crashes', async () => {
+test('no secret is leaked by a server with TLS and API keys that works, fails and crashes', async () => {
   const { serverEnv, clientTls, keys } = await withTls();
   const store = `sqlite:${join(await newDirectory(), 'queue.db')}`;
   const roles = ['admin', 'produce', 'consume'].flatMap((role) => ['--role', role]);
@@ -287,11 +286,11 @@ test('none is told by a server with TLS and API keys that works, fails and crash
   await driver.call('setSchedule', 'PUT', '/v1/schedules/secrets', setSchedule);
   await driver.driveAll(operations);
   const succeeded = new Set(driver.answers.filter(({ status }) => status < 300).map(({ operation }) => operation));
-  // Of these there is nothing by the name of `secrets`.
+  // These operations need a real id, so the placeholder `secrets` finds nothing.
   const needsAnId = ['task', 'cancel', 'reschedule', 'revokeKey'];
   expect(operations.map(({ id }) => id).filter((id) => !succeeded.has(id) && !needsAnId.includes(id))).toEqual([]);
 
-  // The whole way of tasks, a schedule that fires among them.
+  // Run tasks through their whole life, including tasks from a schedule.
   await driver.call('setSchedule', 'PUT', '/v1/schedules/secrets', setSchedule);
   await driver.post('/v1/topics/secrets/tasks', RIGHT_BODIES.enqueue);
   let isFired = false;
@@ -309,14 +308,14 @@ test('none is told by a server with TLS and API keys that works, fails and crash
     });
     await driver.post('/v1/leases/settle', { ack: [{ leaseId: first.leaseId, result: secrets.result }] });
   }
-  // A key, and who shows it when it is revoked.
+  // Create a key, revoke it, and use it again.
   const made = (await driver.post('/v1/admin/keys', RIGHT_BODIES.createKey)) as { id: string; key: string };
   const revoked = await driver.call('revokeKey', 'DELETE', `/v1/admin/keys/${made.id}`);
   expect(revoked?.status).toBe(200);
   const late = await driver.call('lease', 'POST', '/v1/leases', '{}', { authorization: `Bearer ${made.key}` });
   expect(late?.status).toBe(401);
 
-  // A firing whose priority its topic takes no more.
+  // Make a firing fail, because its topic no longer accepts its priority.
   await driver.call('configure', 'PUT', '/v1/topics/banded', '{"bands": [1, 101]}');
   const banded = { ...(RIGHT_BODIES.setSchedule as object), topic: 'banded', priority: 150 };
   expect((await driver.call('setSchedule', 'PUT', '/v1/schedules/refused', JSON.stringify(banded)))?.status).toBe(200);
@@ -342,7 +341,7 @@ test('none is told by a server with TLS and API keys that works, fails and crash
   expectAnswers(driver);
 });
 
-test('none is told by a server whose cluster cannot be reached, up to its stop', async () => {
+test('no secret is leaked by a server whose cluster cannot be reached, up to its stop', async () => {
   const { serverEnv, clientTls, keys } = await withTls();
   // Port 9 of loopback: nothing listens there.
   const store = ['--store', 'cassandra://127.0.0.1:9/none', '--cassandra-user', 'me'];
@@ -359,7 +358,7 @@ test('none is told by a server whose cluster cannot be reached, up to its stop',
   expectAnswers(driver);
 });
 
-test('none is told on standard error by any command', async () => {
+test('no secret is leaked on standard error by any command', async () => {
   const { serverEnv, clientEnv, keys } = await withTls();
   const server = await serve(['--store', 'sqlite::memory:'], serverEnv);
   const directory = await newDirectory();

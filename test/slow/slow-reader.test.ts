@@ -4,12 +4,12 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { eventually, startServer, tasksPath } from '../http/support/server.ts';
 
 describe('a reader that takes a byte a second', () => {
-  it('is ended after a time and as much again for each MiB, and what it leased is given back', async () => {
-    // A tenth of what it is where nobody says otherwise.
+  it('is disconnected after a time-out that grows with the response, and its tasks are released', async () => {
+    // A tenth of the default time-out.
     const answerMs = 3_000;
     const slow = await startServer({ timeouts: { answerMs } });
     onTestFinished(() => slow.close());
-    // Larger than what the system takes on for who doesn't read, together with a page before it.
+    // The response must exceed the socket buffers, so that the server has to wait for the reader.
     for (let n = 0; n < 20; n++) await slow.enqueue('slow', { payload: 'x'.repeat(250_000) });
     await slow.enqueue('small', { payload: 'x'.repeat(100_000) }, { payload: 'x'.repeat(100_000) });
     const socket = net.connect(Number(new URL(slow.url).port), '127.0.0.1');
@@ -33,7 +33,7 @@ describe('a reader that takes a byte a second', () => {
     expect(ms).toBeLessThan(6 * answerMs);
     const again = await slow.queue.lease({ topics: ['small'], max: 10 });
     expect(again.map(({ attempt }) => attempt)).toEqual([1, 1]);
-    // It reads on until it learns of it.
+    // Resume reading, so that the socket notices the close.
     socket.resume();
     await closed;
   });

@@ -1,4 +1,4 @@
-/** The file of a queue that took in 200,000 tasks of a kilobyte, and was drained. */
+/** Tests that a SQLite file shrinks after 200,000 tasks of a kilobyte are drained. */
 import { statSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { eventually } from '../http/support/server.ts';
@@ -8,11 +8,11 @@ import { tempFile } from '../support/temp.ts';
 const TASKS = 200_000;
 const TOPICS = 20;
 const MIB = 1024 * 1024;
-/** A call waits for a step, or for the log to be copied: some 10 ms each, and many times that on a machine that is busy. */
+/** A call may wait for one vacuum step or WAL checkpoint. Each takes about 10 ms, or much longer on a busy machine. */
 const LONGEST_MS = 1_000;
 const FREE_TURNS = 20;
 
-it('shrinks to what it was, and no call waits for it', async () => {
+it('shrinks to its original size without blocking calls', async () => {
   const path = tempFile();
   const bytes = () => statSync(path).size + (statSync(`${path}-wal`, { throwIfNoEntry: false })?.size ?? 0);
   const { queue, env } = await testQueue({ path });
@@ -34,7 +34,7 @@ it('shrinks to what it was, and no call waits for it', async () => {
       const at = performance.now();
       await queue.enqueue('measured', { payload: calls });
       longestMs = Math.max(longestMs, performance.now() - at);
-      // As a queue has it that is not busy: some turns are free.
+      // Leave some turns of the event loop idle, as a queue under light load does.
       for (let turn = 0; turn < FREE_TURNS; turn++) await new Promise((resolve) => setImmediate(resolve));
     }
   })();
@@ -45,7 +45,7 @@ it('shrinks to what it was, and no call waits for it', async () => {
   const tookMs = performance.now() - reclaimedAt;
   isOn = false;
   await measuring;
-  // Behind it nothing is written, and the log goes as well.
+  // With no further writes, the write-ahead log is truncated too.
   await eventually(async () => {
     await env.advance(60_000);
     return queue.status().space!.logBytes < MIB;

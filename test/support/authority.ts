@@ -1,4 +1,4 @@
-/** Certificates as the tests need them, right and wrong, made in memory. */
+/** Creates valid and invalid TLS certificates in memory. */
 import 'reflect-metadata';
 import { webcrypto } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
@@ -15,7 +15,7 @@ import {
 import { tempDir } from './temp.ts';
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
-/** Too short for OpenSSL, which has its own opinion when it is to use it. */
+/** A key size that OpenSSL rejects as too weak. */
 const WEAK = {
   name: 'RSASSA-PKCS1-v1_5',
   modulusLength: 512,
@@ -30,18 +30,18 @@ export interface Pair {
 }
 
 export interface CertificateOptions {
-  /** What it says that it is for; both when absent. */
+  /** The certificate's extended key usages. Default: both. */
   readonly uses?: readonly ('server' | 'client')[];
-  /** Days from now at which it begins and ends; yesterday and tomorrow when absent. */
+  /** The start and the end of validity, in days from now. Default: yesterday to tomorrow. */
   readonly days?: readonly [number, number];
-  /** Addresses that it names; 127.0.0.1 when absent. */
+  /** The IP addresses in the certificate. Default: 127.0.0.1. */
   readonly addresses?: readonly string[];
-  /** With a key that nobody should use. */
+  /** Uses a key that is too short. */
   readonly isWeak?: boolean;
 }
 
 export interface Authority {
-  /** Its own certificate. */
+  /** The authority's certificate. */
   readonly ca: string;
   issue(name: string, options?: CertificateOptions): Promise<Pair>;
 }
@@ -58,7 +58,7 @@ const between = (from: number, to: number) => ({
   notAfter: new Date(Date.now() + to * DAY_MS),
 });
 
-/** Somebody who signs certificates. */
+/** Creates a certificate authority. */
 export async function makeAuthority(name: string): Promise<Authority> {
   const keys = await newKeys();
   const own = await X509CertificateGenerator.createSelfSigned({
@@ -98,7 +98,7 @@ export async function makeAuthority(name: string): Promise<Authority> {
   };
 }
 
-/** Writes texts to files that only their owner may read, in a directory that goes with the test. @returns their paths */
+/** Writes each text to a temporary file that only its owner can read. Returns the paths. */
 export async function writeFiles<N extends string>(texts: Readonly<Record<N, string>>): Promise<Record<N, string>> {
   const directory = tempDir();
   const paths = {} as Record<N, string>;

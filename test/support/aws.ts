@@ -1,10 +1,10 @@
 /**
  * Servers that speak like S3 and SQS, as child processes on loopback.
  *
- * - **moto** has both, and tells queues of new objects. Its queues are slow, and take receipts that are no longer good.
+ * - **moto** has both, and sends S3 notifications. Its queues are slow, and accept stale receipts.
  * - **ElasticMQ** has queues only. It is fast, and as strict with receipts as SQS.
  *
- * Where they can't be installed, tests say so and are skipped, but in CI they fail.
+ * If a server cannot be installed, its tests are skipped. In CI they fail instead.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -61,7 +61,7 @@ export const s3Of = ({ url }: AwsServer): S3 =>
 
 export const sqsOf = ({ url }: AwsServer): SQS => new SQS({ endpoint: url, region: 'us-east-1', credentials });
 
-/** Makes a bucket and a queue that hears of its objects. @returns the queue's URL */
+/** Creates a bucket, and a queue for its notifications. Returns the queue's URL. */
 export async function notifiedBucket(s3: S3, sqs: SQS, name: string): Promise<string> {
   await s3.createBucket({ Bucket: name });
   const { QueueUrl = '' } = await sqs.createQueue({ QueueName: name });
@@ -95,7 +95,7 @@ async function start(
   const port = await new Promise<string>((resolve, reject) => {
     const timer = setTimeout(() => child.kill('SIGKILL'), START_MS);
     for (const stream of [child.stdout, child.stderr]) {
-      // Read to the end: a server whose pipe is full stands still.
+      // Keep reading the output, because a full pipe would block the server.
       stream.setEncoding('utf8').on('data', (text: string) => {
         said = (said + text).slice(-10_000);
         const found = listening.exec(said);

@@ -1,2 +1,2 @@
-/** Tests start processes from what is built, which takes a third of the time of a start with tsx. */
+/** Builds the project before the tests. A process starts three times as fast from the build as with tsx. */
 export { build as default } from '../../scripts/build.ts';

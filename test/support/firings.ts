@@ -1,7 +1,7 @@
-/** What schedules have put into a topic. */
+/** Helpers that read the firings of a schedule from its topic. */
 import type { Queue } from '../../src/api/queue.ts';
 
-/** For when tasks of a topic were fired, of all that are there, in the order of their times. */
+/** Returns the firing times of all tasks in a topic, in ascending order. */
 export async function firedFor(queue: Pick<Queue, 'tasks'>, topic: string): Promise<readonly number[]> {
   const times: number[] = [];
   for (let after: string | undefined; ; ) {
@@ -12,7 +12,7 @@ export async function firedFor(queue: Pick<Queue, 'tasks'>, topic: string): Prom
   }
 }
 
-/** Each full second behind a time, up to another one. */
+/** Returns each full second after `from`, up to `to`. */
 export const seconds = (from: number, to: number): number[] => {
   const first = Math.floor(from / 1_000) + 1;
   return Array.from({ length: Math.floor(to / 1_000) + 1 - first }, (_, index) => (first + index) * 1_000);

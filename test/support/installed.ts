@@ -1,4 +1,4 @@
-/** Servers that only tests need. The package manager of their language brings them once, into the user's cache. */
+/** Installs programs that only tests need into the user's cache, with Maven or pip. */
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
@@ -43,12 +43,12 @@ export function pythonPackages(name: string, ...requirements: readonly string[])
   });
 }
 
-/** A directory of the cache, which is filled where it isn't there yet. */
+/** Returns a cache directory, and fills it on first use. */
 async function installed(name: string, fill: (directory: string) => Promise<void>): Promise<string> {
   const target = cachedPath(name);
   if (existsSync(target)) return target;
   await mkdir(join(target, '..'), { recursive: true });
-  // Into a directory beside it, then renamed: what stands there is whole, also where two come at once.
+  // Fill a temporary directory and rename it, so that concurrent runs never see a partial installation.
   const temporary = await mkdtemp(`${target}.`);
   try {
     await fill(temporary);

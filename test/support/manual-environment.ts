@@ -2,9 +2,9 @@ import { type Environment, systemEnvironment } from '../../src/api/environment.t
 
 /** An environment whose clock stands still until a test moves it. */
 export interface ManualEnvironment extends Environment {
-  /** Moves the clock on, and lets every timer that falls due on the way run at its time, with all that follows. */
+  /** Advances the clock, and runs each due timer and its consequences at the timer's time. */
   advance(ms: number): Promise<void>;
-  /** Sets the clock that can be set, by so many milliseconds; no time passes. */
+  /** Shifts the wall clock by `ms`, without advancing the monotonic clock. */
   correct(ms: number): void;
 }
 
@@ -46,7 +46,7 @@ export function manualEnvironment(start = 1_700_000_000_000): ManualEnvironment 
   };
 }
 
-/** Lets what is under way run until only time could bring it further: a store's group commit takes some turns each. */
+/** Runs the event loop until only timers are pending. Each group commit takes several turns. */
 async function settle(): Promise<void> {
   for (let turn = 0; turn < 60; turn++) await new Promise<void>((resolve) => setImmediate(resolve));
 }

@@ -27,15 +27,15 @@ export const noPostgres =
   programs === null ? 'PostgreSQL is not installed; on Debian: apt-get install postgresql' : null;
 
 export interface PostgresServer {
-  /** For a pool or a client of `pg`. */
+  /** The connection options for `pg`. */
   readonly connection: PoolConfig;
   /** Opens a pool that the caller must end. */
   pool(): pg.Pool;
-  /** Ends it. Without `isLast` its data stays, and `start` goes on with it. */
+  /** Stops the server, and deletes its data. */
   stop(): Promise<void>;
 }
 
-/** A server of its own for a test file, in a directory that goes with it. It listens on a socket in there, and on no port. */
+/** Starts a temporary PostgreSQL server. It listens only on a Unix socket in its directory. */
 export async function startPostgres(...settings: readonly string[]): Promise<PostgresServer> {
   const directory = await mkdtemp(join(tmpdir(), 'ebbmark-postgres-'));
   // PostgreSQL refuses to run as root.

@@ -9,15 +9,15 @@ import { type ManualEnvironment, manualEnvironment } from './manual-environment.
 export interface TestQueue {
   readonly queue: Queue;
   readonly env: ManualEnvironment;
-  /** Leases, and waits for what is due by now. */
+  /** Leases tasks, after the timers that are due have run. */
   lease(request?: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** Stops the queue and starts another one on the same store. */
   restart(): Promise<Queue>;
 }
 
 /**
- * A queue on a real SQLite store, whose clock the test moves. When the test is over its store is looked over, as a
- * process that dies just then would leave it, and the queue is stopped.
+ * Starts a queue on a real SQLite store, with a manual clock. After the test, it audits the store as a crash would
+ * leave it, and stops the queue.
  */
 export async function testQueue(
   options: { readonly segmentSize?: number; readonly path?: string; readonly maxBytes?: number } = {},

@@ -1,4 +1,4 @@
-/** Traces with the real SDK: from who publishes, over a real server, to who works on it, and back. */
+/** Tests traces with the real OpenTelemetry SDK, from the publisher through a real server to the worker and back. */
 import { context, ROOT_CONTEXT, trace } from '@opentelemetry/api';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { UnrecoverableError } from '../../src/client/index.ts';
@@ -81,7 +81,7 @@ onBoth('a client', (start) => {
     });
   });
 
-  test('a wait for the result by a caller who is in no trace is in that of the task', async () => {
+  test('a wait for a result outside any trace joins the trace of the task', async () => {
     const spans = startSdk();
     const { connect } = await start();
     const client = connect();
@@ -96,7 +96,7 @@ onBoth('a client', (start) => {
     await running;
   });
 
-  test('what fails says so: a handler, a publish, a settlement', async () => {
+  test('a failed handler, publish or settlement marks its span as an error', async () => {
     const spans = startSdk();
     const { connect, queue } = await start();
     const client = connect();
@@ -146,7 +146,7 @@ onBoth('a client', (start) => {
     );
   });
 
-  test('a context that the producer gives is kept, and gone on with', async () => {
+  test('a context that the producer gives is kept and continued', async () => {
     const spans = startSdk();
     const { connect } = await start();
     const client = connect();
@@ -181,7 +181,7 @@ onBoth('a client', (start) => {
     for (const span of spans.all()) if (span.name === 'POST /v1/leases') expect(parentOf(span)).toBeUndefined();
   });
 
-  test('an iteration tells of each task that it was given', async () => {
+  test('an iteration records a span for each task', async () => {
     const spans = startSdk();
     const { connect } = await start();
     const client = connect();
@@ -194,7 +194,7 @@ onBoth('a client', (start) => {
     expect(brief(spans.one('ack t'))).toMatchObject({ links: [idOf(spans.one('send t'))] });
   });
 
-  test('without an SDK nothing is added to tasks, and none is told', async () => {
+  test('without an SDK nothing is added to tasks, and no span is recorded', async () => {
     const { connect, queue } = await start();
     const client = connect();
     await client.publisher().publish('t', 1);
@@ -284,7 +284,7 @@ describe('over HTTP', () => {
 });
 
 describe('a queue in process', () => {
-  test('tells of a batch once; each task is created in its context', async () => {
+  test('records one span for a batch; each task is created in its context', async () => {
     const spans = startSdk();
     const { queue } = await testQueue();
     await inSpan('caller', () => queue.enqueue('t', [...tasks(2), { payload: 3, metadata: { traceparent: FOREIGN } }]));
@@ -302,7 +302,7 @@ describe('a queue in process', () => {
     expect(brief(spans.one('receive t')).links).toEqual([idOf(sent), idOf(sent), 'b7ad6b7169203331']);
   });
 
-  test('a wait in vain is not told; a settlement is, by what it does', async () => {
+  test('an empty lease has no span, and a settlement is named by its kind', async () => {
     const spans = startSdk();
     const { queue } = await testQueue();
     expect(await queue.lease()).toEqual([]);
@@ -343,7 +343,7 @@ describe('a queue in process', () => {
     expect((await queue.lease())[0]!.metadata).toEqual(metadata);
   });
 
-  test('what is no task is refused as it is without an SDK', async () => {
+  test('an invalid task gets the same error as without an SDK', async () => {
     const spans = startSdk();
     const { queue } = await testQueue();
     const wrong = [null, { payload: 1, metadata: 7 }, { payload: 1, metadata: [] }] as never[];
@@ -357,7 +357,7 @@ describe('a queue in process', () => {
     await expect(queue.settle(null as never)).rejects.toMatchObject({ code: 'invalid-input' });
   });
 
-  test('one that is not sampled is carried on as such', async () => {
+  test('an unsampled trace stays unsampled', async () => {
     startSdk();
     const { queue } = await testQueue();
     const remote = { traceId: '1'.repeat(32), spanId: '2'.repeat(16), traceFlags: 0, isRemote: true };

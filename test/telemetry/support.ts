@@ -12,11 +12,11 @@ import { onTestFinished } from 'vitest';
 import { eventually } from '../http/support/server.ts';
 
 export interface Spans {
-  /** Those that have ended, in the order of their ends. */
+  /** Returns all finished spans, in the order in which they ended. */
   all(): readonly ReadableSpan[];
-  /** The one that has ended with this name; what the server tells of a request that it works on is left out. */
+  /** Returns the only finished span with this name, ignoring the server's request spans. */
   one(name: string): ReadableSpan;
-  /** Resolves once as many have ended with this name. */
+  /** Waits until `count` spans with this name have ended. */
   until(name: string, count?: number): Promise<readonly ReadableSpan[]>;
 }
 
@@ -55,11 +55,11 @@ export function startSdk(): Spans {
   };
 }
 
-/** Does something in a span of the test's own. */
+/** Runs `work` inside a new span. */
 export const inSpan = <T>(name: string, work: () => Promise<T>): Promise<T> =>
   trace.getTracer('test').startActiveSpan(name, (span) => work().finally(() => span.end()));
 
-/** What a test compares of a span. */
+/** Reduces a span to the fields that tests compare. */
 export const brief = (span: ReadableSpan) => ({
   kind: SpanKind[span.kind],
   status: SpanStatusCode[span.status.code],

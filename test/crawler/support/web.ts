@@ -1,19 +1,19 @@
-/** A real HTTP server on loopback that answers by a function and remembers what it was asked. */
+/** A real HTTP server on loopback that records its requests. */
 import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { onTestFinished } from 'vitest';
 
 export interface Web {
-  /** Of loopback, without a slash at its end. */
+  /** The server's origin, without a trailing slash. */
   readonly origin: string;
   readonly port: number;
   /** `host path` of each request, in order. */
   readonly asked: readonly { readonly host: string; readonly path: string; readonly at: number }[];
-  /** How often a path was asked for, over all hosts. */
+  /** Counts the requests for a path, over all hosts. */
   count(path: string): number;
 }
 
-/** The server ends with its test. */
+/** Starts a server that stops when the test ends. */
 export async function serve(listener: RequestListener): Promise<Web> {
   const asked: { host: string; path: string; at: number }[] = [];
   const server = createServer((request, response) => {
@@ -38,7 +38,7 @@ export interface Answer {
   readonly body?: string | Buffer;
 }
 
-/** Answers by path; what isn't there is 404. A function can look at the request. */
+/** Builds a listener from a table of paths. Unknown paths get 404. */
 export const site =
   (pages: Readonly<Record<string, Answer | ((request: IncomingMessage) => Answer)>>): RequestListener =>
   (request, response) => {
@@ -52,7 +52,7 @@ export function send(response: ServerResponse, { status = 200, headers = {}, bod
   response.end(body);
 }
 
-/** A page of links. */
+/** Builds an HTML page with these links. */
 export const links = (...hrefs: readonly string[]): Answer => ({
   body: `<!doctype html><title>t</title>${hrefs.map((href) => `<a href="${href}">x</a>`).join(' ')}`,
 });

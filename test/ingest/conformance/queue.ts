@@ -4,17 +4,17 @@ import type { Message, QueuePort } from '../../../src/ingest/ports.ts';
 /** An empty queue under test. */
 export interface QueueUnderTest {
   readonly queue: QueuePort;
-  /** The same queue as another process sees it. */
+  /** A second connection to the same queue, as another process would have. */
   readonly other: QueuePort;
   send(payloads: readonly string[]): Promise<unknown>;
 }
 
 const HOUR_MS = 3_600_000;
-/** Queues count in seconds, and may round. */
+/** At least two seconds, because queues may round deadlines to whole seconds. */
 const SHORT_MS = 2_000;
 const ROUNDED_MS = 1_000;
 
-/** What every queue has to do. A test file of a queue is only a factory. */
+/** The conformance suite for queue adapters. Each adapter's test file supplies only a factory. */
 export function queueConformance(
   name: string,
   start: () => Promise<{ open(name: string): Promise<QueueUnderTest>; stop(): Promise<unknown> }>,
@@ -29,7 +29,7 @@ export function queueConformance(
     const open = () => server.open(`conformance-${++queues}`);
     const never = new AbortController().signal;
 
-    /** Waits until so many have come. */
+    /** Receives until it has `count` messages. */
     const take = async (queue: QueuePort, count: number, deadlineMs = HOUR_MS): Promise<readonly Message[]> => {
       const all: Message[] = [];
       while (all.length < count) all.push(...(await queue.receive(count - all.length, deadlineMs, never)));
@@ -67,7 +67,7 @@ export function queueConformance(
       expect(await other.acknowledge([second!.receipt])).toEqual([]);
     });
 
-    test('a deadline can be put off, and brought forward', async () => {
+    test('a deadline can be extended and shortened', async () => {
       const { queue, other, send } = await open();
       await send(['a', 'b']);
       const both = await take(queue, 2, 5 * SHORT_MS);
@@ -99,11 +99,11 @@ export function queueConformance(
       stop.abort();
       expect(await receiving).toEqual([]);
       await send(['a']);
-      // Nothing is kept back by the call that was stopped.
+      // The aborted call must not have hidden the message.
       expect(await take(queue, 1)).toMatchObject([{ payload: 'a', attempt: 1 }]);
     });
 
-    test('nothing to do is no error', async () => {
+    test('empty batches are accepted', async () => {
       const { queue } = await open();
       expect(await queue.acknowledge([])).toEqual([]);
       expect(await queue.modifyDeadlines([], HOUR_MS)).toEqual([]);

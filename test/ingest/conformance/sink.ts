@@ -14,7 +14,7 @@ import {
 /** A database under test, with a table for numbers. */
 export interface SinkUnderTest<T> {
   readonly sink: SinkPort<T>;
-  /** The same database as another process sees it. */
+  /** A second connection to the same database, as another process would have. */
   readonly other: SinkPort<T>;
   insert(transaction: T, numbers: readonly number[]): unknown;
   numbers(): Promise<readonly number[]>;
@@ -24,7 +24,7 @@ export interface SinkUnderTest<T> {
 const HOUR_MS = 3_600_000;
 let names = 0;
 
-/** What every sink has to do. A test file of a database is only a factory. */
+/** The conformance suite for sinks. Each database's test file supplies only a factory. */
 export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTest<T>>): void {
   describe(name, () => {
     let under: SinkUnderTest<T>;
@@ -33,7 +33,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
     });
     afterAll(() => under?.close());
 
-    /** A pipeline of its own, and workers of it. */
+    /** Creates a pipeline with a unique name, and helpers that act as its workers. */
     const setUp = async () => {
       const pipeline = `pipeline-${++names}`;
       await under.sink.prepare(pipeline);
@@ -49,7 +49,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
         if (found.is !== 'new' && found.is !== 'mine') throw new Error(`the input is ${found.is}`);
         return found;
       };
-      /** @returns the names of those that passed */
+      /** Commits the moves, and returns the names of the inputs that were accepted. */
       const commit = async (by: Owner, moves: readonly Sent[], sink = under.sink): Promise<readonly string[]> => {
         const passed = await sink.commit(
           by,
@@ -111,7 +111,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       const old = owner('old');
       await commit(old, [send(input, await readable(old, input), '1', 'reading', numbers.slice(0, 1))]);
       const taker = owner('taker');
-      // With a time-out of nothing, any owner is stale.
+      // With a time-out of zero, every owner is stale.
       expect(await standing(owner('taker', 0), input)).toEqual({ is: 'mine', position: '1' });
       const rest = send(input, { is: 'mine', position: '1' }, '2', 'done', numbers.slice(1));
       expect(await commit(old, [rest])).toEqual([]);
@@ -125,7 +125,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       const old = owner('old');
       for (const input of inputs) await commit(old, [send(input, await readable(old, input), '1', 'reading', [])]);
       await until(async () => {
-        // Short enough for the old owner to be stale soon, and long enough for what one takes over to be fresh for the other.
+        // The time-out must let the old owner become stale soon, but keep the winner of the race fresh.
         const keys = inputs.map(keyOf);
         const [one, two] = [owner('one', 200), owner('two', 200)];
         const found = await Promise.all([
@@ -255,7 +255,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       expect(await under.sink.prune(pipeline, keep(0), 100)).toBe(1);
       expect(await commit(away, [send(input, from, '1', 'done', numbers)])).toEqual([]);
       expect(await stored(numbers)).toEqual(numbers);
-      // A message that the queue still had long after that is a new one, though.
+      // A message that arrives after its input was forgotten counts as a new input.
       const late = { ...send(input, from, '1', 'done', numbers) };
       late.move = { ...late.move, since: asked + 3 * HOUR_MS };
       expect(await commit(away, [late])).toEqual(['a']);
@@ -289,7 +289,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
   });
 }
 
-/** A move with the numbers that it brings. */
+/** A move of an input's position, with the records that it stores. */
 interface Sent {
   move: Move;
   readonly numbers: readonly number[];
@@ -309,7 +309,7 @@ const send = (
   numbers,
 });
 
-/** The time of the database, when it was last asked for an input. */
+/** The database's time at the last lookup of an input. */
 let asked = 0;
 
 const keep = (keepMs: number, keepInputs = Number.POSITIVE_INFINITY): Keep => ({ keepMs, keepInputs, leastMs: 0 });

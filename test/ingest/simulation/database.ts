@@ -5,15 +5,15 @@ import type { VirtualTime } from '../../../src/testing/virtual-time.ts';
 import type { Host } from './host.ts';
 
 export interface DatabaseFaults {
-  /** The answer to a commit is lost. What happened is anybody's guess: all of it, nothing, or all of it in a moment. */
+  /** The probability that a commit's answer is lost. The commit is then applied at once, later, or never. */
   readonly unknown: number;
-  /** Any other call fails. */
+  /** The probability that any other call fails. */
   readonly failure: number;
-  /** A call takes up to as long as a commit may. */
+  /** The probability that a call is slow, up to the commit time-out. */
   readonly slow: number;
 }
 
-/** The owner of an input, as the world saw it. */
+/** The owner of an input, as the simulator observed it. */
 interface Ownership {
   token: string;
   heardAt: number;
@@ -21,8 +21,8 @@ interface Ownership {
 }
 
 /**
- * The network between processes and a database, which is the real sink on SQLite in memory. It watches that nobody moves an
- * input but its owner, and that nobody loses an input while he is well.
+ * A faulty network in front of the real SQLite sink. It checks that only the owner moves an input, and that a healthy
+ * owner never loses one.
  */
 export class SimulatedDatabase {
   readonly #sink: SinkPort<Database>;
@@ -31,7 +31,7 @@ export class SimulatedDatabase {
   readonly #complain: (what: string) => void;
   readonly #owners = new Map<string, Ownership>();
   faults: DatabaseFaults;
-  /** No call gets through before. */
+  /** All calls fail until this time. */
   downUntil = 0;
 
   constructor(
@@ -70,7 +70,7 @@ export class SimulatedDatabase {
       if (this.#random.next() >= this.faults.unknown) return commit();
       const how = this.#random.next();
       if (how < 0.4) await commit().catch(() => {});
-      // It is on its way still, and nobody waits for it.
+      // The commit arrives after the caller has given up.
       else if (how < 0.7) this.#time.after(this.#random.next() * 5_000, () => void commit().catch(() => {}));
       throw new Error('the connection broke during COMMIT');
     });
@@ -81,7 +81,7 @@ export class SimulatedDatabase {
     for (const [key, standing] of opened.standings) {
       if (standing.is !== 'mine') continue;
       const before = this.#owners.get(key);
-      // The sink counts in whole milliseconds.
+      // Allow for rounding: the sink uses whole milliseconds.
       const isWell = before !== undefined && this.#time.now - before.heardAt < 2 * owner.commitTimeoutMs - 1;
       if (before?.token !== owner.token && isWell && !before.isLetGo)
         this.#complain(`${key} was taken from a live owner`);

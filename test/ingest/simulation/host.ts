@@ -2,17 +2,14 @@ import type { IngestEnvironment } from '../../../src/ingest/context.ts';
 import type { SeededRandom } from '../../../src/testing/seeded-random.ts';
 import type { VirtualTime } from '../../../src/testing/virtual-time.ts';
 
-/**
- * A process of the simulated world. It can be killed, and paused for any time. Its code runs only through `run`, so nothing
- * of it happens while it is paused or after its death.
- */
+/** A simulated process that can be paused or killed. All of its code runs through `run`, which defers or drops it. */
 export class Host {
   readonly environment: IngestEnvironment;
   readonly #time: VirtualTime;
   isDead = false;
-  /** It stands still until then. */
+  /** The simulation time at which the current pause ends. */
   pausedUntil = 0;
-  /** When it last could not do its work: paused, or cut off from the queue. */
+  /** The last time at which the process was paused or cut off from the queue. */
   troubledAt = Number.NEGATIVE_INFINITY;
 
   constructor(time: VirtualTime, random: SeededRandom) {
@@ -25,7 +22,7 @@ export class Host {
     };
   }
 
-  /** @returns calls it off */
+  /** Sets a timer in this process. Returns a function that cancels it. */
   run(ms: number, call: () => void): () => void {
     let isOff = false;
     const runWhenAwake = (): void => {
@@ -44,7 +41,7 @@ export class Host {
     this.troubledAt = Math.max(this.troubledAt, this.pausedUntil);
   }
 
-  /** Calls something outside: the request travels, the work is done there, and the answer travels back. */
+  /** Simulates a remote call, with a latency for the request and one for the answer. */
   call<A>(requestMs: number, answerMs: number, work: () => A | Promise<A>): Promise<A> {
     return new Promise((resolve, reject) => {
       this.#time.after(requestMs, async () => {

@@ -6,7 +6,7 @@ import type { Simulated } from './simulate.ts';
 
 const SQLITE = 'src/ingest/sqlite/index.ts';
 
-/** Small wrong changes to the code, each of which one of the first seeds has to catch. */
+/** Small deliberate bugs. The simulator must catch each within its number of seeds. */
 export const MUTANTS: readonly Mutant[] = [
   {
     name: 'no-token-check',
@@ -114,7 +114,7 @@ export const MUTANTS: readonly Mutant[] = [
 
 const ROOT = resolve(import.meta.dirname, '../../..');
 
-/** @returns the first seed that catches a mutant, with what it said. Null: none does */
+/** Returns the first seed that catches the mutant and its violation, or null. */
 export async function caughtBy(mutant: Mutant): Promise<{ readonly seed: number; readonly violation: string } | null> {
   const files = mutated(ROOT, mutant);
   const outfile = resolve(ROOT, `node_modules/.cache/ebbmark/ingest-${mutant.name}.mjs`);

@@ -10,21 +10,21 @@ interface Held {
   receipt: string;
   attempts: number;
   lostAcknowledgements: number;
-  /** All processes that have had it. */
+  /** All processes that have received the message. */
   readonly hosts: Host[];
-  /** Which process has it since when. Null: none, or it has been given back. */
+  /** The process that holds the message, and since when. Null if no process holds it. */
   holder: { readonly host: Host; readonly since: number } | null;
 }
 
-/** How often things go wrong, from 0 to 1. */
+/** The probability of each fault. */
 export interface QueueFaults {
   /** An answer to `receive` is lost, with the messages in it. */
   readonly lostReceive: number;
   /** An acknowledgement does not arrive, or its answer is lost. */
   readonly lostAcknowledgement: number;
-  /** Any other call fails. */
+  /** Any call other than these two fails. */
   readonly failure: number;
-  /** A hidden message is delivered all the same. */
+  /** The queue delivers a message although it is hidden. */
   readonly leak: number;
 }
 
@@ -77,7 +77,7 @@ export class SimulatedQueue {
     this.#waiting.clear();
   }
 
-  /** The queue as one process reaches it. */
+  /** Returns the connection of one process to the queue. */
   portOf(host: Host): QueuePort {
     const call = <A>(work: () => A, lost = this.faults.failure): Promise<A> =>
       host.call(this.#ms(), this.#ms(), () => {
@@ -106,7 +106,7 @@ export class SimulatedQueue {
         ),
       acknowledge: (receipts) => {
         const all = [...this.#messages.values()].filter(({ receipt }) => receipts.includes(receipt));
-        // Not for ever: a message that comes again after its input was forgotten is a new one.
+        // Limit the lost acks: a message that returns after its input was forgotten would count as new.
         const mayBeLost = all.every((held) => ++held.lostAcknowledgements <= 2);
         const end = () => this.#change(receipts, (held) => void this.#messages.delete(held.id));
         return call(end, mayBeLost ? this.faults.lostAcknowledgement : 0);
@@ -122,7 +122,7 @@ export class SimulatedQueue {
     };
   }
 
-  /** Resolves when a message may be visible, or the wait is over. */
+  /** Resolves when a message may have become visible, or at `until`. */
   #mayBeThere(host: Host, until: number, signal: AbortSignal): Promise<void> {
     const next = Math.min(until, ...[...this.#messages.values()].map(({ visibleAt }) => visibleAt));
     return new Promise((resolve) => {
@@ -132,7 +132,7 @@ export class SimulatedQueue {
       };
       signal.addEventListener('abort', wake, { once: true });
       this.#waiting.add(wake);
-      // Not at once: some that are visible are late.
+      // Wait at least a second, because a visible message may still be delayed.
       host.run(Math.max(1_000, next - this.#time.now), wake);
     });
   }
@@ -141,8 +141,8 @@ export class SimulatedQueue {
     const { now } = this.#time;
     const visible = [...this.#messages.values()].filter((held) => {
       if (held.visibleAt > now) return this.#random.next() < this.faults.leak;
-      // The deadline is over. Some queues are late.
-      // But not where the input may be done meanwhile, by a worker that has it or for another message: it would be forgotten.
+      // Delay some redeliveries, but only if no worker can finish the input meanwhile. The sink could otherwise forget
+      // it.
       const isAlone = [...this.#messages.values()].every((other) => other === held || other.payload !== held.payload);
       const isNeeded = isAlone && held.hosts.every(({ isDead }) => isDead);
       const lateMs = held.attempts > 0 && isNeeded ? this.#lateness(held.payload) : 0;

@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /**
- * Runs the simulator of ingestion at length. Ends with 1 where a promise is broken, or a mutant is not caught.
+ * Runs the ingestion simulator. Exits with 1 if a promise is broken or a mutant survives.
  *
  *   npm run sim:ingest                1,000 seeds
  *   npm run sim:ingest -- 200 5000    200 seeds from 5000 on

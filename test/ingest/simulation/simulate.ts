@@ -1,6 +1,6 @@
 /**
- * Simulates pipelines in several processes on a virtual clock. One seed is one simulation: the same seed does the same in the
- * same order. The pipeline and the sink are the real ones, on SQLite in memory.
+ * Simulates pipelines in several processes on a virtual clock. A seed determines the whole run. The pipeline and the
+ * sink are the production code, on SQLite in memory.
  */
 import Database from 'better-sqlite3';
 import { type Input, keyOf, Pipeline, type Step, UnrecoverableError } from '../../../src/ingest/index.ts';
@@ -14,11 +14,11 @@ import { SimulatedQueue } from './queue.ts';
 const SECOND_MS = 1_000;
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-/** Trouble goes on for so long. */
+/** The length of the phase with faults. */
 const TROUBLE_MS = HOUR_MS;
-/** After that, everything has to be done within so long. */
+/** The deadline for all work after faults have stopped. */
 const REST_MS = 4 * HOUR_MS;
-/** What comes again does so within less, if it is done. */
+/** The time for which the sink remembers finished inputs. All duplicates arrive within it. */
 const KEEP_MS = 15 * MINUTE_MS;
 const HOSTS = 3;
 
@@ -26,14 +26,13 @@ const HOSTS = 3;
 interface Content {
   readonly input: Input;
   readonly records: readonly string[];
-  /** The record that cannot be read, or that `write` refuses, until somebody mends it. Null: none is. */
+  /** A record that the reader or `write` rejects until the final redrive. Null if all records are good. */
   readonly bad: { readonly at: number; readonly by: 'read' | 'write' } | null;
-  /** Another version has taken its place. What was not read by then cannot be. */
+  /** True once the object is overwritten. Its unread records are then lost. */
   isReplaced: boolean;
 }
 
 export interface Simulated {
-  /** What was wrong; empty: nothing. */
   readonly violations: readonly string[];
   readonly records: number;
   readonly steps: number;
@@ -48,12 +47,12 @@ export async function simulate(seed: number): Promise<Simulated> {
   const stream = () => new SeededRandom(seeds.next() * 2 ** 32);
   const random = stream();
   const upTo = (most: number): number => Math.floor(random.next() * (most + 1));
-  /** Mostly short, sometimes very long. */
+  /** Draws a duration that is usually short and sometimes very long. */
   const anyMs = (least: number, most: number): number => least * (most / least) ** random.next();
   const chance = (share: number): number => (random.next() < 0.5 ? 0 : random.next() * share);
   const time = new VirtualTime();
 
-  // The database, with a table of records that would take any of them twice.
+  // The table of records has no unique key, so that duplicates show.
   const database = new Database(':memory:');
   database.exec('CREATE TABLE records (id TEXT)');
   const insert = database.prepare('INSERT INTO records VALUES (?)');
@@ -65,7 +64,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     complain,
   );
 
-  // Objects, and messages about them.
+  // Create the objects and their messages.
   const contents = new Map<string, Content>();
   const lateShare = chance(0.5);
   const queue = new SimulatedQueue(
@@ -73,7 +72,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     stream(),
     { lostReceive: chance(0.2), lostAcknowledgement: chance(0.5), failure: chance(0.2), leak: chance(0.01) },
     complain,
-    // A message may come very late, but only while the database still has to remember its input.
+    // A message may be late, but only while the sink still remembers its input.
     (payload) => (isReading(payload) && random.next() < lateShare ? anyMs(MINUTE_MS, HOUR_MS) : 0),
   );
   const isReading = (name: string): boolean =>
@@ -102,7 +101,7 @@ export async function simulate(seed: number): Promise<Simulated> {
   let at = 0;
   for (let object = 0; object < objects; object++) {
     const name = `object ${object}`;
-    // They come in bursts.
+    // Messages arrive in bursts.
     if (random.next() < 0.3) at = random.next() * 0.8 * TROUBLE_MS;
     toCome++;
     time.after(at, () => {
@@ -161,7 +160,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     return pipeline;
   };
 
-  // Processes, and what happens to them.
+  // Start the processes, and schedule their faults.
   let isOver = false;
   const pipelines: { host: Host; pipeline: Pipeline<string, Database.Database> }[] = [];
   const boot = (index: number): void => {
@@ -175,7 +174,7 @@ export async function simulate(seed: number): Promise<Simulated> {
       if (time.now > TROUBLE_MS) return;
       const { host, pipeline } = pipelines[index]!;
       const what = random.next();
-      // One of them may be away until its inputs are done and forgotten. The others do them.
+      // The first process may pause until the others have finished its inputs and the sink has forgotten them.
       if (what < 0.4) host.pause(anyMs(MINUTE_MS, index === 0 ? HOUR_MS : 6 * MINUTE_MS));
       else if (what < 0.5) sink.downUntil = time.now + anyMs(SECOND_MS, 5 * MINUTE_MS);
       else {
@@ -197,7 +196,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     trouble(index);
   }
 
-  // In the end all is well, and somebody redrives what was set aside.
+  // Stop all faults, repair the bad records, and redrive the dead inputs.
   time.after(TROUBLE_MS, () => {
     queue.faults = { lostReceive: 0, lostAcknowledgement: 0, failure: 0, leak: 0 };
     sink.faults = { unknown: 0, failure: 0, slow: 0 };
@@ -221,7 +220,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     }
   }
 
-  // Every record exactly once. Of a version that was replaced meanwhile, some may be missing.
+  // Each record must be stored exactly once. Records of an overwritten version may be missing.
   const stored = new Map<string, number>();
   for (const id of database.prepare('SELECT id FROM records').pluck().all() as string[]) {
     stored.set(id, (stored.get(id) ?? 0) + 1);
@@ -239,5 +238,5 @@ export async function simulate(seed: number): Promise<Simulated> {
   return { violations, records, steps: time.steps };
 }
 
-/** Lets every promise be carried on that can be without time. */
+/** Lets all pending promise callbacks run. */
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));

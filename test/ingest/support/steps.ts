@@ -1,9 +1,6 @@
 import type { Input, Reader, Step } from '../../../src/ingest/ports.ts';
 
-/**
- * All steps of an input from a position on.
- * @param steps filled as they come, for readers that fail
- */
+/** Collects all steps of an input from a position on. Pass `steps` to keep the partial result of a failing reader. */
 export async function stepsOf<R>(
   reader: Reader<R>,
   input: Input,

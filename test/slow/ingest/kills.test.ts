@@ -12,7 +12,7 @@ import { servers } from '../../cli/support/servers.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../../support/postgres.ts';
 
 const PROCESS = fileURLToPath(new URL('./pipeline.mjs', import.meta.url));
-/** CI has little time. */
+/** CI makes fewer kills, to save time. */
 const KILLS = process.env.CI ? 40 : 200;
 const FILES = 50 * KILLS;
 const PIPELINES = 3;
@@ -32,7 +32,7 @@ describe.skipIf(noPostgres !== null)(
     beforeAll(async () => {
       database = await startPostgres('fsync=off');
       pool = new pg.Pool(database.connection);
-      // The server ends before the last connection has.
+      // PostgreSQL may stop before the pool's last connection has closed.
       pool.on('error', () => {});
     });
     afterAll(async () => {
@@ -55,7 +55,7 @@ describe.skipIf(noPostgres !== null)(
       child.kill('SIGKILL');
       await ended;
     };
-    /** Waits until the database says so. */
+    /** Polls until the SQL condition is true. */
     const until = async (sql: string): Promise<void> => {
       while ((await pool.query(`SELECT ${sql} AS "isSo"`)).rows[0].isSo !== true) await sleep(50);
     };
@@ -83,7 +83,7 @@ describe.skipIf(noPostgres !== null)(
         await Promise.all(Array.from({ length: count }, (_, index) => publish(killed * count + index)));
         const victim = killed % PIPELINES;
         await running.get(pipelines[victim]!);
-        // At any moment of its work.
+        // Kill the pipeline at a random moment.
         await sleep(random.next() * 400);
         await kill(pipelines[victim]!);
         pipelines[victim] = start(url, options);
@@ -108,7 +108,7 @@ describe.skipIf(noPostgres !== null)(
       await client.publisher().publish('numbers/long', path);
       await until('(SELECT count(*) > 0 FROM numbers)');
       const second = start(url, options);
-      // It has seen that the input belongs to another one, or has nothing to do.
+      // By now the second pipeline has seen that the first owns the input, or has received no message.
       await until(`(SELECT count(*) > 300 FROM numbers)`);
       await kill(first);
       const killedAt = performance.now();

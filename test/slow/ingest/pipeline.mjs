@@ -1,4 +1,4 @@
-/** A process of the test beside it: a pipeline that reads files into PostgreSQL, from the built package, until it is killed. */
+/** The child process of kills.test.ts. It runs a pipeline from files into PostgreSQL until it is killed. */
 import { files, ndjson, Pipeline, topic } from 'ebbmark/ingest';
 import { postgres } from 'ebbmark/ingest/postgres';
 import pg from 'pg';
@@ -16,7 +16,7 @@ const pipeline = new Pipeline({
     if (pauseMs > 0) await client.query('SELECT pg_sleep($1)', [pauseMs / 1_000]);
   },
   commitTimeoutMs,
-  // Small, so that many are killed in the middle of a file.
+  // Small batches make most kills land in the middle of a file.
   batch: { records: 7 },
   log: {
     info() {},

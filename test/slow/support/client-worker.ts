@@ -1,12 +1,12 @@
 /**
- * A worker as a process of its own: `client-worker.ts URL TOPIC OPTIONS`, OPTIONS as JSON. It says a line of JSON for
- * each thing that happens to it, ends well on SIGTERM, and else only by a signal that nobody can handle.
+ * A worker process: `client-worker.ts URL TOPIC OPTIONS`, with OPTIONS as JSON. It prints each event as a line of JSON,
+ * and drains on SIGTERM.
  */
 import { Client, type SubscriberOptions } from '../../../src/client/index.ts';
 
 export interface WorkerOptions extends SubscriberOptions {
   readonly concurrency?: number;
-  /** Milliseconds that a task takes. Null: until its signal is aborted. */
+  /** The time for each task. Null: the handler runs until its signal is aborted. */
   readonly workMs: number | null;
 }
 

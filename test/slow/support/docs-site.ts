@@ -19,11 +19,11 @@ export const HOSTS = 20;
 
 export interface DocsTree {
   readonly dir: string;
-  /** False where Debian's package could not be had, and a tree of its size was made up instead. */
+  /** False if Debian's package was unavailable, and the tree was generated instead. */
   readonly real: boolean;
 }
 
-/** Fetches the package by apt-get, or makes up a tree of its size; kept in the system's directory for temporary files. */
+/** Downloads the package with apt-get, or generates a tree of the same size. Caches it in the temporary directory. */
 export function docsTree(): DocsTree {
   const cache = join(tmpdir(), `ebbmark-${PACKAGE}`);
   const dir = join(cache, 'unpacked', TREE);
@@ -35,12 +35,12 @@ export function docsTree(): DocsTree {
     try {
       run('apt-get', 'download', PACKAGE);
     } catch {
-      // The lists of a fresh machine are empty.
+      // A fresh machine has no package lists yet.
       run('apt-get', 'update');
       run('apt-get', 'download', PACKAGE);
     }
     const deb = readdirSync(cache).find((name) => name.endsWith('.deb'))!;
-    // Moved once it is whole, so that a run that was cut leaves nothing behind that looks like a tree.
+    // Unpack under another name and then rename, so that an interrupted run leaves no partial tree.
     run('dpkg-deb', '-x', deb, 'unpacking');
     renameSync(join(cache, 'unpacking'), join(cache, 'unpacked'));
     return { dir, real: true };
@@ -98,7 +98,7 @@ export interface DocsSite {
   readonly seeds: readonly string[];
   /** Pages served so far. */
   readonly served: () => number;
-  /** Calls back as soon as so many pages were served, before the last of them is answered. */
+  /** Calls `then` just before the site answers the page with the number `count`. */
   onServed(count: number, then: () => void): void;
   close(): Promise<void>;
 }

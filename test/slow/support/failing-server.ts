@@ -1,6 +1,6 @@
 /**
- * Loaded before a server that is to fail: SIGUSR2 makes each call of SQLite fail, by turns as a disk does and in a way that nobody
- * foresaw; SIGWINCH ends the process by errors that nobody catches. All of them say everything that they know.
+ * Preload this file to make a server fail. After SIGUSR2, SQLite calls throw disk errors and unexpected errors in turn.
+ * SIGWINCH causes uncaught errors. All these errors contain as much sensitive data as they can.
  */
 import Database from 'better-sqlite3';
 
@@ -28,7 +28,7 @@ process.on('SIGUSR2', () => {
 
 process.on('SIGWINCH', () => {
   setImmediate(() => {
-    // Second in line, and no error at all.
+    // A second uncaught failure follows the first.
     throw BUG;
   });
   throw telling(BUG);

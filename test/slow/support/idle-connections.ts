@@ -1,14 +1,16 @@
-/** A process that opens connections and asks nothing: `idle-connections.ts PORT CONNECTIONS`. It says what became of them. */
+/**
+ * A process that opens connections and sends nothing: `idle-connections.ts PORT CONNECTIONS`. It reports their states.
+ */
 import net from 'node:net';
 
 export interface Idle {
   /** Neither answered nor closed by the server. */
   readonly open: number;
-  /** Told that the server is busy, and closed. */
+  /** Closed after a `busy` response. */
   readonly busy: number;
-  /** Told that no request came in time, and closed. */
+  /** Closed after a response that reports a request time-out. */
   readonly late: number;
-  /** Closed, or never opened, without a word. */
+  /** Closed or refused without a response. */
   readonly dropped: number;
 }
 

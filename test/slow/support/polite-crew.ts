@@ -12,12 +12,12 @@ export interface Fetch {
 }
 
 export interface CrewOptions {
-  /** The servers; who gets no answer of one asks the next. */
+  /** The servers. If one does not answer, a worker tries the next. */
   readonly queues: readonly HttpQueue[];
   readonly workers: number;
   /** How long a fetch takes, in milliseconds. */
   readonly fetchMs: number;
-  /** Done once so many tasks are acknowledged. */
+  /** The workers stop after this many acks. */
   readonly tasks: number;
   readonly onFetch?: (log: readonly Fetch[]) => void;
 }
@@ -71,7 +71,7 @@ export async function fetchAll(options: CrewOptions): Promise<readonly Fetch[]> 
   return log;
 }
 
-/** Fetches that began before the host had rested since the end of the one before. */
+/** Returns the fetches that began before their host's cooldown had passed. */
 export function tooSoon(
   log: readonly Fetch[],
   restMs: number,

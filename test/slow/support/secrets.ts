@@ -1,6 +1,6 @@
-/** Distinctive secrets, and whether any of them stands in a text, as it is or encoded. */
+/** Unique secrets for tests, and a search for them in plain or encoded form. */
 
-/** Where each of them is put. */
+/** The inputs into which the tests plant a secret. */
 const PLACES = [
   'authorization',
   'cookie',
@@ -28,14 +28,14 @@ export const secrets = Object.fromEntries(
   PLACES.map((place) => [place, `canary${place}${Math.random().toString(36).slice(2, 10)}`]),
 ) as Readonly<Record<Place, string>>;
 
-/** Base64 of a text depends on where in a longer one it begins: what is certain of each of the three ways. */
+/** Returns the stable part of a text's Base64 encoding, for each of the three possible byte offsets. */
 const encodedForms = (text: string): readonly string[] =>
   [0, 1, 2].map((before) => {
     const base64 = Buffer.from('\0'.repeat(before) + text).toString('base64url');
     return base64.slice(before === 0 ? 0 : before + 1, Math.floor(((before + text.length) * 4) / 3) - 1);
   });
 
-/** Those that stand in a text; `more` are further ones, a key for example. */
+/** Returns the secrets that occur in a text. `more` adds further secrets, such as an API key. */
 export function secretsIn(text: string, more: Readonly<Record<string, string>> = {}): readonly string[] {
   const normal = text.replaceAll('+', '-').replaceAll('/', '_');
   return Object.entries({ ...secrets, ...more })

@@ -1,4 +1,4 @@
-/** Certificates for a node and a client, made by openssl, and the stores of them that Java reads. */
+/** Creates TLS certificates for a node and a client with openssl, and the key stores that Java needs. */
 import { execFile } from 'node:child_process';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -6,22 +6,22 @@ import { promisify } from 'node:util';
 
 const run = promisify(execFile);
 
-/** Of the stores; they lie in a directory that goes with the test. */
+/** The password of the temporary Java key stores. */
 export const STORE_PASSWORD = 'test-store';
 
 export interface Certificates {
-  /** Who signs the others. */
+  /** The certificate of the authority that signed the node's and the client's certificates. */
   readonly ca: string;
   readonly cert: string;
   readonly key: string;
-  /** A certificate that says it signs others, and has signed none of these. */
+  /** The certificate of an unrelated authority. */
   readonly otherCa: string;
-  /** What a node needs to show itself, and to check clients. */
+  /** The node's Java key store. */
   readonly keystore: string;
   readonly truststore: string;
 }
 
-/** @param address which the node's certificate names */
+/** @param address the IP address in the node's certificate */
 export async function makeCertificates(directory: string, address: string): Promise<Certificates> {
   await mkdir(directory, { recursive: true });
   const at = (name: string): string => join(directory, name);

@@ -5,7 +5,7 @@
  * 2. else one in Docker, where an engine answers;
  * 3. else one from Maven's jars, where there are Java 17 (or 11) and Maven.
  *
- * Where there is none of them the tests say so and are skipped, but in CI they fail.
+ * If none is available, the tests are skipped. In CI they fail instead.
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -19,18 +19,18 @@ import { dockerFault } from './docker.ts';
 import { jarsFault } from './jars.ts';
 
 export interface TestDatabase {
-  /** The address of a keyspace that nobody else uses. */
+  /** Returns the address of a new, unique keyspace. */
   newAddress(parameters?: string): string;
   /** Removes the keyspace of an address. */
   drop(address: string): Promise<void>;
-  /** A connection of the driver itself, to look at what is there or to disturb it. */
+  /** Opens a raw driver connection, to inspect or corrupt the tables. */
   connect(): Promise<cassandra.Client>;
 }
 
 const KEEPER = fileURLToPath(new URL('keeper.ts', import.meta.url));
 const POLL_MS = 100;
 
-/** The database, or null where there is none; tests are skipped then. */
+/** Returns the test database, or null if none is available. */
 export async function testDatabase(): Promise<TestDatabase | null> {
   const given = process.env.EBBMARK_TEST_CASSANDRA;
   if (given !== undefined && given !== '') return databaseAt(given);
@@ -66,7 +66,7 @@ async function keptHosts(): Promise<string> {
   }
 }
 
-/** @param given hosts with their ports, then perhaps `?` and parameters of the address */
+/** @param given `host:port` pairs, optionally followed by `?` and parameters */
 export function databaseAt(given: string): TestDatabase {
   const [hosts = '', common] = given.split('?');
   return {

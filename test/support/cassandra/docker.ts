@@ -7,7 +7,7 @@ const IMAGE = 'cassandra:5.0';
 const CQL_PORT = 9042;
 const START_MS = 300_000;
 
-/** The same settings as in docker-compose.yml; the image's own variables don't reach them. */
+/** The same settings as in docker-compose.yml. The image has no environment variables for them. */
 const SETTINGS = [
   '-Dcassandra.config.allow_system_properties=true',
   '-Dcassandra.settings.paxos_variant=v2',
@@ -29,7 +29,7 @@ export async function dockerFault(): Promise<string | null> {
   }
 }
 
-/** Starts a node; it goes with the process that started it. */
+/** Starts a node in a container, which is removed when this process exits. */
 export async function startContainer(): Promise<{ readonly hosts: string; stop(): Promise<void> }> {
   const { GenericContainer, Wait } = await import('testcontainers');
   const container = await new GenericContainer(IMAGE)

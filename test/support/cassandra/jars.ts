@@ -1,4 +1,4 @@
-/** Cassandra as jars that Maven brings, once, into the user's cache: for machines with Java and without Docker. */
+/** Downloads Cassandra's jars with Maven into the user's cache, for machines with Java but without Docker. */
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { promisify } from 'node:util';
@@ -7,7 +7,7 @@ import { cachedPath, jarsOf, works } from '../installed.ts';
 const run = promisify(execFile);
 
 export const CASSANDRA_VERSION = '5.0.4';
-/** Cassandra 5.0 runs on these. */
+/** The Java versions that Cassandra 5.0 supports. */
 const JAVA_MAJORS = [11, 17];
 
 /** Why jars can't be used here, or null. */
@@ -29,6 +29,6 @@ async function majorOfJava(): Promise<number | null> {
   }
 }
 
-/** The directory of the jars; brings them where they aren't there yet (66 MB). */
+/** Returns the directory of the jars. The first call downloads them (66 MB). */
 export const cassandraJars = (): Promise<string> =>
   jarsOf('cassandra', 'org.apache.cassandra', 'cassandra-all', CASSANDRA_VERSION);

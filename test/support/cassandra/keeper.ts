@@ -1,10 +1,8 @@
 /**
- * A process of its own that keeps the test database while the tests run: started by the first test file that needs it,
- * it ends when the process that runs all files has ended, however that happens.
+ * The keeper is a process that runs one Cassandra node for all test files: `keeper.ts DIRECTORY PID`. The first test
+ * file that needs a node starts it. It exits when the test runner PID has ended.
  *
- *     keeper.ts DIRECTORY PID
- *
- * DIRECTORY gets ready.json with the hosts, or failed.txt with the reason; it is removed at the end.
+ * It writes the hosts to DIRECTORY/ready.json, or an error to DIRECTORY/failed.txt. It deletes DIRECTORY at the end.
  */
 import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -30,7 +28,7 @@ async function start(): Promise<{ readonly hosts: string; stop(): Promise<void> 
   return { hosts: `${options[0]!.address}:${options[0]!.cqlPort}`, stop: () => nodes[0]!.stop() };
 }
 
-/** Readers never see half a file. */
+/** Writes a file atomically. */
 async function tell(name: string, text: string): Promise<void> {
   await writeFile(join(directory, `${name}.new`), text);
   await rename(join(directory, `${name}.new`), join(directory, name));

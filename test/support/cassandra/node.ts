@@ -13,7 +13,7 @@ import { cassandraJars } from './jars.ts';
 const { RoundRobinPolicy } = cassandra.policies.loadBalancing;
 
 export interface NodeOptions {
-  /** Where its configuration and data go; kept after it has ended, so that it can be started again on the same. */
+  /** The directory for configuration and data. It outlives the node, so that the node can restart. */
   readonly directory: string;
   /** 127.0.0.1 to 127.0.0.n; all nodes of a cluster share both ports. */
   readonly address: string;
@@ -32,7 +32,7 @@ export interface CassandraNode {
   /** Resolves when the process has ended. */
   readonly ended: Promise<void>;
   kill(signal: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT' | 'SIGTERM'): void;
-  /** Ends it in order, and waits for that. */
+  /** Stops the node gracefully, and waits for its exit. */
   stop(): Promise<void>;
 }
 
@@ -42,7 +42,7 @@ const START_MS = 180_000;
 const STOP_MS = 20_000;
 const POLL_MS = 250;
 const READY = 'Starting listening for CQL clients';
-/** Lines of its log that are told where it doesn't start. */
+/** The number of log lines in the error if a node fails to start. */
 const TOLD_LINES = 15;
 
 /** Starts a node and waits until it takes CQL. */
@@ -55,7 +55,7 @@ export async function startNode(options: NodeOptions): Promise<CassandraNode> {
   const child = spawn('java', javaArguments(options, conf, jars), { stdio: ['ignore', 'pipe', 'pipe'] });
   const ended = once(child, 'exit').then(() => {});
   await ready(child, options.address);
-  // The line comes just before the port is bound.
+  // The node logs that it is ready just before it binds the port.
   while (!(await accepts(options))) {
     if (child.exitCode !== null)
       throw new Error(`The Cassandra node at ${options.address} ended as it began to listen`);
@@ -63,7 +63,7 @@ export async function startNode(options: NodeOptions): Promise<CassandraNode> {
   }
   const stop = async (): Promise<void> => {
     const timer = setTimeout(() => child.kill('SIGKILL'), STOP_MS);
-    // One that was paused hears nothing else.
+    // A paused node must resume before it can handle another signal.
     child.kill('SIGCONT');
     child.kill('SIGTERM');
     await ended;
@@ -94,7 +94,7 @@ export async function startCluster(
   return { nodes, options: all };
 }
 
-/** Waits until a node knows the others: a client that asks it before would never hear of them. */
+/** Waits until a node knows its peers. A driver that connects earlier would never discover them. */
 async function metOthers({ address, cqlPort }: NodeOptions, others: number): Promise<void> {
   if (others === 0) return;
   const client = new cassandra.Client({
@@ -128,7 +128,9 @@ const accepts = ({ address, cqlPort }: NodeOptions): Promise<boolean> =>
     socket.once('connect', () => answer(true)).once('error', () => answer(false));
   });
 
-/** Waits for the line that says it takes CQL. Its log is read on and dropped, so that it never waits for us. */
+/**
+ * Waits for the log line that announces CQL. Keeps draining the log afterwards, so that the node never blocks on it.
+ */
 async function ready(child: ChildProcess, address: string): Promise<void> {
   const last: string[] = [];
   await new Promise<void>((resolve, reject) => {
@@ -188,7 +190,7 @@ const LOGBACK = `<configuration><appender name="OUT" class="ch.qos.logback.core.
 <root level="INFO"><appender-ref ref="OUT"/></root></configuration>
 `;
 
-/** What Cassandra opens of the JDK: the list of its own conf/jvm17-server.options. */
+/** The JDK packages that Cassandra needs opened, from its conf/jvm17-server.options. */
 const OPENS = [
   'java.base/java.io',
   'java.base/java.lang',
@@ -227,7 +229,7 @@ function javaArguments({ directory, heapMb = HEAP_MB }: NodeOptions, conf: strin
     'logback.configurationFile': join(conf, 'logback.xml'),
     'cassandra.storagedir': join(directory, 'data'),
     'cassandra-foreground': 'yes',
-    // A cluster of three on one machine has nobody to wait for.
+    // Gossip on one machine needs only a short delay.
     'cassandra.ring_delay_ms': '2000',
     'cassandra.skip_wait_for_gossip_to_settle': '0',
   };
