@@ -70,6 +70,8 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   delayed bigint,                      -- The number of tasks that wait for their due time.
   leased bigint,                       -- The number of leased tasks.
   bytes bigint,                        -- The size of the ready and delayed tasks.
+  large_bytes bigint,                  -- No task row below large_until is larger than this. It bounds the memory of a read.
+  large_until bigint,                  -- Each task row from this id on is at most 4 KiB.
   wake_at bigint,                      -- No waiting task falls due or expires before this time. Null: none will.
   ready_since bigint,                  -- No ready task has waited since before this time. Null: none is ready.
   leased_at bigint,                    -- The time of the last lease, for the topic's limits.

@@ -64,6 +64,8 @@ CREATE TABLE checkpoint (
   delayed INTEGER NOT NULL,            -- The number of tasks that wait for their due time.
   leased INTEGER NOT NULL,             -- The number of leased tasks.
   bytes INTEGER NOT NULL,              -- The size of the ready and delayed tasks.
+  large_bytes INTEGER NOT NULL,        -- No task row below large_until is larger than this. It bounds the memory of a read.
+  large_until INTEGER NOT NULL,        -- Each task row from this id on is at most 4 KiB.
   wake_at INTEGER,                     -- No waiting task falls due or expires before this time. Null: none will.
   ready_since INTEGER,                 -- No ready task has waited since before this time. Null: none is ready.
   leased_at INTEGER,                   -- The time of the last lease, for the topic's limits.

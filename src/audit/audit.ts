@@ -10,9 +10,9 @@ import { timetableOf } from '../api/cron.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message.ts';
 import { parseSettings } from '../core/settings.ts';
-import { dueTime, nextTick } from '../engine/scheduling/scheduler.ts';
+import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
-import { isSettled, isUntouched, taskBytes } from '../engine/state/topic.ts';
+import { dueTime, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import type { Scanned, ScannedStore } from '../storage/scanned-store.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
@@ -183,6 +183,8 @@ class StoreAudit {
       },
       ...{
         bytes: 0,
+        largeBytes: 0,
+        largeUntil: 0,
         wakeAt: null,
         readySince: null,
         leasedAt: null,

@@ -31,6 +31,7 @@ export const ERROR_CODES = {
   'result-too-large': 'The result is larger than allowed. The worker keeps its lease.',
   'settings-conflict': 'Another call changed the settings at the same time. Try again.',
   'topic-full': 'The quota of the topic is used up by waiting tasks (maxWaiting, maxWaitingBytes).',
+  'topic-damaged': 'The stored rows of the topic contradict each other. Run `ebbmark audit`.',
   'store-full':
     'The store, or the memory for topics, is full. There is room again once old tasks are completed and deleted.',
   'store-unavailable': 'The store cannot be reached, or refuses to write. Nothing was written.',

@@ -26,3 +26,10 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
   const detail = `${bytes} bytes are waiting in the topic, and its quota is ${maxWaitingBytes} (maxWaitingBytes): no room for ${size} more`;
   return new QueueError('topic-full', detail);
 }
+
+/**
+ * How much more an API key may take of a budget: its share of the room that other keys leave, less its own use (Q10).
+ * @param total the use of all keys, including this one
+ */
+export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>
+  Math.ceil((limit - (total - own)) * share) - own;

@@ -1,8 +1,14 @@
-/** Counted since the start. */
+/** The counters of events since the server started, for its status and its metrics. */
+import type { Measures } from '../api/measures.ts';
+import { DEAD_TIER } from '../core/bounds.ts';
+import type { TaskRow } from '../storage/tables.ts';
+import { isFailure } from './state/task-row.ts';
+
+/** A command raises a counter only after its commit. Inside a decision, only `countTransition` may do so. */
 export class Counters {
   enqueued = 0;
   deduplicated = 0;
-  /** Tasks for which there was no room in their topic, or in the store. */
+  /** Tasks that were refused because their topic or the store was full. */
   refused = 0;
   delivered = 0;
   redelivered = 0;
@@ -12,4 +18,25 @@ export class Counters {
   expired = 0;
   firings = 0;
   firingsMissed = 0;
+}
+
+export interface Statistics {
+  readonly counters: Counters;
+  readonly measures: Measures;
+}
+
+/** Counts the change of a task. @param before null: the row is new @param by -1 rolls the count back */
+export function countTransition(statistics: Statistics, before: TaskRow | null, after: TaskRow, by: 1 | -1): void {
+  const { counters, measures } = statistics;
+  if (before === null) {
+    if (after.tier === DEAD_TIER) counters.deadLettered += by;
+  } else if (before.status === 'ready' && after.status === 'leased') {
+    counters.delivered += by;
+    measures.wait.observe(Math.max(0, after.changedAt - before.changedAt) / 1000, by);
+    if (after.attempt > 1) counters.redelivered += by;
+  } else if (after.status === 'done') {
+    counters.succeeded += by;
+    measures.ageAtSuccess.observe(Math.max(0, after.changedAt - after.enqueuedAt) / 1000, by);
+  } else if (after.status === 'expired') counters.expired += by;
+  else if (isFailure(before, after)) counters.failed += by;
 }

@@ -1,3 +1,4 @@
+/** The translation of a store's errors into the errors that callers of the queue see. */
 import { QueueError } from '../core/errors.ts';
 import {
   FencedError,
@@ -7,7 +8,7 @@ import {
   StoreUnavailableError,
 } from '../storage/store.ts';
 
-/** Turns an error of the store into one of the API. Other errors stay as they are. */
+/** Converts an error of the store to the matching QueueError. Returns other errors unchanged. */
 export function forCallers(error: unknown): unknown {
   if (error instanceof OutcomeUnknownError) return new QueueError('outcome-unknown', error.message, [], error);
   if (error instanceof StoreUnavailableError) return new QueueError('store-unavailable', error.message, [], error);
@@ -15,7 +16,7 @@ export function forCallers(error: unknown): unknown {
   return error;
 }
 
-/** The text of an error, if any caller may see it. */
+/** Returns a description that any caller may see. An unexpected error may contain secrets, so its text is withheld. */
 export const reasonOf = (error: unknown): string =>
   error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreOutdatedError
     ? error.message

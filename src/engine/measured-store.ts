@@ -1,8 +1,8 @@
-/** A store whose calls are measured by their names. */
+/** A measured store wraps a store, and records the duration of each call for the metrics. */
 import { type Measures, measured } from '../api/measures.ts';
 import type { Store } from '../storage/store.ts';
 
-/** @param clock milliseconds since any moment */
+/** @param clock returns monotonic milliseconds */
 export function measuredStore(store: Store, measures: Measures, clock: () => number): Store {
   const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(measures.storeCall(name), clock, make);
   const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints } = store;
@@ -18,7 +18,7 @@ export function measuredStore(store: Store, measures: Measures, clock: () => num
     readRange: (table, from, limit) => call('read_range', () => store.readRange(table, from, limit)),
     readPage: (table, shard, after, limit) => call('read_page', () => store.readPage(table, shard, after, limit)),
     commit: (changes, trimmed) => {
-      // One without changes only keeps its turn.
+      // An empty commit is only an ordering barrier, so it is not measured.
       if (changes.length === 0 && trimmed.length === 0) return store.commit(changes, trimmed);
       measures.batch('commit').observe(changes.length);
       return call('commit', () => store.commit(changes, trimmed));

@@ -2,7 +2,7 @@ import type { Environment } from '../api/environment.ts';
 import type { Store } from '../storage/store.ts';
 import { Engine } from './engine.ts';
 
-/** An engine for commands on a store that no server uses. It has no timers, so leases do not run out, for example. */
+/** Creates an engine for a store that no server uses. It runs no services, so leases do not run out, for example. */
 export function offlineEngine(store: Store, environment: Environment): Engine {
   const nothing = (): void => {};
   return new Engine(
@@ -10,7 +10,7 @@ export function offlineEngine(store: Store, environment: Environment): Engine {
     { ...environment, soon: setImmediate },
     {
       ...{ tasksDue: nothing, delayedDue: nothing, waitingDue: nothing, trimsDue: nothing, schedulesDue: nothing },
-      ...{ settled: nothing, changed: nothing, failed: nothing },
+      ...{ settled: nothing, changed: nothing, failed: nothing, damaged: nothing },
     },
   );
 }

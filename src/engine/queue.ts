@@ -75,6 +75,8 @@ export class EngineQueue extends QueueBase implements Queue {
           this.#signals.happened(`drained/${folder.key.prefix}`);
         }
       },
+      damaged: ({ name, damage }) =>
+        log.error({ topic: name, damage }, 'quarantined a damaged topic; stop the servers, and run `ebbmark audit`'),
       tasksDue: (topics) => this.#services.leaseReaper.add(topics),
       delayedDue: (topics) => this.#services.delayedPromoter.add(topics),
       waitingDue: (topics) => this.#services.taskExpirer.add(topics),
@@ -105,7 +107,7 @@ export class EngineQueue extends QueueBase implements Queue {
     for (const shard of shards) {
       for await (const page of pagesOf(store, 'checkpoint', shard)) {
         const names = [...new Set(page.map(({ topic }) => topic))];
-        await this.#engine.loadAll(names.filter((name) => !state.topics.has(name)));
+        await this.#engine.loader.loadTopics(names.filter((name) => !state.topics.has(name)));
         // A call may have loaded a topic before its page, without finishing its purge.
         this.#services.purgeFinisher.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
       }
@@ -129,9 +131,9 @@ export class EngineQueue extends QueueBase implements Queue {
    * @param letGo makes the store hold their shards no longer
    */
   leave<T>(letGo: () => T): T {
-    this.#engine.flush();
+    this.#engine.commits.flush();
     const left = letGo();
-    this.#engine.leave();
+    this.#engine.handOver();
     this.#signals.interrupt();
     return left;
   }
@@ -202,7 +204,7 @@ export class EngineQueue extends QueueBase implements Queue {
       startedAt: this.#startedAt,
       store: store.description,
       space: store.file?.space() ?? null,
-      activeTopics: state.activeCount,
+      activeTopics: state.residents.activeCount,
       topicMemory: memory.usedBytes / memory.limitBytes,
       shards: { owned: store.shards, total: store.shards },
       servers: 1,

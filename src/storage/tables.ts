@@ -74,6 +74,8 @@ const DEFINITIONS = {
       delayed: ['integer', 'The number of tasks that wait for their due time.'],
       leased: ['integer', 'The number of leased tasks.'],
       bytes: ['integer', 'The size of the ready and delayed tasks.'],
+      largeBytes: ['integer', 'No task row below large_until is larger than this. It bounds the memory of a read.'],
+      largeUntil: ['integer', 'Each task row from this id on is at most 4 KiB.'],
       wakeAt: ['integer?', 'No waiting task falls due or expires before this time. Null: none will.'],
       readySince: ['integer?', 'No ready task has waited since before this time. Null: none is ready.'],
       leasedAt: ['integer?', "The time of the last lease, for the topic's limits."],

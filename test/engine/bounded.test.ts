@@ -143,7 +143,7 @@ test('made-up lease ids load nothing, and a deep name has few prefixes', async (
 });
 
 test('when memory is short, large tenants are refused first, then all new topics, and work goes on', async () => {
-  const server = await started({ topicBytes: 200_000, restingTopics: 0 });
+  const server = await started({ topicBytes: 200_000, idleTopics: 0 });
   const { queue } = server;
   const fill = async (prefix: string, tenant?: readonly string[]): Promise<number> => {
     for (let index = 0; ; index++) {

@@ -80,3 +80,14 @@ test('a purge that forgets resets the count of a prefix whose topics have left m
   await queue.purge('crawl/*', { forget: true });
   expect(await queue.topic('crawl/*')).toMatchObject({ done: 0 });
 });
+
+test.each(['nack', 'release'] as const)('%s refuses a larger payload that exceeds the byte quota', async (kind) => {
+  const queue = await new Server().start();
+  await queue.configure('a', { maxWaitingBytes: 1_000 });
+  await queue.enqueue('a', { payload: 'small' });
+  const { leaseId } = (await queue.lease())[0]!;
+  await queue.enqueue('a', { payload: 'x'.repeat(850) });
+  const report = async (payload: string) => (await queue.settle({ [kind]: [{ leaseId, payload }] }))[kind];
+  expect(await report('x'.repeat(500))).toMatchObject([{ ok: false, code: 'topic-full' }]);
+  expect(await report('tiny')).toMatchObject([{ ok: true }]);
+});

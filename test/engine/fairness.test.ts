@@ -1,6 +1,7 @@
 /** Calls in the same process: none of them keeps others from their turn. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue, type Queue } from '../../src/index.ts';
+import { Server } from './support/server.ts';
 
 async function opened(): Promise<Queue> {
   const queue = await openQueue({ store: 'sqlite::memory:' });
@@ -61,4 +62,18 @@ test('callers who leave together do not hold up the queue', async () => {
   // It took half a minute when each of them looked at all others.
   expect(performance.now() - since).toBeLessThan(GIVE_UP_MS / 2);
   expect(await queue.lease({ topics: ['t1'] })).toMatchObject([{ payload: 'free', attempt: 1 }]);
+});
+
+test.each([
+  ['limits', 1_500, { maxInFlight: 1 }, {}],
+  ['last attempts', 50, {}, { maxAttempts: 1 }],
+])('a lease that only prefetches finds a topic behind others with %s', async (_reason, count, settings, task) => {
+  const queue = await new Server().start();
+  await queue.configure('skipped/*', settings);
+  await Promise.all(
+    Array.from({ length: count }, (_, index) => queue.enqueue(`skipped/${index}`, { payload: 1, ...task })),
+  );
+  await queue.enqueue('plain', [{ payload: 2 }, { payload: 3 }]);
+  expect(await queue.lease({ max: 1, ahead: 1 })).toMatchObject([{ payload: 2 }]);
+  expect(await queue.lease({ max: 1, ahead: 1, order: 'priority' })).toMatchObject([{ payload: 3 }]);
 });

@@ -2,7 +2,7 @@
 import { afterEach, expect, test, vi } from 'vitest';
 import type { TaskInput } from '../../src/api/queue.ts';
 import { State } from '../../src/engine/state/state.ts';
-import { STEP } from '../../src/engine/state/transitions.ts';
+import { STEP } from '../../src/engine/state/steps.ts';
 import { Server } from './support/server.ts';
 
 const TASKS = 1_000;

@@ -41,7 +41,7 @@ class Comparison {
 
   async restart(): Promise<void> {
     await this.server.queue?.stop();
-    await this.server.start(this.random.chance(0.5) ? { cacheBytes: 1, restingTopics: 0 } : {});
+    await this.server.start(this.random.chance(0.5) ? { cacheBytes: 1, idleTopics: 0 } : {});
   }
 
   async enqueue(): Promise<void> {

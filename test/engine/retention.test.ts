@@ -1,34 +1,46 @@
+/** Settled tasks stay in the store for their whole retention, whatever happens to the timers and the commits. */
 import { expect, test } from 'vitest';
-import { Retention } from '../../src/engine/scheduling/retention.ts';
-import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
-import { Prefixes } from '../../src/engine/state/prefixes.ts';
-import { type Log, Topic } from '../../src/engine/state/topic.ts';
+import { Server } from './support/server.ts';
 
-function start(): { readonly retention: Retention; readonly log: Log; readonly retentionMs: number } {
-  const timers = new TimerQueue<string>({ now: () => 0, timer: () => () => {} }, () => {});
-  const topic = new Topic('a', new Prefixes(1).all, null, []);
-  const log = Object.assign(topic.log(5), { nextId: 2, scanCursor: 2, completionCursor: 1 });
-  return { retention: new Retention(100, 1_000, timers), log, retentionMs: topic.settings.retentionMs };
+const RETENTION_MS = 320_000;
+const WINDOW_MS = RETENTION_MS / 16;
+
+/** A topic with two leased tasks, of which the first is completed. */
+async function start() {
+  const server = new Server();
+  let lagMs = 0;
+  const { environment } = server.clock;
+  const { now } = environment;
+  environment.now = () => now() + lagMs;
+  const queue = await server.start();
+  await queue.configure('a', { retentionMs: RETENTION_MS });
+  await queue.enqueue('a', [{ payload: 1 }, { payload: 2 }]);
+  const [first, second] = await queue.lease({ max: 2, leaseMs: 10 * RETENTION_MS });
+  await queue.settle({ ack: [{ leaseId: first!.leaseId }] });
+  return {
+    server,
+    ackSecond: () => queue.settle({ ack: [{ leaseId: second!.leaseId }] }),
+    /** Moves the clock without firing the timers. */
+    stall: (ms: number) => (lagMs += ms),
+    storedIds: async () =>
+      (await server.store.readRange('task', { topic: 'a', tier: 5, id: 0 }, 10)).map(({ id }) => id),
+  };
 }
 
-test('a task that was settled while the server was late is kept for the whole retention', () => {
-  const { retention, log, retentionMs } = start();
-  retention.mark(log, 0);
-  // Long after the window of the first one is over, and nobody has looked at it yet.
-  const late = retentionMs / 2;
-  log.completionCursor = 2;
-  retention.mark(log, late);
-  expect(retention.take(log, late)).toEqual([]);
-  expect(retention.take(log, late + retentionMs - 1)).toEqual([]);
-  expect(retention.take(log, late + retentionMs)).toEqual([{ topic: 'a', tier: 5, from: 0, to: 2 }]);
+test('a task that is settled while the timers are late is kept for the whole retention', async () => {
+  const { server, ackSecond, stall, storedIds } = await start();
+  stall(RETENTION_MS / 2);
+  await ackSecond();
+  await server.pass(RETENTION_MS - 1);
+  expect(await storedIds()).toContain(1);
+  await server.pass(WINDOW_MS);
+  expect(await storedIds()).toEqual([]);
 });
 
-test('a settlement that the store refused does not count', () => {
-  const { retention, log, retentionMs } = start();
-  log.completionCursor = 2;
-  retention.mark(log, 0);
-  retention.take(log, retentionMs / 16);
-  log.completionCursor = 1;
-  retention.restore(log, retentionMs / 8);
-  expect(retention.take(log, retentionMs * 1.1)).toEqual([{ topic: 'a', tier: 5, from: 0, to: 1 }]);
+test('a task whose ack the store has refused is not deleted', async () => {
+  const { server, ackSecond, storedIds } = await start();
+  server.store.hasTrouble(1);
+  await expect(ackSecond()).rejects.toMatchObject({ code: 'store-unavailable' });
+  await server.pass(RETENTION_MS + 2 * WINDOW_MS);
+  expect(await storedIds()).toEqual([1]);
 });

@@ -56,6 +56,8 @@ export const log = (topic: string, tier: number): CheckpointRow => ({
   ...{
     bytes: 2 ** 41,
     wakeAt: 1_700_000_000_000,
+    largeBytes: 5_000,
+    largeUntil: 1,
     openRanges: '[0,1,500]',
     trimMarks: '[1700000000000]',
     readySince: 1_700_000_000_004,

@@ -17,8 +17,8 @@ export function cancel(engine: Engine, name: string, id: string, why: unknown): 
     const now = env.now();
     const task = find(state, topic, id, now);
     const shown = stateOf(topic, task, now);
-    if (shown === 'leased') topic.countSettlement(env);
-    else if (shown !== 'ready' && shown !== 'delayed' && shown !== 'dead') throw new QueueError('task-settled');
+    if (shown !== 'leased' && shown !== 'ready' && shown !== 'delayed' && shown !== 'dead')
+      throw new QueueError('task-settled');
     return describe(state, end(state, task, 'cancelled', { reason, leaseId: null }, now), now);
   });
 }

@@ -21,14 +21,15 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
       return infoOf(engine, topic);
     });
   }
-  await engine.execute(() => {
+  const changing = engine.execute(() => {
     // A pause may use the memory reserve, because an operator needs it most when memory is short.
     if (state.get('prefix', { prefix: name }) === null && (patch?.paused !== true || engine.memory.isFull))
       engine.memory.checkRoom('the settings of more prefixes');
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
     changePrefix(state, name, { settings: JSON.stringify(own) });
   });
-  await engine.topicScan.offer(name);
+  // A refused change was in force until its rollback, so the topics need an offer in that case too.
+  await changing.finally(() => engine.topicScan.offer(name));
   return prefix(engine, name);
 }
 

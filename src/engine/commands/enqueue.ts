@@ -1,4 +1,4 @@
-/** Puts tasks into a topic. */
+/** Enqueue appends tasks to a topic. Each task is deduplicated by its message id (Q6), and accepted or refused on its own. */
 
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../api/validate.ts';
@@ -12,10 +12,11 @@ import type { TopicSettings } from '../../core/settings.ts';
 import { DELAYED_TIER, type KeyOf, type MessageRow } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
-import { replaceContent, store, withOwnBytes } from '../state/large-content.ts';
-import { forAll } from '../state/state.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { replaceContent, storeContent, withOwnBytes } from '../state/large-content.ts';
 import { type AnyTask, idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
-import { type Topic, taskBytes } from '../state/topic.ts';
+import { taskBytes } from '../state/task-row.ts';
+import type { Topic } from '../state/topic.ts';
 import {
   end,
   expire,
@@ -29,9 +30,18 @@ import {
   tierIn,
 } from '../state/transitions.ts';
 
+/** The maximum number of message ids that a read fetches in advance. */
 const IDS_AHEAD = 32;
 
 type Checked = CheckedTask | QueueError;
+
+/** The values that all tasks of one call share. */
+interface Call {
+  readonly topic: Topic;
+  readonly now: number;
+  readonly isStoreFull: boolean;
+  readonly tenant: EnqueueOptions['tenant'];
+}
 
 export async function enqueue(
   engine: Engine,
@@ -43,49 +53,71 @@ export async function enqueue(
   checkCount(inputs, '/tasks', ENQUEUE_TASKS, '[{"payload": 1}]');
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
-  // All of these stay the same if rows have to be loaded first, also if the caller changes its bytes.
+  // These inputs are the same in each run of the decision. Large content is written ahead under the task's uid and due time.
   const now = env.now();
-  const own = inputs.map(withOwnBytes);
-  const uids: string[] = [];
-  let isStoreFull: boolean | undefined;
-  let tasks: readonly Checked[] | null = null;
+  const copies = inputs.map(withOwnBytes);
+  const uids = inputs.map(() => once(() => env.ulid(now)));
+  const checkAll = once((settings: TopicSettings) =>
+    copies.map((input, index) => check(input, index, key, settings, now, engine.maxPayloadBytes)),
+  );
+  // Content that is written ahead must not fill the store against its own task.
+  const isStoreFull = once(() => engine.store.isFull());
   const results = await engine.execute(() => {
     const topic = state.topic(name);
-    tasks ??= own.map((input, nth) => check(input, nth, key, topic.settings, now, engine.maxPayloadBytes));
+    const tasks = checkAll(topic.settings);
     needMessages(engine, name, tasks);
-    // Large content that is written ahead must not fill the store for its own task.
-    isStoreFull ??= engine.store.isFull();
-    return forAll(tasks, (task, nth): EnqueueResult => {
-      if (task instanceof QueueError) return refusal(task);
-      const owner = ownerOf(engine, topic, task, now);
-      if (owner !== null && ownsId(owner, task, topic, now)) {
-        const { uid, settledAt } = owner;
-        const known = { id: idWithMessage(uid, task.messageId!), deduplicated: true, settled: settledAt !== null };
-        if (task.onDuplicate !== 'replace') return known;
-        const waiting = settledAt === null ? follow(state, topic, owner.key, uid) : null;
-        if (waiting?.status !== 'ready') return { ...known, replaced: false };
-        const fault = replace(engine, waiting, task, nth, isStoreFull!, now);
-        return fault === null ? { ...known, replaced: true } : refusal(fault);
-      }
-      const full = isStoreFull
-        ? new QueueError('store-full')
-        : (fullness(topic, task) ?? lackOfMemory(engine, topic, task, options));
-      if (full !== null) return refusal(full);
-      uids[nth] ??= env.ulid(now);
-      return { id: put(engine, topic, task, uids[nth], owner, now), deduplicated: false };
-    });
+    const call = { topic, now, isStoreFull: isStoreFull(), tenant: options.tenant };
+    return forAll(tasks, (task, index) =>
+      task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, index, uids[index]!),
+    );
   });
   count(engine.counters, results);
   return results;
 }
 
-/** The client numbers its tasks under one key. So a read also fetches the next numbers, and their calls need no read. */
+/** Caches the first result of a function that changes no state. */
+function once<A extends unknown[], R>(compute: (...args: A) => R): (...args: A) => R {
+  let result: R | undefined;
+  return (...args) => {
+    result ??= compute(...args);
+    return result;
+  };
+}
+
+function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number, uid: () => string): EnqueueResult {
+  const { topic, now } = call;
+  const { messageId } = task;
+  const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
+  if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
+    const known = {
+      id: idWithMessage(message.uid, messageId),
+      deduplicated: true,
+      settled: message.settledAt !== null,
+    };
+    if (task.onDuplicate !== 'replace') return known;
+    const waiting = known.settled ? null : follow(engine.state, topic, message.key, message.uid);
+    if (waiting?.status !== 'ready') return { ...known, replaced: false };
+    const fault = replace(engine, call, waiting, task, index);
+    return fault === null ? { ...known, replaced: true } : refusal(fault);
+  }
+  const noRoom = call.isStoreFull
+    ? new QueueError('store-full')
+    : (quotaRefusal(topic, task) ?? memoryRefusal(engine, call, task));
+  if (noRoom !== null) return refusal(noRoom);
+  return { id: insert(engine, topic, task, uid(), message, now), deduplicated: false };
+}
+
+/**
+ * Loads the rows of all message ids with one read. The client numbers its tasks under one idempotency key, so the read also
+ * fetches the next numbers. That saves the following calls a round trip to the store.
+ */
 function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[]): void {
   const ids = tasks.map((task) => (task instanceof QueueError ? null : task.messageId)).filter((id) => id !== null);
   const keyOf = (id: string): KeyOf<'message'> => ({ topic, key: messageIdKey(id) });
-  const last = ids.length > 0 && state.peek('message', keyOf(ids.at(-1)!)) === undefined ? keyIn(ids.at(-1)!) : null;
-  for (let nth = 1; last !== null && nth <= Math.min(last.index, IDS_AHEAD); nth++) {
-    ids.push(messageIdFromKey(last.key, last.index + nth));
+  const lastId = ids.at(-1);
+  const last = lastId !== undefined && state.peek('message', keyOf(lastId)) === undefined ? keyIn(lastId) : null;
+  for (let index = 1; last !== null && index <= Math.min(last.index, IDS_AHEAD); index++) {
+    ids.push(messageIdFromKey(last.key, last.index + index));
   }
   state.need('message', ids.map(keyOf));
 }
@@ -98,32 +130,32 @@ function count(counters: Counters, results: readonly EnqueueResult[]): void {
   }
 }
 
-/** A task that breaks a rule is refused alone. */
+/** Returns the error of an invalid task instead of throwing it, so that the other tasks of the call are still enqueued. */
 function check(
   input: TaskInput,
-  nth: number,
+  index: number,
   key: string | null,
   settings: TopicSettings,
   now: number,
   maxBytes: number,
 ): Checked {
   try {
-    const task = checkTask(input, settings, now, `/tasks/${nth}`, maxBytes);
+    const task = checkTask(input, settings, now, `/tasks/${index}`, maxBytes);
     if (task.messageId !== null || key === null) return task;
-    return { ...task, messageId: messageIdFromKey(key, nth), onDuplicate: 'keep' };
+    return { ...task, messageId: messageIdFromKey(key, index), onDuplicate: 'keep' };
   } catch (error) {
     if (error instanceof QueueError) return error;
     throw error;
   }
 }
 
-/** @returns the id of the new task */
-function put(
+/** Creates the task's rows. @param message the row of an earlier task with the same message id @returns the task's id */
+function insert(
   engine: Engine,
   topic: Topic,
   task: CheckedTask,
   uid: string,
-  owner: MessageRow | null,
+  message: MessageRow | null,
   now: number,
 ): string {
   const { state } = engine;
@@ -148,16 +180,16 @@ function put(
       history: null,
       progress: null,
       result: null,
-      payload: store(engine, { topic: topic.name, uid, name: 'payload' }, payload),
+      payload: storeContent(engine, { topic: topic.name, uid, name: 'payload' }, payload),
     },
     dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt },
   );
-  if (owner !== null) keepFindable(engine, topic, owner, now);
+  if (message !== null) keepFindable(engine, topic, message, now);
   if (messageId !== null) {
-    state.put('message', owner, {
+    state.put('message', message, {
       topic: topic.name,
       key: messageIdKey(messageId),
-      version: (owner?.version ?? 0) + 1,
+      version: (message?.version ?? 0) + 1,
       uid,
       place: placeOf(placed),
       settledAt: null,
@@ -168,57 +200,56 @@ function put(
   return taskIdOf(placed);
 }
 
-/** The row of the task's message id. Null: the id is unknown. */
-function ownerOf({ state }: Engine, topic: Topic, { messageId, onDuplicate }: CheckedTask, now: number) {
-  if (messageId === null) return null;
+/** Returns the row of a message id. Null: no task has used the id. */
+function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   const row = state.get('message', key);
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
-  // `again` and `replace` must not take a task for waiting that has expired or was purged, but whose row is not ended yet.
+  // The earlier task may be expired or purged although its row is still ready. `again` and `replace` must see it as ended.
   const task = follow(state, topic, row.key, row.uid);
-  const shown = task?.status === 'ready' ? stateOf(topic, task, now) : null;
-  if (shown === 'expired') expire(state, task!, now);
-  else if (shown === 'cancelled') end(state, task!, 'cancelled', { reason: 'purged' }, now);
+  if (task?.status !== 'ready') return row;
+  const shown = stateOf(topic, task, now);
+  if (shown === 'expired') expire(state, task, now);
+  else if (shown === 'cancelled') end(state, task, 'cancelled', { reason: 'purged' }, now);
   return state.get('message', key);
 }
 
-/** Another task takes the message id. From now on, the earlier task is found by its uid for as long as it is kept. */
-function keepFindable({ state }: Engine, topic: Topic, owner: MessageRow, now: number): void {
-  const task = follow(state, topic, owner.key, owner.uid);
-  if (task !== null && task.taskId === null && !isForgotten(task, now)) pointByUid(state, task, owner.settledAt);
+/** Before a new task takes over a message id, makes the earlier task findable by its uid. */
+function keepFindable({ state }: Engine, topic: Topic, message: MessageRow, now: number): void {
+  const task = follow(state, topic, message.key, message.uid);
+  if (task !== null && task.taskId === null && !isForgotten(task, now)) pointByUid(state, task, message.settledAt);
 }
 
-/** Whether the task that has the message id keeps it. */
-function ownsId(
+/** Whether the earlier task with this message id still blocks a new task. */
+function isDuplicate(
   { settledAt, generation }: MessageRow,
-  { messageId, onDuplicate }: CheckedTask,
+  messageId: string,
+  { onDuplicate }: CheckedTask,
   topic: Topic,
   now: number,
 ): boolean {
-  // A schedule has to know for a moment what it has enqueued.
-  if (generation < topic.generation && !isFiringId(messageId!)) return false;
+  // A purge does not free the id of a schedule's firing, or the schedule could enqueue that firing twice.
+  if (generation < topic.generation && !isFiringId(messageId)) return false;
   if (settledAt === null) return true;
-  const windowMs = dedupWindowOf(messageId!, topic.settings);
+  const windowMs = dedupWindowOf(messageId, topic.settings);
   return onDuplicate !== 'again' && (windowMs === null || now < settledAt + windowMs);
 }
 
 /**
- * Gives a waiting task another payload, metadata, priority and time to live. It keeps its delay if the caller sets none.
- * @returns why the task stays as it is; null: it was replaced
+ * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay unless the caller sets one.
+ * @returns the reason for a refusal. Null: the task was replaced
  */
 function replace(
   engine: Engine,
+  { topic, now, isStoreFull }: Call,
   known: AnyTask,
   task: CheckedTask,
-  nth: number,
-  isStoreFull: boolean,
-  now: number,
+  index: number,
 ): QueueError | null {
-  const topic = engine.state.topic(known.topic);
   const { metadata, priority, expiresAt } = task;
   const dueAt = task.dueAt ?? (isDelayed(known) ? known.dueAt : null);
   if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
-    return ttlTooShort(`/tasks/${nth}`, expiresAt - now, dueAt - now);
+    return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
   const noMemory = engine.memory.refusalOfPriority(topic, known.priority, priority);
   if (noMemory !== null) return noMemory;
   const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
@@ -234,19 +265,14 @@ function replace(
   return null;
 }
 
-/** A task takes no memory of its own, but the first of a log does. */
-function lackOfMemory(
-  { memory }: Engine,
-  topic: Topic,
-  task: CheckedTask,
-  { tenant }: EnqueueOptions,
-): QueueError | null {
+/** Only the first task of a log needs memory from the budget, because it makes the log active. */
+function memoryRefusal({ memory }: Engine, { topic, tenant }: Call, task: CheckedTask): QueueError | null {
   if (!memory.isTight) return null;
   const log = topic.find(task.dueAt === null ? tierIn(topic, task.priority) : DELAYED_TIER);
   return log?.isActive ? null : memory.refusalOfTopic(tenant);
 }
 
-function fullness(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {
+function quotaRefusal(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {
   const { maxWaiting, maxWaitingBytes } = topic.settings;
   if (maxWaiting === null && maxWaitingBytes === null) return null;
   const size = taskBytes({ payload, metadata, messageId, history: null });

@@ -1,93 +1,108 @@
-/** Gives tasks to workers. It goes round the topics that have ready tasks, and takes from the highest tier of each. */
-
+/**
+ * A lease gives tasks to a worker. It serves the ready topics in round-robin order (Q8), takes the highest priority of each topic
+ * first (Q7), and stays within each topic's allowance (Q9).
+ */
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
-import { hasLimits } from '../../core/limits.ts';
+import { roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { isRetry } from '../scheduling/scheduler.ts';
+import { allowsPrefetch } from '../scheduling/ready-topics.ts';
+import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
 import { contentOf, decode, metadataOf } from '../state/large-content.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { CacheMiss, forAll, type LoadRequest, successor, taskIn } from '../state/state.ts';
+import { damageError, type State } from '../state/state.ts';
+import { rowsWithinBytes, STEP } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { type Log, type Topic, taskBytes } from '../state/topic.ts';
-import { end, expire, STEP } from '../state/transitions.ts';
+import { changedTask, isRetry, taskBytes } from '../state/task-row.ts';
+import { type Log, type Topic, taskIn } from '../state/topic.ts';
+import { end, expire } from '../state/transitions.ts';
 
-/** A call takes from this many topics, or from more if these have too few tasks. */
+/** A large call spreads over this many topics, or over more if these have too few tasks. */
 const TOPICS_PER_CALL = 32;
+/** A call that only prefetches skips at most about this many topics whose next task is on its last attempt. */
+const MAX_SKIPPED_TOPICS = 1_000;
 
-/** How many tasks of a topic a call has got, and may still get. */
+/** One topic's part in a call. */
 interface Share {
   readonly topic: Topic;
-  /** In the order in which this call takes from them. */
+  /** The topic's logs, in the order in which the call takes from them. */
   readonly logs: readonly Log[];
+  /** How many more tasks the call may take from the topic. */
   allowed: number;
   count: number;
 }
 
+/** The working state of one run of the decision. */
 interface Call {
   readonly request: CheckedLease;
   readonly leaseId: string;
   readonly now: number;
   readonly tasks: LeasedTask[];
   readonly shares: Map<Topic, Share>;
-  /** The logs that gave tasks. */
-  readonly logs: Log[];
   /** The topic of each purged or expired task that the call has ended. */
   readonly ended: Topic[];
-  /** How many settled tasks the scan cursors have passed. */
-  passed: number;
+  /** The number of settled tasks that the scan cursors have skipped. */
+  skipped: number;
+  /** The size of the leased tasks, and of the large tasks in `misses`. */
   bytes: number;
-  /** Rows that memory lacks, and how many tasks the call expects from them. */
-  readonly requests: LoadRequest[];
+  readonly misses: LoadRequest[];
+  /** The number of tasks that the call expects to get from `misses`. */
   expected: number;
 }
 
-/** Decides which tasks a call gets. Null: it found only purged or expired tasks, and has to look again. */
+/**
+ * Decides which tasks a call gets.
+ * @returns null if the call has only cleared away purged, expired or settled tasks. The caller must decide again
+ */
 export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
-  const request = withinShare(engine, asked);
-  const { env, scheduler } = engine;
-  if (engine.isLate) {
-    // The worker would hear of its tasks too late.
+  const request = withinKeyShare(engine, asked);
+  const { env, state, scheduler } = engine;
+  if (engine.commits.isLate) {
+    // The leases could run out before the worker gets the answer.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
-  const [leaseId, now] = [env.token() + (request.key?.id ?? ''), env.now()];
   const call: Call = {
     request,
-    leaseId,
-    now,
+    leaseId: env.token() + (request.key?.id ?? ''),
+    now: env.now(),
     tasks: [],
     shares: new Map(),
-    logs: [],
     ended: [],
-    passed: 0,
+    skipped: 0,
     bytes: 0,
-    requests: [],
+    misses: [],
     expected: 0,
   };
-  if (request.order === 'priority') takeByTier(engine, call);
-  else goRound(engine, call);
-  for (const log of call.logs) log.servedNth = ++scheduler.servedCount;
+  for (let width = request.max; ; width *= 4) {
+    const mayHaveMore = (request.order === 'priority' ? takeByTier : takeInRounds)(engine, call, width);
+    if (!mayHaveMore || call.tasks.length > 0 || !isPrefetching(call) || isFull(call)) break;
+    if (width > MAX_SKIPPED_TOPICS) break;
+  }
+  const { worker } = request;
   for (const { topic, count } of call.shares.values()) {
     if (count === 0) continue;
-    topic.countLeases(count, env);
-    topic.leaseTurn++;
-    if (request.worker !== null) scheduler.workers.noteLease(request.worker, topic.name, call.now);
+    state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
+    if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  if (call.ended.length >= STEP) scheduler.readyTopics.served(call.ended.at(-1)!, 1);
-  return call.tasks.length === 0 && call.ended.length + call.passed > 0 ? null : call.tasks;
+  // A topic with many stale tasks loses its turn, so that the next run reaches other topics.
+  if (call.ended.length >= STEP) scheduler.readyTopics.countTurns(call.ended.at(-1)!, 1, state.undo);
+  if (call.tasks.length > 0) return call.tasks;
+  if (call.ended.length + call.skipped > 0) return null;
+  checkNotAllDamaged(state, request);
+  return [];
 }
 
-/** Cuts a request down to the leases that its API key may still take (Q10). @throws QueueError `busy` */
-function withinShare({ state, scheduler }: Engine, request: CheckedLease): CheckedLease {
+/** Lowers `max` to the number of leases that the caller's API key may still take (Q10). @throws QueueError `busy` */
+function withinKeyShare({ state, leases }: Engine, request: CheckedLease): CheckedLease {
   const { key, max, ahead } = request;
   if (key === undefined) return request;
-  const own = scheduler.leasesByKey.totalOf(key.id);
-  const room = Math.ceil((key.limit - (state.prefixes.all.leased - own)) * key.share) - own;
+  const own = leases.countOf(key.id);
+  const room = roomInShare(key, own, state.prefixes.all.leased);
   if (room >= max) return request;
   if (room > 0) return { ...request, max: room, ahead: Math.max(0, ahead - (max - room)) };
   throw new QueueError(
@@ -96,89 +111,104 @@ function withinShare({ state, scheduler }: Engine, request: CheckedLease): Check
   );
 }
 
-const isFull = ({ tasks, expected, bytes, ended, passed, request }: Call): boolean =>
-  tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + passed >= STEP;
-
-/** Makes the engine load all rows that the call has missed so far, with one round of reads. @throws CacheMiss */
-function loadWanted({ requests }: Call): void {
-  if (requests.length > 0) throw new CacheMiss(requests);
+/** A worker that selects only quarantined topics gets the error instead of an empty answer. */
+function checkNotAllDamaged({ topics }: State, { names, prefixes }: CheckedLease): void {
+  if (prefixes.length > 0 || names === null) return;
+  let damaged: Topic | undefined;
+  for (const name of names) {
+    damaged = topics.get(name);
+    if (damaged?.damage == null) return;
+  }
+  if (damaged !== undefined) throw damageError(damaged);
 }
 
-/** Whether nobody works at once on what the call gets next. */
-const isAhead = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
+const isFull = ({ tasks, expected, bytes, ended, skipped, request }: Call): boolean =>
+  tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + skipped >= STEP;
 
-/**
- * Whether a task can wait for its worker. A waiting task would use up a limit of its topic (Q9). If the worker dies, a last
- * attempt would be lost.
- */
-const mayWait = ({ settings }: Topic, { attempt, maxAttempts }: TaskRow): boolean =>
-  !hasLimits(settings) && settings.maxRunMs === null && attempt + 1 < (maxAttempts ?? settings.maxAttempts);
+/** Throws all misses so far together, so that one round of reads serves all topics. @throws CacheMiss */
+function throwMisses({ misses }: Call): void {
+  if (misses.length > 0) throw new CacheMiss(misses);
+}
 
-function takeByTier(engine: Engine, call: Call): void {
+/** Whether the worker will keep the call's next task in its buffer, instead of starting it at once. */
+const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
+
+/** A last attempt is never prefetched: a crash of the worker would turn the task into a dead letter without a run. */
+const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts }: TaskRow): boolean =>
+  allowsPrefetch(settings) && attempt + 1 < (maxAttempts ?? settings.maxAttempts);
+
+/** Serves `order: 'priority'` from the first `width` topics of each tier. @returns whether more topics may be ready */
+function takeByTier(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
+  const { readyTopics } = engine.scheduler;
+  let mayHaveMore = false;
   for (let tier = TIERS - 1; tier >= 0 && !isFull(call); tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of engine.scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, request.max)) {
+    const topics = readyTopics.first({ ...request, tiers: new Set([tier]) }, width);
+    mayHaveMore ||= topics.length === width;
+    for (const topic of topics) {
       const share = shareOf(engine, call, topic);
-      const logs = topic.settings.ordered ? share.logs : [topic.log(tier)];
-      take(engine, call, share, logs, request.max);
+      take(engine, call, share, topic.settings.ordered ? share.logs : [topic.log(tier)], request.max);
       if (isFull(call)) break;
     }
-    loadWanted(call);
+    throwMisses(call);
   }
-  // Only now: the ring does not go back if the decision is given up since rows are missing.
-  for (const topic of new Set(call.logs.map((log) => log.topic))) engine.scheduler.readyTopics.served(topic, 1);
+  for (const { topic, count } of call.shares.values())
+    if (count > 0) readyTopics.countTurns(topic, 1, engine.state.undo);
+  return mayHaveMore;
 }
 
-/** Round after round, so that a large call does not take all from the first topic. */
-function goRound(engine: Engine, call: Call): void {
+/** Takes from the first `width` topics in rounds, so that the first cannot fill the call. @returns whether more may be ready */
+function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
-  const topics = engine.scheduler.readyTopics.first(request, request.max);
-  if (topics.length === 0) return;
+  const { readyTopics } = engine.scheduler;
+  const topics = readyTopics.first(request, width);
+  if (topics.length === 0) return false;
   const shares = topics.map((topic) => shareOf(engine, call, topic));
   const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
-  const turn = Math.max(1, Math.floor(request.max / TOPICS_PER_CALL), Math.floor(request.max / weight));
-  for (let most = turn; !isFull(call); most = request.max) {
+  const tasksPerTurn = Math.max(1, Math.floor(request.max / TOPICS_PER_CALL), Math.floor(request.max / weight));
+  for (let limit = tasksPerTurn; !isFull(call); limit = request.max) {
     const before = call.tasks.length;
-    for (const share of shares) take(engine, call, share, share.logs, most * share.topic.settings.weight);
-    loadWanted(call);
+    for (const share of shares) take(engine, call, share, share.logs, limit * share.topic.settings.weight);
+    throwMisses(call);
     if (call.tasks.length === before) break;
   }
   for (const { topic, count } of shares)
-    if (count > 0) engine.scheduler.readyTopics.served(topic, Math.ceil(count / turn));
+    if (count > 0) readyTopics.countTurns(topic, Math.ceil(count / tasksPerTurn), engine.state.undo);
+  return topics.length === width;
 }
 
 function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
   const known = call.shares.get(topic);
   if (known !== undefined) return known;
   const { maxPerTopic } = call.request;
-  // Workers that do not ask for more may work on all tasks of a lease at once.
-  const most = topic.settings.ordered && maxPerTopic === Number.POSITIVE_INFINITY ? 1 : maxPerTopic;
-  const allowed = Math.min(most, topic.allowance(env).allowed);
+  // A worker may run the tasks of one lease in parallel. So an ordered topic gives several only if `maxPerTopic` asks for it.
+  const limit = topic.settings.ordered && maxPerTopic === Number.POSITIVE_INFINITY ? 1 : maxPerTopic;
+  const allowed = Math.min(limit, topic.allowance(env).allowed);
   const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0 };
   call.shares.set(topic, share);
   return share;
 }
 
-/** Leases tasks of one topic. */
-function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], most: number): void {
+/** Leases at most `limit` tasks from these logs of one topic. */
+function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], limit: number): void {
   const { topic } = share;
-  let left = Math.min(most, share.allowed);
+  let left = Math.min(limit, share.allowed);
   for (const log of logs) {
     while (left > 0 && log.ready > 0 && !isFull(call)) {
       const wanted = Math.min(left, log.ready, call.request.max - call.tasks.length - call.expected);
-      const row = next(engine, call, log, wanted);
+      const row = nextTask(engine, call, log, wanted);
       if (row === null) break;
       if (row === undefined) {
         call.expected += wanted;
+        call.bytes += wanted * log.largeBytesAt(log.completionCursor);
         return;
       }
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
-        if (isAhead(call) && !mayWait(topic, row)) return;
+        if (isPrefetching(call) && !mayPrefetch(topic, row)) return;
         if (call.tasks.length > 0 && call.bytes + taskBytes(row) > ANSWER_BYTES) return;
-        handOut(engine, call, topic, row);
-        if (call.logs.at(-1) !== log) call.logs.push(log);
+        leaseTask(engine, call, log, row);
         share.count++;
         share.allowed--;
         left--;
@@ -187,13 +217,14 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], mo
   }
 }
 
+/** Whether a task was purged or has expired, although its row is still ready. */
 const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
   row.era < era || (row.expiresAt !== null && row.expiresAt <= now);
 
-/** Ends a purged or expired task, together with those that follow closely. */
+/** Ends all stale tasks that are cached among the next `STEP` ids. */
 function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: number): void {
-  const near = Array.from({ length: STEP }, (_, index) => taskIn(log, from + index) ?? []).flat();
-  const stale = near.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
+  const cached = Array.from({ length: STEP }, (_, index) => taskIn(log, from + index) ?? []).flat();
+  const stale = cached.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
   forAll(stale, (row) => {
     if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
     else expire(state, row, now);
@@ -202,56 +233,62 @@ function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: numbe
 }
 
 /**
- * The next task of a log. A task that came back takes its turn by the time at which it did. So a task that keeps failing does
- * not hold up the others.
+ * Returns the next task of a log. A retry queues by the time at which it became ready, so a failing task cannot block others.
  * @param wanted how many tasks the call may still take from the log
- * @returns null: there is none, or the call has done enough. Undefined: memory lacks rows, which `call.wants` names
+ * @returns null: the log has no task, or the call has used up its step. Undefined: a cache miss, added to `call.misses`
  */
-function next({ state, scheduler }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
-  const retry = nextRetry(log);
+function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
+  const retry = nextRetry(state, log);
   if (retry === undefined) {
-    const ids = log.open!.nextRetries(wanted + call.ended.length).filter((id) => taskIn(log, id) === undefined);
-    call.requests.push({ table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) });
+    const count = Math.min(wanted + call.ended.length, rowsWithinBytes(log, log.completionCursor));
+    const ids = (log.open?.nextRetries(count) ?? []).filter((id) => taskIn(log, id) === undefined);
+    call.misses.push({ table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) });
   }
-  const passed = scheduler.passSettled(state, log);
+  const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    if (passed >= STEP && retry !== undefined) {
-      call.passed += passed;
+    // A miss rolls the cursor back. So the call commits a long advance first, and lets the cache evict those rows.
+    if (retry !== undefined && skipped >= Math.min(STEP, rowsWithinBytes(log, log.scanCursor - skipped))) {
+      call.skipped += STEP;
       return null;
     }
-    // The reads double in length while they find only settled or expired tasks.
-    call.requests.push({ log, from: log.scanCursor, limit: wanted + 2 * passed + call.ended.length });
+    // Each read is longer than the one before while the reads find only settled or stale tasks.
+    call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null || row === null) return retry ?? row;
   return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
 }
 
-/** Null: there is none. Undefined: memory lacks its row. */
-function nextRetry(log: Log): TaskRow | null | undefined {
+/** Null: the log has no ready retry. Undefined: a cache miss. */
+function nextRetry({ undo }: State, log: Log): TaskRow | null | undefined {
   const { open } = log;
   if (open === null) return null;
   for (let id = open.firstRetry; id !== null; id = open.firstRetry) {
     const row = open.has(id) ? taskIn(log, id) : null;
     if (row === undefined || isRetry(row)) return row;
-    open.dropFirstRetry();
+    open.dropFirstRetry(undo);
   }
   return null;
 }
 
-function handOut({ state }: Engine, call: Call, { settings }: Topic, row: TaskRow): void {
+function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void {
   const { leaseId, now, request } = call;
-  const leaseMs = Math.min(request.leaseMs ?? settings.leaseMs, settings.maxRunMs ?? Number.POSITIVE_INFINITY);
-  const leased = successor(row);
-  leased.status = 'leased';
-  leased.attempt++;
-  leased.leaseId = leaseId;
-  leased.worker = request.worker;
-  leased.leasedAt = now;
-  leased.leaseUntil = now + leaseMs;
-  leased.changedAt = now;
+  const { settings, leaseCalls } = log.topic;
+  const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, settings.maxRunMs ?? Number.POSITIVE_INFINITY);
+  const attempt = row.attempt + 1;
+  const { worker } = request;
+  const leased = changedTask(row, {
+    status: 'leased',
+    attempt,
+    leaseId,
+    worker,
+    leasedAt: now,
+    leaseUntil,
+    changedAt: now,
+  });
   state.put('task', row, leased);
+  state.undo.set(log, 'lastLeaseCall', leaseCalls + 1);
   call.bytes += taskBytes(row);
   call.tasks.push({
     topic: row.topic,
@@ -260,29 +297,29 @@ function handOut({ state }: Engine, call: Call, { settings }: Topic, row: TaskRo
     payload: contentOf(row, 'payload'),
     metadata: metadataOf(row),
     priority: row.priority,
-    attempt: leased.attempt,
+    attempt,
     progress: decode(row.progress),
     enqueuedAt: row.enqueuedAt,
     leaseId: formatLeaseToken(leaseId, row),
-    leaseUntil: now + leaseMs,
+    leaseUntil,
   });
 }
 
 /**
- * Highest tier first; with buckets, in turn. Of a share of the leases, the tier comes first that was served longest ago
- * (`tierShare`).
+ * Sorts a topic's logs for one call, the highest tier first. With `buckets`, the first tier rotates. With `tierShare`, that
+ * percentage of the calls starts with the least recently served tier.
  */
 function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly Log[] {
   if (topic.settings.ordered) return topic.logs.filter(({ tier }) => tier < TIERS).sort(byOrder);
   const logs = topic.logs.filter(({ tier }) => tier < TIERS && (tiers === null || tiers.has(tier))).reverse();
   const { buckets, tierShare } = topic.settings;
   if (buckets !== null) {
-    const first = topic.leaseTurn % buckets;
-    // Tasks from before the topic had buckets come last.
+    const first = topic.leaseCalls % buckets;
+    // Tiers above the buckets hold tasks from before the topic had buckets. They come last.
     const rank = ({ tier }: Log): number =>
       tier < buckets ? (tier - first + buckets) % buckets : TIERS - tier + buckets;
     return logs.sort((a, b) => rank(a) - rank(b));
   }
-  if (tierShare === null || ((topic.leaseTurn * tierShare) % 100) + tierShare < 100) return logs;
-  return logs.sort((a, b) => a.servedNth - b.servedNth || b.tier - a.tier);
+  if (tierShare === null || ((topic.leaseCalls * tierShare) % 100) + tierShare < 100) return logs;
+  return logs.sort((a, b) => a.lastLeaseCall - b.lastLeaseCall || b.tier - a.tier);
 }

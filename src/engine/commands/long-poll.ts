@@ -1,103 +1,178 @@
-/** Lease calls that wait for a task, at this server or at a peer. */
-
+/** A long poll is a lease call that waits for its first task. The call may come from a worker, or from a peer server. */
 import { whenOver } from '../../api/environment.ts';
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { TIERS } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
-import { type Deferred, deferred } from '../util/deferred.ts';
+import { CacheMiss } from '../state/cache-miss.ts';
+import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
-/** How long a call that does not wait looks for a task behind purged and expired ones. */
-const LOOK_MS = 500;
+/** Even a call with `waitMs: 0` spends up to this long on clearing away purged and expired tasks. */
+const CLEANUP_MS = 500;
+/** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
+const PEER_OFFER_MS = 200;
 
-/** Leases tasks, and waits for a first one as long as the request says. */
-export async function leaseOrWait(
+/**
+ * The states of a lease call. Only `LongPoll.#enter` changes the state.
+ *
+ * | state      | the call…                                     | event                                     | next state |
+ * | ---------- | --------------------------------------------- | ----------------------------------------- | ---------- |
+ * | leasing    | decides, and loads the rows that it needs     | it has leased tasks, or ended stale ones  | committing |
+ * |            |                                               | no task is ready, and time is left        | waiting    |
+ * |            |                                               | no task is ready, and the time is over    | answered   |
+ * | waiting    | is in line, and decides whenever it is woken  | it has leased tasks, or ended stale ones  | committing |
+ * |            |                                               | the cache lacks rows                      | leasing    |
+ * |            |                                               | time-out, abort or shutdown               | answered   |
+ * | committing | waits until its changes are durable           | durable, with tasks or out of time        | answered   |
+ * |            |                                               | durable, without tasks                    | leasing    |
+ * | answered   | returns its tasks, which may be none          |                                           |            |
+ *
+ * An error in any state fails the call. If the call has leased tasks by then, it releases them.
+ */
+type PollState =
+  | { readonly name: 'leasing' }
+  | { readonly name: 'waiting'; readonly wait: Wait }
+  | { readonly name: 'committing'; readonly tasks: readonly LeasedTask[]; readonly durable: Promise<void> }
+  | { readonly name: 'answered'; readonly tasks: readonly LeasedTask[] };
+
+/** Leases tasks. If none is ready, waits up to `request.waitMs` for the first one. */
+export const leaseOrWait = (
   engine: Engine,
   request: CheckedLease,
   signal: AbortSignal | undefined,
-): Promise<readonly LeasedTask[]> {
-  const { scheduler, env } = engine;
-  scheduler.workers.noteRequest(request, env.now());
-  let leased: readonly LeasedTask[] = [];
-  let since = env.monotonic();
-  let wait = null as Wait<LeasedTask> | null;
-  let isDecided = false;
-  const take = (): readonly LeasedTask[] => {
-    const tasks = lease(engine, request);
-    isDecided = tasks !== null;
-    leased = tasks ?? [];
-    return leased;
+): Promise<readonly LeasedTask[]> => new LongPoll(engine, request, signal).run();
+
+class LongPoll {
+  readonly #engine: Engine;
+  readonly #request: CheckedLease;
+  readonly #signal: AbortSignal | undefined;
+  readonly #startedAt: number;
+  /** When the call started or was last woken. The latency of a lease excludes the time in line. */
+  #activeSince: number;
+  #state: PollState = { name: 'leasing' };
+
+  constructor(engine: Engine, request: CheckedLease, signal: AbortSignal | undefined) {
+    this.#engine = engine;
+    this.#request = request;
+    this.#signal = signal;
+    this.#startedAt = engine.env.monotonic();
+    this.#activeSince = this.#startedAt;
+  }
+
+  async run(): Promise<readonly LeasedTask[]> {
+    const { env, scheduler, measures } = this.#engine;
+    scheduler.workers.noteRequest(this.#request, env.now());
+    try {
+      for (;;) {
+        const state = this.#state;
+        switch (state.name) {
+          case 'leasing':
+            await this.#engine.execute(this.#decide, () => false);
+            break;
+          case 'waiting':
+            await state.wait.ended;
+            if (this.#state === state) this.#enter({ name: 'answered', tasks: [] });
+            break;
+          case 'committing': {
+            await state.durable;
+            const isAgain = state.tasks.length === 0 && this.#timeLeft(Math.max(this.#request.waitMs, CLEANUP_MS)) > 0;
+            this.#enter(isAgain ? { name: 'leasing' } : { name: 'answered', tasks: state.tasks });
+            break;
+          }
+          case 'answered':
+            if (state.tasks.length > 0) measures.lease.observe((env.monotonic() - this.#activeSince) / 1000);
+            return state.tasks;
+        }
+      }
+    } catch (error) {
+      this.#releaseTasks();
+      this.#enter({ name: 'answered', tasks: [] });
+      throw error;
+    }
+  }
+
+  #enter(next: PollState): void {
+    const previous = this.#state;
+    this.#state = next;
+    if (previous.name === 'waiting') previous.wait.close();
+  }
+
+  /** The transition is an effect of the decision. So no task can arrive between finding none and getting in line. */
+  readonly #decide = (): void => {
+    const tasks = lease(this.#engine, this.#request);
+    this.#engine.state.undo.afterDecision(() => this.#onDecided(tasks));
   };
-  const serve: Serve<LeasedTask> = (waiter, answer) => {
-    if (!isDecided) return false;
-    since = env.monotonic();
-    const isOver = engine.serve(waiter, take, answer);
-    const again = (): void => {
-      isDecided = true;
-      scheduler.waiters.wake(waiter);
-    };
-    // The call looks again after this commit, so that other calls get their turn.
-    if (!isDecided) engine.execute(() => null).then(again, answer.reject);
-    return isOver;
-  };
-  const takeNow = (): void => {
-    // The call begins to wait in the step that found nothing for it, so that no task can come in between.
-    if (take().length === 0 && isDecided && request.waitMs > 0) wait = beginWait(engine, request, signal, false, serve);
-  };
-  try {
-    const until = since + Math.max(request.waitMs, LOOK_MS);
-    do await engine.execute(takeNow, () => leased.length > 0 || !isDecided);
-    while (!isDecided && wait === null && env.monotonic() < until && !signal?.aborted && !scheduler.waiters.isStopped);
-    const tasks = wait === null ? leased : await wait.answer;
-    if (tasks.length > 0) engine.measures.lease.observe((env.monotonic() - since) / 1000);
-    return tasks;
-  } catch (error) {
-    // The store may have the leases, and no worker has the tasks.
-    if (leased.length > 0) settle(engine, { release: leased.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
-    throw error;
-  } finally {
-    wait?.end();
+
+  /** @param tasks null: the decision has only ended stale tasks */
+  #onDecided(tasks: readonly LeasedTask[] | null): void {
+    if (tasks === null || tasks.length > 0) {
+      this.#enter({ name: 'committing', tasks: tasks ?? [], durable: this.#engine.commits.join() });
+    } else if (this.#state.name === 'leasing') {
+      const ms = this.#timeLeft(this.#request.waitMs);
+      const caller = { request: this.#request, isPeer: false, serve: () => this.#onWoken() };
+      if (ms > 0) this.#enter({ name: 'waiting', wait: getInLine(this.#engine, caller, ms, this.#signal) });
+      else this.#enter({ name: 'answered', tasks: [] });
+    }
+  }
+
+  /** Runs right before a commit. @returns whether the call has left the line */
+  #onWoken(): boolean {
+    this.#activeSince = this.#engine.env.monotonic();
+    if (this.#engine.state.attempt(this.#decide) instanceof CacheMiss) this.#enter({ name: 'leasing' });
+    return this.#state.name !== 'waiting';
+  }
+
+  /** The milliseconds that remain of a time limit. An abort or a shutdown leaves none. */
+  #timeLeft(limitMs: number): number {
+    const { env, scheduler } = this.#engine;
+    if (this.#signal?.aborted || scheduler.waiters.isStopped) return 0;
+    return Math.ceil(limitMs - (env.monotonic() - this.#startedAt));
+  }
+
+  /** After a failed commit the store may still have the leases, although no worker has the tasks. */
+  #releaseTasks(): void {
+    const tasks = this.#state.name === 'committing' ? this.#state.tasks : [];
+    if (tasks.length > 0) settle(this.#engine, { release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
   }
 }
 
-interface Wait<T> {
-  /** Empty if the time is over, or the caller has gone. */
-  readonly answer: Promise<readonly T[]>;
-  end(): void;
+/** A call's place in the line of waiting calls. */
+interface Wait {
+  /** Resolves when the call has left the line, for any reason. Rejects if `serve` throws. */
+  readonly ended: Promise<void>;
+  /** Leaves the line, and cancels the time-out. */
+  close(): void;
 }
 
-/** Is called when there may be tasks. @returns whether the wait is over */
-type Serve<T> = (waiter: Waiter, answer: Deferred<readonly T[]>) => boolean;
-
-function beginWait<T>(
-  { env, scheduler: { waiters } }: Engine,
-  request: CheckedLease,
-  signal: AbortSignal | undefined,
-  isPeer: boolean,
-  serve: Serve<T>,
-): Wait<T> {
-  const answer = deferred<readonly T[]>();
-  // The wait may fail before the caller listens.
-  answer.promise.catch(() => {});
-  const waiter: Waiter = { request, isPeer, serve: () => serve(waiter, answer), end: () => answer.resolve([]) };
-  waiters.add(waiter);
-  const cancel = whenOver(env, request.waitMs, signal, () => waiters.giveUp(waiter));
-  const end = (): void => {
-    waiters.giveUp(waiter);
-    cancel();
+function getInLine(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, signal: AbortSignal | undefined): Wait {
+  const { waiters } = engine.scheduler;
+  const { promise, resolve, reject } = deferred<void>();
+  // `serve` may throw before the call awaits the promise.
+  promise.catch(() => {});
+  const serve = (): boolean => {
+    try {
+      return caller.serve();
+    } catch (error) {
+      reject(error);
+      return true;
+    }
   };
-  return { answer: answer.promise, end };
+  const waiter: Waiter = { request: caller.request, isPeer: caller.isPeer, serve, end: resolve };
+  waiters.add(waiter);
+  const cancelTimeout = whenOver(engine.env, ms, signal, () => waiters.remove(waiter));
+  const close = (): void => {
+    waiters.remove(waiter);
+    cancelTimeout();
+  };
+  return { ended: promise, close };
 }
-
-/** If a server that was told of tasks does not lease them within this time, others are told as well. */
-const TOLD_MS = 200;
 
 /**
- * Waits until there is something for a request of another server, which then leases.
- * @returns how many tasks are ready by tier, as far as the request may take them; an empty list: the time is over
+ * Waits until a peer's request has ready tasks here. It leases nothing: the peer sends a lease call afterwards.
+ * @returns the number of ready tasks by tier, at most `request.max` in all. An empty list: the time is over
  */
 export async function untilReady(
   engine: Engine,
@@ -105,18 +180,19 @@ export async function untilReady(
   signal: AbortSignal | undefined,
 ): Promise<readonly number[]> {
   const { scheduler, env } = engine;
-  const first = readyByTier(engine, request);
-  if (first.length > 0 || request.waitMs === 0) return first;
-  const wait = beginWait<number>(engine, request, signal, true, (_waiter, answer) => {
-    const found = readyByTier(engine, request);
-    if (found.length === 0) return false;
-    answer.resolve(found);
-    env.timer(TOLD_MS, () => {
+  let counts = readyByTier(engine, request);
+  if (counts.length > 0 || request.waitMs === 0) return counts;
+  const serve = (): boolean => {
+    counts = readyByTier(engine, request);
+    if (counts.length === 0) return false;
+    env.timer(PEER_OFFER_MS, () => {
       for (const topic of scheduler.readyTopics.first(request, request.max)) scheduler.offer(topic);
     });
     return true;
-  });
-  return wait.answer.finally(wait.end);
+  };
+  const wait = getInLine(engine, { request, isPeer: true, serve }, request.waitMs, signal);
+  await wait.ended.finally(wait.close);
+  return counts;
 }
 
 function readyByTier({ scheduler }: Engine, request: CheckedLease): readonly number[] {
@@ -124,12 +200,11 @@ function readyByTier({ scheduler }: Engine, request: CheckedLease): readonly num
   let left = request.max;
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    for (const topic of scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, left)) {
-      const count = Math.min(left, topic.settings.ordered ? topic.counts().ready : topic.log(tier).ready);
-      counts[tier]! += count;
-      left -= count;
-      if (left === 0) break;
-    }
+    let ready = 0;
+    for (const topic of scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, left))
+      ready += topic.settings.ordered ? topic.counts().ready : topic.log(tier).ready;
+    counts[tier] = Math.min(left, ready);
+    left = Math.max(0, left - ready);
   }
   return left < request.max ? counts : [];
 }

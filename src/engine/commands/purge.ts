@@ -10,14 +10,14 @@
  */
 
 import { checkTopics, isPrefix } from '../../core/names.ts';
-import { type DelayedPage, delayedPage } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { known } from '../queries/topic-info.ts';
-import { forAll } from '../state/state.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { stepsOf } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import type { Log } from '../state/topic.ts';
-import { end, STEP, stepsOf } from '../state/transitions.ts';
+import { end } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
 
 /** The number of a prefix's topics that are purged concurrently. */
@@ -90,8 +90,8 @@ async function cancelReady(engine: Engine, log: Log): Promise<void> {
 async function cancelDelayed(engine: Engine, log: Log): Promise<void> {
   let from: KeyOf<'delayed'> | null = { topic: log.topic.name, dueAt: log.wakeAt ?? 0, uid: '' };
   while (from !== null && log.delayed > 0) {
-    const { rows, next }: DelayedPage = await delayedPage(engine.store, from, STEP);
-    await engine.step(() => cancelEarlier(engine, engine.state.all('delayed', rows)));
-    from = next;
+    const page = await engine.loader.readDelayedKeys(log, from);
+    await engine.step(() => cancelEarlier(engine, engine.state.all('delayed', page.keys)));
+    from = page.next;
   }
 }

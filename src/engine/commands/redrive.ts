@@ -9,10 +9,13 @@ import { optionalInteger } from '../../core/numbers.ts';
 import { reasonKind } from '../../core/reason.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { forAll } from '../state/cache-miss.ts';
 import { FRONT_TIER } from '../state/ordered-topics.ts';
-import { changed, forAll, type State } from '../state/state.ts';
+import type { State } from '../state/state.ts';
+import { STEP, stepsOf } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
-import { find, isByUid, isForgotten, move, pointersOf, STEP, stateOf, stepsOf, tierIn } from '../state/transitions.ts';
+import { changed } from '../state/task-row.ts';
+import { find, isByUid, isForgotten, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
 
 const MAX_REDRIVEN = 1_000_000;
 

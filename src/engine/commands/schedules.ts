@@ -26,7 +26,7 @@ import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import { pagesOf } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { decode, metadataOf } from '../state/large-content.ts';
-import { changed } from '../state/state.ts';
+import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
 
 /** The description of a schedule lists this many future firings. */
@@ -129,9 +129,9 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     if (refused !== undefined) {
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
-    await engine.execute(() => {
+    const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Its repeated firings are duplicates then.
-      if (state.get('schedule', { name }) !== row) return;
+      if (state.get('schedule', { name }) !== row) return null;
       const enqueued = results.flatMap(({ id }, index) => (id === null ? [] : [{ at: due.times[index]!, id }]));
       state.put('schedule', row, {
         ...row,
@@ -144,9 +144,11 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
         missed: row.missed + due.missed,
         refusal: refused?.detail ?? null,
       });
-      counters.firings += enqueued.length;
-      counters.firingsMissed += due.missed;
+      return enqueued.length;
     });
+    if (fired === null) continue;
+    counters.firings += fired;
+    counters.firingsMissed += due.missed;
   }
 }
 

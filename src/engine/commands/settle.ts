@@ -1,271 +1,207 @@
-/** Takes reports of workers: completed, failed, given back, extended, progress. Each needs the current lease id (promise Q3). */
-
+/**
+ * A settle call carries a worker's reports on its leases: ack, nack, release, extend and progress. Each report needs the current
+ * lease id of its task (Q3), and is accepted or refused on its own.
+ */
 import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../api/queue.ts';
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS, TIERS } from '../../core/bounds.ts';
+import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
-import { type AttemptOutcome, withAttempt } from '../../core/history.ts';
 import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
+import { refusalOf } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import type { Lease } from '../scheduling/lease-index.ts';
-import { replaceContent, store, withOwnBytes } from '../state/large-content.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { assertLease, type LeasedRow } from '../state/invariants.ts';
+import { replaceContent, storeContent, withOwnBytes } from '../state/large-content.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { changed, forAll, type State } from '../state/state.ts';
+import { damageError, type State } from '../state/state.ts';
+import { largeBytesOf, withinBytes } from '../state/steps.ts';
+import { changed, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { bury, end, move, tierIn } from '../state/transitions.ts';
+import { end } from '../state/transitions.ts';
+import { fail, release } from './retry.ts';
 
-/** Reports that end a lease come last. So a position that is saved along with a nack is kept. */
+/** The order in which a call applies its reports. Progress comes before a nack, so that the retry keeps the position. */
 const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;
 type Kind = (typeof KINDS)[number];
 type Input<K extends Kind> = NonNullable<SettleRequest[K]>[number];
 
-/** A retry that is due within this time stays in its place; a later one goes to the delayed tasks. */
-const STAYS_MS = 3_600_000;
-/** Memory keeps the id of each retry that stays. Beyond this many in a log, retries move instead. */
-const STAYING_RETRIES = 10_000;
-
-/** Settles one item under its lease. @returns when the lease ends now, if it goes on */
-type Act<K extends Kind> = (
-  engine: Engine,
-  topic: Topic,
-  row: TaskRow,
-  input: Input<K>,
-  now: number,
-  item: Item,
-) => number | undefined;
-
-const ACTS: { readonly [K in Kind]: Act<K> } = { extend, progress, ack, nack, release };
-
 /** One report of a call. */
-interface Item {
-  readonly kind: Kind;
-  /** Its place in the list of its kind. */
+interface Item<K extends Kind = Kind> {
+  readonly kind: K;
+  /** The report's position in the list of its kind. */
   readonly index: number;
-  readonly input: Input<Kind>;
+  readonly input: Input<K>;
   readonly token: LeaseToken;
-  /** The time of the next attempt. It stays the same if large content has to be written first, under a key with this time. */
-  retryAt?: number;
+  /**
+   * The start of a nack's back-off, and its random factor. Both are fixed before the decision, because large content may be
+   * written ahead under a key that contains the due time.
+   */
+  readonly receivedAt: number;
+  readonly jitter: number;
 }
 
-export function settle(engine: Engine, request: SettleRequest): Promise<SettleResult> {
+/** Applies one report to a leased task. @returns the end of the lease if the lease goes on */
+type Handler<K extends Kind> = (
+  engine: Engine,
+  topic: Topic,
+  row: LeasedRow,
+  item: Item<K>,
+  now: number,
+) => number | undefined;
+
+const HANDLERS: { readonly [K in Kind]: Handler<K> } = { extend, progress, ack, nack, release: releaseItem };
+
+export async function settle(engine: Engine, request: SettleRequest): Promise<SettleResult> {
   checkShape(request);
-  const { state, env } = engine;
+  const { env } = engine;
   const results: Record<Kind, SettleItem[]> = { extend: [], progress: [], ack: [], nack: [], release: [] };
+  const receivedAt = env.now();
   const items: Item[] = [];
   for (const kind of KINDS) {
     request[kind]?.forEach((input, index) => {
       const token = typeof input.leaseId === 'string' ? parseLeaseToken(input.leaseId) : null;
       const isValid = token !== null && isTopic(token.place.topic);
+      const jitter = kind === 'nack' ? env.random() : 0;
       if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
-      // A made-up id must not make the engine load a topic (Q10).
+      // A forged lease id must not make the engine load a topic (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
-      else items.push({ kind, index, input: withOwnBytes(input), token });
+      else items.push({ kind, index, input: withOwnBytes(input), token, receivedAt, jitter });
     });
   }
-  const places = items.map(({ token }) => token.place);
-  return engine.execute(() => {
-    const now = env.now();
-    state.need('task', places);
-    forAll(inOrderOfTopics(state, items), (item) => (results[item.kind][item.index] = settleOne(engine, item, now)));
-    return results;
-  });
+  let pending: readonly Item[] = items;
+  do {
+    const step = pending;
+    const { sorted, answers } = await engine.execute(() => settleStep(engine, step));
+    for (const [position, answer] of answers.entries())
+      results[sorted[position]!.kind][sorted[position]!.index] = answer;
+    pending = sorted.slice(answers.length);
+  } while (pending.length > 0);
+  return results;
 }
 
-/** Tasks of an ordered topic are settled in their order. So no call completes a task behind one that it fails. */
-function inOrderOfTopics(state: State, items: readonly Item[]): readonly Item[] {
-  const isOrdered = ({ token }: Item): boolean => state.topic(token.place.topic).settings.ordered;
-  const ordered = items.filter(isOrdered);
+/** Applies as many items as one decision may load. That is all of them, unless their tasks are large. */
+function settleStep(engine: Engine, items: readonly Item[]) {
+  const { state, env } = engine;
+  const sorted = inTopicOrder(state, items);
+  const step = withinBytes(sorted, ({ token }) => largeBytesOf(state.topics, token.place));
+  state.need(
+    'task',
+    step.map(({ token }) => token.place),
+  );
+  const now = env.now();
+  return { sorted, answers: forAll(step, (item) => settleOne(engine, item, now)) };
+}
+
+/** Sorts the items of ordered topics by their tasks. So a call never completes a task after failing an earlier one. */
+function inTopicOrder(state: State, items: readonly Item[]): readonly Item[] {
+  const isOrdered = forAll(items, ({ token }) => state.topic(token.place.topic).settings.ordered);
+  const ordered = items.filter((_, index) => isOrdered[index]);
   if (ordered.length < 2) return items;
   ordered.sort(({ token: { place: a } }, { token: { place: b } }) => byOrder(a, b) || a.id - b.id);
-  return [...items.filter((item) => !isOrdered(item)), ...ordered];
+  return [...items.filter((_, index) => !isOrdered[index]), ...ordered];
 }
 
 function settleOne(engine: Engine, item: Item, now: number): SettleItem {
-  const { state, env } = engine;
+  const { state } = engine;
   const { kind, input } = item;
   const { leaseId, place } = item.token;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');
-  // A call that is repeated gets the same answer.
+  // The lease has ended by a report. A repetition of that report gets the same answer.
   if (row.status !== 'leased') {
     const isSame =
       row.status === 'done' ? kind === 'ack' : (kind === 'nack' || kind === 'release') && row.status !== 'cancelled';
     return isSame ? { leaseId: input.leaseId, ok: true } : refused(input.leaseId, 'lease-lost');
   }
+  const changesBefore = state.changedRows.length;
   try {
     const topic = state.topic(row.topic);
-    const leaseUntil = (ACTS[kind] as Act<Kind>)(engine, topic, row, input, now, item);
-    if (leaseUntil !== undefined) return { leaseId: input.leaseId, ok: true, leaseUntil };
-    topic.countSettlement(env);
-    return { leaseId: input.leaseId, ok: true };
+    if (topic.damage !== null) throw damageError(topic);
+    assertLease(row);
+    const leaseUntil = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);
+    return leaseUntil === undefined
+      ? { leaseId: input.leaseId, ok: true }
+      : { leaseId: input.leaseId, ok: true, leaseUntil };
   } catch (error) {
-    if (!(error instanceof QueueError)) throw error;
+    // An item that has already changed a row cannot be refused alone. Rethrowing rolls the whole decision back.
+    if (!(error instanceof QueueError) || state.changedRows.length > changesBefore) throw error;
     return refused(input.leaseId, error.code, error.detail);
   }
 }
 
-function extend({ state }: Engine, { settings }: Topic, row: TaskRow, input: Input<'extend'>, now: number): number {
+function extend(
+  { state }: Engine,
+  { settings }: Topic,
+  row: LeasedRow,
+  { input }: Item<'extend'>,
+  now: number,
+): number {
   const leaseMs = integer(input.leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max);
-  const last = settings.maxRunMs === null ? Number.POSITIVE_INFINITY : row.leasedAt! + settings.maxRunMs;
-  if (last <= now) throw new QueueError('run-limit');
-  const leaseUntil = Math.min(now + leaseMs, last);
-  state.put('task', row, changed<TaskRow>(row, { leaseUntil }));
+  const runLimit = settings.maxRunMs === null ? Number.POSITIVE_INFINITY : row.leasedAt + settings.maxRunMs;
+  if (runLimit <= now) throw new QueueError('run-limit');
+  const leaseUntil = Math.min(now + leaseMs, runLimit);
+  state.put('task', row, changed(row, { leaseUntil }));
   return leaseUntil;
 }
 
-function progress({ state }: Engine, _topic: Topic, row: TaskRow, input: Input<'progress'>): number {
+function progress({ state }: Engine, _topic: Topic, row: LeasedRow, { input }: Item<'progress'>): number {
   const position = encodePayload(input.position, '/position', PROGRESS_BYTES);
-  state.put('task', row, changed<TaskRow>(row, { progress: position }));
-  return row.leaseUntil!;
+  state.put('task', row, changed(row, { progress: position }));
+  return row.leaseUntil;
 }
 
-function ack(engine: Engine, _topic: Topic, row: TaskRow, { result }: Input<'ack'>, now: number): undefined {
+function ack(engine: Engine, _topic: Topic, row: LeasedRow, { input }: Item<'ack'>, now: number): undefined {
   try {
-    const value = result === undefined ? null : encodePayload(result, '/result', engine.maxPayloadBytes);
+    const value = input.result === undefined ? null : encodePayload(input.result, '/result', engine.maxPayloadBytes);
     const key = { topic: row.topic, uid: row.uid, name: 'result' } as const;
-    end(engine.state, row, 'done', value === null ? {} : { result: store(engine, key, value) }, now);
+    end(engine.state, row, 'done', value === null ? {} : { result: storeContent(engine, key, value) }, now);
   } catch (error) {
     const isTooLarge = error instanceof QueueError && error.code === 'payload-too-large';
     throw isTooLarge ? new QueueError('result-too-large', error.detail) : error;
   }
 }
 
-function nack(engine: Engine, topic: Topic, row: TaskRow, input: Input<'nack'>, now: number, item: Item): undefined {
-  const { env } = engine;
+function nack(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'nack'>, now: number): undefined {
+  const { input, receivedAt, jitter } = item;
   const reason = checkReason(input.reason, '/reason');
   const delayMs = optionalInteger(input.delayMs, '/delayMs', 0, DELAY_MS.max);
   if (input.dead !== undefined && typeof input.dead !== 'boolean') {
     throw invalid('/dead', input.dead, 'true or false', 'true');
   }
-  item.retryAt ??= now + (delayMs ?? backoffMs(row.attempt, topic.settings, env.random()));
-  const waitMs = item.retryAt - now;
-  const change = changeOf(engine, topic, row, input);
+  const waitMs = receivedAt + (delayMs ?? backoffMs(row.attempt, topic.settings, jitter)) - now;
+  const change = applyChange(engine, topic, row, input);
   fail(engine, topic, row, { outcome: 'nack', reason, waitMs, isDead: input.dead ?? false, change }, now);
 }
 
-/** Gives a task back unworked: the attempt does not count. */
-function release(engine: Engine, topic: Topic, row: TaskRow, input: Input<'release'>, now: number): undefined {
-  const { state } = engine;
-  const change = changeOf(engine, topic, row, input);
-  if (row.era < topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
-  else giveBack(engine, row, { attempt: row.attempt - 1, ...ended(row, 'released', null, now), ...change }, null, now);
+function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, { input }: Item<'release'>, now: number): undefined {
+  release(engine, topic, row, applyChange(engine, topic, row, input), now);
 }
 
-/** The worker's changes to the task that it gives back. */
-function changeOf(engine: Engine, topic: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
+/** Checks the new priority and payload of a nack or a release, and stores a large payload. @returns the changed columns */
+function applyChange(engine: Engine, topic: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
   const { settings, era } = topic;
   const { priority, payload } = input;
   const fault = priority === undefined ? null : priorityFault(priority, settings);
   if (fault !== null) throw invalid('/priority', priority, fault, '9');
-  const full = engine.memory.refusalOfPriority(topic, row.priority, priority ?? row.priority);
-  if (full !== null) throw full;
+  const noMemory = engine.memory.refusalOfPriority(topic, row.priority, priority ?? row.priority);
+  if (noMemory !== null) throw noMemory;
   const change = priority === undefined ? {} : { priority };
-  // A purge has ended the task, with the payload that it had.
+  // A purged task is about to be cancelled, so it keeps its payload.
   if (payload === undefined || row.era < era) return change;
   const value = encodePayload(payload, '/payload', engine.maxPayloadBytes);
+  // A task may always return with its old size, even to a full topic. Only growth needs room.
+  const bytes = taskBytes({ ...row, payload: value });
+  const noRoom = bytes > taskBytes(row) ? refusalOf(settings, { tasks: 0, bytes: topic.waitingBytes }, bytes) : null;
+  if (noRoom !== null) throw noRoom;
   const key = { topic: row.topic, uid: row.uid, name: 'payload' } as const;
   return { ...change, payload: replaceContent(engine, key, row.payload, value) };
 }
-
-interface Failure {
-  readonly outcome: AttemptOutcome;
-  readonly reason: string | null;
-  readonly waitMs: number;
-  /** No attempt is left, whatever the task may have. */
-  readonly isDead: boolean;
-  readonly change?: Partial<TaskRow>;
-}
-
-/** A lease has run out. In an ordered topic, the attempt does not count while the worker still has an earlier task. */
-export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
-  const reason = 'lease ran out';
-  const isBefore = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
-  if (topic.settings.ordered && row.era >= topic.era && [...engine.scheduler.leases.of(topic)].some(isBefore)) {
-    giveBack(
-      engine,
-      row,
-      { ...ended(row, 'released', reason, now), attempt: row.attempt - 1, leaseId: null },
-      null,
-      now,
-    );
-  } else fail(engine, topic, row, { outcome: 'lapsed', reason, waitMs: 0, isDead: false }, now);
-}
-
-/** A delivery has failed: the task waits for its next attempt, or goes to the dead letters. */
-function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failure, now: number): void {
-  const { state } = engine;
-  const { outcome, reason, waitMs, isDead, change } = failure;
-  if (row.era < topic.era) {
-    end(state, row, 'cancelled', { reason: 'purged' }, now);
-    return;
-  }
-  const byHolder = outcome === 'nack';
-  if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
-    bury(state, row, { ...ended(row, byHolder ? 'dead' : outcome, reason, now), reason, ...change }, now, byHolder);
-    if (topic.settings.ordered && topic.settings.stopAtDead) giveBackLater(state, topic, row, byHolder, now);
-    return;
-  }
-  // No later than the task expires, so that it is seen to.
-  const dueAt = waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
-  // A worker who gave the task back may repeat that; one whose lease ran out has lost it.
-  const leaseId = byHolder ? row.leaseId : null;
-  giveBack(engine, row, { ...ended(row, outcome, reason, now), leaseId, ...change }, dueAt, now);
-}
-
-function giveBack(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
-  const { state, memory } = engine;
-  const topic = state.topic(row.topic);
-  const { ordered } = topic.settings;
-  const { open, leased } = topic.log(row.tier);
-  // With another priority, the task goes behind the others of that.
-  const isElsewhere = patch.priority !== undefined && patch.priority !== row.priority;
-  const isCrowded = open!.size - leased >= (memory.isTight ? 1 : STAYING_RETRIES);
-  if (!ordered && (isElsewhere || isCrowded || (dueAt !== null && dueAt > now + STAYS_MS))) {
-    const to = dueAt === null ? { tier: isElsewhere ? tierIn(topic, patch.priority!) : row.tier } : { dueAt };
-    move(state, row, to, patch, now, patch.leaseId !== null);
-    return;
-  }
-  putBack(state, row, patch, dueAt, now);
-  if (ordered) giveBackLater(state, topic, row, patch.leaseId !== null, now);
-}
-
-function putBack(state: State, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
-  const waiting = { status: 'ready', dueAt, worker: null, leaseUntil: null, changedAt: now } as const;
-  state.put('task', row, changed<TaskRow>(row, { ...patch, ...waiting }));
-}
-
-/**
- * In an ordered topic, the later tasks of a lease come back with one that does.
- * @param byHolder the worker gave the first one back, and may do the same with the others
- */
-function giveBackLater(state: State, topic: Topic, first: TaskRow, byHolder: boolean, now: number): void {
-  for (const row of laterInLease(state, topic, first)) {
-    if (row.era < topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
-    else {
-      const past = ended(row, 'released', 'a task before it came back', now);
-      putBack(state, row, { ...past, attempt: row.attempt - 1, leaseId: byHolder ? row.leaseId : null }, null, now);
-    }
-  }
-}
-
-/** Tasks of the same lease that come behind one. */
-function laterInLease(state: State, topic: Topic, first: TaskRow): readonly TaskRow[] {
-  const places = topic.logs
-    .filter((log) => log.tier < TIERS && byOrder(first, log) <= 0)
-    .flatMap(({ tier, open }) => [...(open ?? [])].map((id) => ({ topic: topic.name, tier, id })))
-    .filter(({ tier, id }) => tier !== first.tier || id > first.id);
-  return state.all('task', places).filter(({ status, leaseId }) => status === 'leased' && leaseId === first.leaseId);
-}
-
-const ended = (row: TaskRow, outcome: AttemptOutcome, reason: string | null, at: number): Pick<TaskRow, 'history'> => ({
-  history: withAttempt(row.history, { ...row, attempt: row.attempt - 1 }, { at, outcome, reason }),
-});
 
 const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[code]): SettleItem => ({
   leaseId,
@@ -284,6 +220,7 @@ const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
 };
 const LISTS: ReadonlySet<string> = new Set(Object.keys(FIELDS));
 
+/** Checks the structure of a whole request. Each value in an item is checked when the item is applied. */
 export function checkShape(request: SettleRequest): void {
   if (typeof request !== 'object' || request === null) throw invalid('', request, 'an object of lists', '{"ack": []}');
   checkFields(request, '', 'a settle request', LISTS, '{"ack": []}');
@@ -297,7 +234,7 @@ export function checkShape(request: SettleRequest): void {
       if (typeof item !== 'object' || item === null)
         throw invalid(`/${kind}/${index}`, item, 'an object with a lease id', ITEM);
       if (!hasOnly(item, FIELDS[kind]))
-        checkFields(item, `/${kind}/${index}`, `what settles (${kind})`, FIELDS[kind], ITEM);
+        checkFields(item, `/${kind}/${index}`, `an item of ${kind}`, FIELDS[kind], ITEM);
     }
     items += list.length;
   }

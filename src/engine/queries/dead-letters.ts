@@ -4,9 +4,9 @@ import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { reasonKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
+import { STEP } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
-import { STEP } from '../state/transitions.ts';
 import { rankingBelow } from './rankings.ts';
 
 /** A summary reads at most this many dead letters in all, and `READ_OF_TOPIC` of one topic. */

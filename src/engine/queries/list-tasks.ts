@@ -14,10 +14,12 @@ import { optionalInteger } from '../../core/numbers.ts';
 import { delayedPage, type Store } from '../../storage/store.ts';
 import { contentBytes, DELAYED_TIER, isApart, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { forAll } from '../state/state.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { STEP } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
-import { type Log, type Topic, taskBytes } from '../state/topic.ts';
-import { isDelayed, isForgotten, STEP, stateOf } from '../state/transitions.ts';
+import { taskBytes } from '../state/task-row.ts';
+import type { Log, Topic } from '../state/topic.ts';
+import { isDelayed, isForgotten, stateOf } from '../state/transitions.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
 import { known } from './topic-info.ts';
 

@@ -48,8 +48,7 @@ export class TopicScan {
   /** Schedules the topics below a prefix again, after the settings of the prefix have changed. */
   offer(prefix: string): Promise<void> {
     const visit = (topic: Topic): void => {
-      this.#scheduler.retention.arm(topic);
-      this.#scheduler.offer(topic);
+      this.#scheduler.update(topic);
     };
     return this.each(visit, prefix.slice(0, -1));
   }
@@ -71,7 +70,7 @@ export class TopicScan {
           from = topic.name;
           break;
         }
-        if (this.#state.isActive(topic)) visit(topic);
+        if (this.#state.residents.isActive(topic)) visit(topic);
       }
       if (visited <= slice) return;
       slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause()) * TOPICS_PER_BUSY_MS)));
@@ -99,7 +98,7 @@ export class TopicScan {
     const found: Topic[] = [];
     for (const topic of this.#state.topics.from(after > begin ? after : begin)) {
       if (found.length === limit || !topic.name.startsWith(begin)) break;
-      if (topic.name !== after && this.#state.isActive(topic)) found.push(topic);
+      if (topic.name !== after && this.#state.residents.isActive(topic)) found.push(topic);
     }
     return found;
   }
@@ -111,7 +110,7 @@ export class TopicScan {
 
   /** When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan. */
   readySince(): number | null {
-    if (this.#state.activeCount > FEW_TOPICS) return this.#readySince;
+    if (this.#state.residents.activeCount > FEW_TOPICS) return this.#readySince;
     return finite(Math.min(...this.named('', '', FEW_TOPICS).map(readySince)));
   }
 }

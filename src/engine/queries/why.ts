@@ -10,9 +10,10 @@ import { refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
 import { first } from '../scheduling/lease-index.ts';
 import { byOrder, waitsFor } from '../state/ordered-topics.ts';
+import { STEP } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
-import { find, isDelayed, STEP } from '../state/transitions.ts';
+import { find, isDelayed } from '../state/transitions.ts';
 import { outlineOf } from './get-task.ts';
 import { areWorkersThere, known } from './topic-info.ts';
 
@@ -85,9 +86,9 @@ function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefin
   return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 
-const leasesOf = ({ state, scheduler }: Engine, topic: Topic): Blocker['leases'] =>
+const leasesOf = ({ state, leases }: Engine, topic: Topic): Blocker['leases'] =>
   state
-    .all('task', [...first(scheduler.leases.of(topic), LEASES_SHOWN)])
+    .all('task', [...first(leases.of(topic), LEASES_SHOWN)])
     .map((row) => ({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! }));
 
 function nothingReady(topic: Topic): Blocker {

@@ -6,9 +6,9 @@ import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
-import { changed } from '../state/state.ts';
+import { inSteps, largeBytesOf } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { STEP } from '../state/transitions.ts';
+import { changed } from '../state/task-row.ts';
 import { TopK } from '../util/top-k.ts';
 
 const WORKERS = 1_000;
@@ -22,9 +22,9 @@ interface Counted {
 }
 
 /** Visits all leases, and yields to other calls in between. */
-async function eachLease({ scheduler, topicScan }: Engine, visit: (lease: Lease) => void): Promise<void> {
+async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) => void): Promise<void> {
   let count = 0;
-  for (const lease of scheduler.leases.all()) {
+  for (const lease of leases.all()) {
     visit(lease);
     if (++count % LEASES_PER_STEP === 0) await topicScan.pause();
   }
@@ -38,6 +38,9 @@ const rowsOf = ({ state }: Engine, leases: readonly Lease[]): readonly TaskRow[]
       leases.filter(({ topic }) => state.topics.has(topic)),
     )
     .filter(({ status }) => status === 'leased');
+
+const stepsOver = ({ state }: Engine, leases: readonly Lease[]) =>
+  inSteps(leases, (lease) => largeBytesOf(state.topics, lease));
 
 function infoOf(row: TaskRow): LeaseInfo {
   const { topic, messageId, attempt, worker, leasedAt, leaseUntil } = row;
@@ -58,16 +61,18 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
       const worker = of(lease.worker);
       worker.leases++;
       worker.topics.add(lease.topic);
-      best.add(lease, -lease.leasedAt!);
+      best.add(lease, -lease.leasedAt);
     });
-    const oldest = best.take();
+    const oldest: LeaseInfo[] = [];
+    for (const step of stepsOver(engine, best.take()))
+      oldest.push(...(await engine.execute(() => rowsOf(engine, step).map(infoOf))));
     for (const { request } of scheduler.waiters) of(request.worker).waiting++;
     return {
       workers: [...found]
         .map(([name, { leases, waiting, topics }]): WorkerInfo => ({ name, leases, waiting, topics: topics.size }))
         .sort((a, b) => b.leases - a.leases || b.waiting - a.waiting)
         .slice(0, WORKERS),
-      leases: await engine.execute(() => rowsOf(engine, oldest).map(infoOf)),
+      leases: oldest,
     };
   });
 
@@ -82,20 +87,21 @@ export async function endLeases(engine: Engine, worker: string, only: readonly s
 
 /** Lets the leases of API keys run out now. */
 export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>): Promise<void> {
-  const { leasesByKey, leases } = engine.scheduler;
-  for (const key of leasesByKey.keys().filter((id) => ids.has(id))) {
-    const topics = leasesByKey.topicsOf(key).flatMap((name) => engine.state.topics.get(name) ?? []);
-    const leased = topics.flatMap((topic) => [...leases.of(topic)]);
-    await runOut(engine, leased, (row) => keyOfLease(row.leaseId!) === key);
-  }
+  if (![...ids].some((id) => engine.leases.countOf(id) > 0)) return;
+  const isTheirs = (key: string | null): boolean => key !== null && ids.has(key);
+  const leased: Lease[] = [];
+  await eachLease(engine, (lease) => {
+    if (isTheirs(lease.key)) leased.push(lease);
+  });
+  await runOut(engine, leased, (row) => isTheirs(keyOfLease(row.leaseId!)));
 }
 
 /** Sets the end of leases to now, in steps. The lease reaper then returns their tasks. */
 async function runOut(engine: Engine, leased: readonly Lease[], isTheirs: (row: TaskRow) => boolean): Promise<void> {
   const { state, env } = engine;
-  for (let from = 0; from < leased.length; from += STEP) {
+  for (const step of stepsOver(engine, leased)) {
     await engine.execute(() => {
-      for (const row of rowsOf(engine, leased.slice(from, from + STEP))) {
+      for (const row of rowsOf(engine, step)) {
         if (isTheirs(row) && row.leaseUntil! > env.now())
           state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
       }

@@ -1,7 +1,7 @@
-/** Calls that wait for something to happen: a task is settled, a topic is drained. */
+/** An event wait is a call that waits for a named event, such as the settlement of a task or the draining of a topic. */
 import { type Environment, whenOver } from '../../api/environment.ts';
 import { deferred } from '../util/deferred.ts';
-import { note, unnote } from '../util/set-index.ts';
+import { addTo, deleteFrom } from '../util/set-index.ts';
 
 export class EventWaits {
   readonly #env: Pick<Environment, 'timer' | 'monotonic'>;
@@ -17,49 +17,49 @@ export class EventWaits {
   }
 
   /**
-   * Looks again each time that `what` happens, until it finds what the caller wants, the time is over, or the caller has gone.
-   * @param timeoutMs null: no end
-   * @returns what the last look has found
+   * Calls `read` now and after each event, until `isDone` accepts the value, the time is over, or the caller aborts.
+   * @param timeoutMs null: no time limit
+   * @returns the last value that was read
    */
   async until<T>(
-    what: string,
+    event: string,
     timeoutMs: number | null,
     signal: AbortSignal | undefined,
-    look: () => Promise<T>,
-    isWanted: (found: T) => boolean,
+    read: () => Promise<T>,
+    isDone: (value: T) => boolean,
   ): Promise<T> {
     const deadline = timeoutMs === null ? null : this.#env.monotonic() + timeoutMs;
     for (;;) {
       const left = deadline === null ? null : Math.max(0, deadline - this.#env.monotonic());
-      if (left === 0 || signal?.aborted || this.#isStopped) return look();
-      // The wait begins before the look, so that nothing can happen in between.
+      if (left === 0 || signal?.aborted || this.#isStopped) return read();
+      // The call subscribes before it reads, so it cannot miss an event in between.
       const { promise, resolve } = deferred<void>();
-      note(this.#waiting, what, resolve);
+      addTo(this.#waiting, event, resolve);
       const cancel = whenOver(this.#env, left, signal, resolve);
       try {
-        const found = await look();
-        if (isWanted(found)) return found;
+        const value = await read();
+        if (isDone(value)) return value;
         await promise;
       } finally {
-        unnote(this.#waiting, what, resolve);
+        deleteFrom(this.#waiting, event, resolve);
         cancel();
       }
     }
   }
 
-  happened(what: string): void {
+  happened(event: string): void {
     if (this.isIdle) return;
-    for (const end of this.#waiting.get(what) ?? []) end();
+    for (const end of this.#waiting.get(event) ?? []) end();
   }
 
-  /** Ends all waits; later ones end at once. */
+  /** Ends all waits. Later calls read once and return. */
   stop(): void {
     this.#isStopped = true;
     this.interrupt();
   }
 
-  /** Makes all calls look again, because their topics may have another holder now. */
+  /** Makes all calls read again, because their topics may have another owner now. */
   interrupt(): void {
-    for (const what of this.#waiting.keys()) this.happened(what);
+    for (const event of this.#waiting.keys()) this.happened(event);
   }
 }

@@ -1,39 +1,64 @@
 /**
- * An index of the leases that workers hold. Without it, a question about leases would read the rows of all open tasks, and
- * most of those may be retries that wait.
+ * The lease index lists the current leases by log, and counts them by API key. Without it, a query about leases would read the
+ * rows of all open tasks. A lease id names its API key, so loading the topics restores the counts after a restart or a failover.
  */
+import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
+import { assertLease } from '../state/invariants.ts';
 import type { Log, Topic } from '../state/topic.ts';
 
-export type Lease = Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker' | 'leasedAt'>;
+export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'> {
+  readonly leasedAt: number;
+  /** The id of the API key that took the lease. Null: the caller had no key. */
+  readonly key: string | null;
+}
 
 export class LeaseIndex {
   readonly #byLog = new Map<Log, Map<number, Lease>>();
+  readonly #countByKey = new Map<string, number>();
 
-  /** A task has changed. Null: the row does not exist. */
-  follow(log: Log, before: TaskRow | null, after: TaskRow | null): void {
-    if (after?.status === 'leased') {
-      const { topic, tier, id, worker, leasedAt } = after;
-      const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
-      this.#byLog.set(log, leases.set(id, { topic, tier, id, worker, leasedAt }));
-    } else if (before?.status === 'leased') {
-      const leases = this.#byLog.get(log);
-      if (leases?.delete(before.id) && leases.size === 0) this.#byLog.delete(log);
-    }
+  /** Adds the lease of a leased task. */
+  add(log: Log, row: TaskRow): void {
+    assertLease(row);
+    const { topic, tier, id, worker, leasedAt } = row;
+    const lease = { topic, tier, id, worker, leasedAt, key: keyOfLease(row.leaseId) };
+    const leases = this.#byLog.get(log);
+    if (leases === undefined) this.#byLog.set(log, new Map([[id, lease]]));
+    else leases.set(id, lease);
+    this.#count(lease, 1);
   }
 
-  /** Another server decides about the topic from now on. */
-  end({ logs }: Topic): void {
-    for (const log of logs) this.#byLog.delete(log);
+  delete(log: Log, id: number): void {
+    const leases = this.#byLog.get(log);
+    const lease = leases?.get(id);
+    if (leases === undefined || lease === undefined) return;
+    leases.delete(id);
+    if (leases.size === 0) this.#byLog.delete(log);
+    this.#count(lease, -1);
+  }
+
+  deleteTopic({ logs }: Topic): void {
+    for (const log of logs) for (const id of this.#byLog.get(log)?.keys() ?? []) this.delete(log, id);
+  }
+
+  countOf(key: string): number {
+    return this.#countByKey.get(key) ?? 0;
   }
 
   *of({ logs }: Topic): Generator<Lease> {
     for (const log of logs) yield* this.#byLog.get(log)?.values() ?? [];
   }
 
-  /** All leases. The caller may pause in between: new leases come last in each map, so they cannot prolong the loop. */
+  /** Yields all leases. The caller may `await` between them: each loop ends at the size that its map had at the start. */
   *all(): Generator<Lease> {
     for (const leases of first(this.#byLog.values(), this.#byLog.size)) yield* first(leases.values(), leases.size);
+  }
+
+  #count({ key }: Lease, by: 1 | -1): void {
+    if (key === null) return;
+    const count = this.countOf(key) + by;
+    if (count === 0) this.#countByKey.delete(key);
+    else this.#countByKey.set(key, count);
   }
 }
 

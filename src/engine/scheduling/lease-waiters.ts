@@ -1,29 +1,28 @@
 /**
- * Lease calls that wait for a task. When a task becomes ready, they get it in the same commit.
+ * A waiter is a lease call that waits in line for a task. Woken waiters are served right before the next commit.
  *
- * A topic wakes only as many calls as its tasks are enough for. But a woken call may take fewer tasks than it asked for, take
- * them from another topic, or leave. So the topic is offered again after the calls that it has woken.
+ * A topic wakes only as many waiters as its ready tasks can satisfy. A woken waiter may then take fewer tasks, take them from
+ * another topic, or leave. So the topic is offered again after its waiters were served.
  */
-
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import type { Topic } from '../state/topic.ts';
-import { note, unnote } from '../util/set-index.ts';
+import { addTo, deleteFrom } from '../util/set-index.ts';
 
 export interface Waiter {
   readonly request: CheckedLease;
-  /** The call only tells a peer of ready tasks. The peer leases them later. */
+  /** Whether the waiter only tells a peer about ready tasks. The peer leases them with a later call. */
   readonly isPeer: boolean;
-  /** Tries to lease. @returns whether the call got something, and waits no longer */
+  /** Tries to lease. @returns whether the waiter leaves the line */
   serve(): boolean;
-  /** Answers with nothing. */
+  /** Runs once, when the waiter has left the line. */
   end(): void;
 }
 
 interface WaiterEvents {
-  /** There are calls to serve. */
+  /** Asks for a call of `serve`. */
   woken(): void;
-  /** The topic may have tasks left for other calls. */
+  /** The topic may have tasks left for other waiters. */
   offerAgain(topic: Topic): void;
 }
 
@@ -32,14 +31,14 @@ export class LeaseWaiters {
   readonly #all = new Set<Waiter>();
   readonly #byName = new Map<string, Set<Waiter>>();
   readonly #byPrefix = new Map<string, Set<Waiter>>();
-  /** How many prefixes there are of each length. */
-  readonly #lengths = new Map<number, number>();
-  /** Each woken call, with the topic that has woken it. */
+  /** The number of keys in `#byPrefix` for each length. A lookup tries only these lengths. */
+  readonly #prefixLengths = new Map<number, number>();
+  /** Maps each woken waiter to the topic that has woken it. */
   readonly #woken = new Map<Waiter, Topic | null>();
-  /** The calls that `serve` has tried in its present run. */
+  /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
-  /** Topics that are offered again when all woken calls are served. An offer after each call would take quadratic time. */
-  #later: Set<Topic> | null = null;
+  /** The offers that `serve` postpones to the end of a round. An offer after each waiter would take quadratic time. */
+  #postponed: Set<Topic> | null = null;
   readonly #on: WaiterEvents;
 
   constructor(on: WaiterEvents) {
@@ -50,7 +49,6 @@ export class LeaseWaiters {
     return this.#all.size;
   }
 
-  /** Whether calls wait for the next commit to serve them. */
   get hasWoken(): boolean {
     return this.#woken.size > 0;
   }
@@ -61,34 +59,40 @@ export class LeaseWaiters {
 
   add(waiter: Waiter): void {
     this.#all.add(waiter);
-    for (const name of waiter.request.names ?? []) note(this.#byName, name, waiter);
+    for (const name of waiter.request.names ?? []) addTo(this.#byName, name, waiter);
     for (const prefix of minimalPrefixes(waiter.request.prefixes)) {
-      if (note(this.#byPrefix, prefix, waiter)) this.#countLength(prefix, 1);
+      if (addTo(this.#byPrefix, prefix, waiter)) this.#countLength(prefix, 1);
     }
-    if (this.isStopped) this.giveUp(waiter);
+    if (this.isStopped) this.remove(waiter);
   }
 
-  /** The caller has gone, or its time is over. */
-  giveUp(waiter: Waiter): void {
+  /** Takes a waiter out of the line, if it is still there. If a topic had woken it, the topic is offered to the others. */
+  remove(waiter: Waiter): void {
+    if (!this.#all.delete(waiter)) return;
+    for (const name of waiter.request.names ?? []) deleteFrom(this.#byName, name, waiter);
+    for (const prefix of waiter.request.prefixes) {
+      if (deleteFrom(this.#byPrefix, prefix, waiter)) this.#countLength(prefix, -1);
+    }
     const topic = this.#woken.get(waiter);
-    if (this.#delete(waiter)) waiter.end();
+    this.#woken.delete(waiter);
+    waiter.end();
     if (topic != null && !this.isStopped) this.#on.offerAgain(topic);
   }
 
-  /** Calls that wait for a topic, among others. */
+  /** Yields the waiters that select a topic, by its name or by a prefix. */
   *of(topic: string): Generator<Waiter> {
     const named = this.#byName.get(topic);
     if (named !== undefined) yield* named;
-    for (const length of this.#lengths.keys()) {
+    for (const length of this.#prefixLengths.keys()) {
       if (length > topic.length) continue;
       for (const waiter of this.#byPrefix.get(topic.slice(0, length)) ?? []) if (!named?.has(waiter)) yield waiter;
     }
   }
 
-  /** A topic has so many tasks to give: wakes as many calls as those are enough for. */
+  /** Wakes as many waiters of a topic as `ready` tasks can satisfy. */
   offer(topic: Topic, ready: number): void {
-    if (this.#later !== null) {
-      this.#later.add(topic);
+    if (this.#postponed !== null) {
+      this.#postponed.add(topic);
       return;
     }
     let left = ready;
@@ -96,60 +100,47 @@ export class LeaseWaiters {
       if (left <= 0) break;
       if (this.#woken.has(waiter) || this.#tried.has(waiter) || !topic.hasReady(waiter.request.tiers)) continue;
       left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);
-      this.wake(waiter, topic);
+      this.#wake(waiter, topic);
     }
   }
 
-  /** There may be something for a call that waits. */
-  wake(waiter: Waiter, by: Topic | null = null): void {
-    if (!this.#all.has(waiter)) return;
-    this.#woken.set(waiter, by ?? this.#woken.get(waiter) ?? null);
-    this.#on.woken();
-  }
-
   wakeAll(): void {
-    for (const waiter of this.#all) this.wake(waiter);
+    for (const waiter of this.#all) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
-  /** Ends all waits, also later ones. */
+  /** Removes all waiters. Waiters that are added later are removed at once. */
   stop(): void {
     this.isStopped = true;
-    for (const waiter of [...this.#all]) this.giveUp(waiter);
+    for (const waiter of this.#all) this.remove(waiter);
   }
 
-  /** Serves the woken calls, in the order in which they were woken. */
+  /** Serves the woken waiters in the order in which they were woken, and repeats that while the offers wake more. */
   serve(): void {
     if (this.#woken.size === 0) return;
     while (this.#woken.size > 0) {
-      const later = new Set<Topic>();
-      this.#later = later;
+      const postponed = new Set<Topic>();
+      this.#postponed = postponed;
       for (const [waiter, topic] of this.#woken) {
         this.#woken.delete(waiter);
         this.#tried.add(waiter);
         const isServed = waiter.serve();
-        if (isServed) this.#delete(waiter);
-        if (topic !== null && !(isServed && waiter.isPeer)) later.add(topic);
+        if (isServed) this.remove(waiter);
+        if (topic !== null && !(isServed && waiter.isPeer)) postponed.add(topic);
       }
-      this.#later = null;
-      for (const topic of later) this.#on.offerAgain(topic);
+      this.#postponed = null;
+      for (const topic of postponed) this.#on.offerAgain(topic);
     }
     this.#tried.clear();
   }
 
-  /** @returns whether the call was still waiting */
-  #delete(waiter: Waiter): boolean {
-    if (!this.#all.delete(waiter)) return false;
-    for (const name of waiter.request.names ?? []) unnote(this.#byName, name, waiter);
-    for (const prefix of waiter.request.prefixes) {
-      if (unnote(this.#byPrefix, prefix, waiter)) this.#countLength(prefix, -1);
-    }
-    this.#woken.delete(waiter);
-    return true;
+  #wake(waiter: Waiter, topic: Topic | null): void {
+    this.#woken.set(waiter, topic);
+    this.#on.woken();
   }
 
   #countLength({ length }: string, by: 1 | -1): void {
-    const count = (this.#lengths.get(length) ?? 0) + by;
-    if (count > 0) this.#lengths.set(length, count);
-    else this.#lengths.delete(length);
+    const count = (this.#prefixLengths.get(length) ?? 0) + by;
+    if (count > 0) this.#prefixLengths.set(length, count);
+    else this.#prefixLengths.delete(length);
   }
 }

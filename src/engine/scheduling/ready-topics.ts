@@ -1,78 +1,101 @@
 /**
- * The topics that have tasks to lease now, in the order in which they are served (promise Q8).
+ * A ready topic has a task that can be leased now. This class keeps the ready topics in the order in which leases serve them (Q8).
  *
- * The order is a weighted round robin: each topic has as many turns in a row as it weighs, then it goes behind all others.
- * Its place in that order is a number, `Topic.rank`. Each tier has a tree of its topics, sorted by name, so a prefix is a
- * range. A lease finds each of its topics in logarithmic time, whatever it selects and however many other topics there are.
+ * The order is a weighted round robin: a topic gets `weight` turns in a row, and then goes to the back. `Topic.rank` is its
+ * position. Each tier has search trees sorted by name, in which a prefix is a range. So a lease finds each of its topics in
+ * logarithmic time, whatever it selects.
  */
-
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { hasLimits } from '../../core/limits.ts';
+import type { TopicSettings } from '../../core/settings.ts';
 import type { Topic } from '../state/topic.ts';
+import type { UndoLog } from '../state/undo-log.ts';
 import { RankSearch, RankTree } from '../util/rank-tree.ts';
 
-/** Which topics a lease asks for. */
-export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>;
+/** The part of a lease request that selects topics. */
+export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead'>;
 
-/** A topic that has begun its turns gets a negative rank, so it comes first. V8 stores numbers of this size unboxed. */
+/** A topic with turns left gets a rank between minus this number and 0, so it stays in front. */
 const NEGATIVE_RANKS = 2 ** 30;
+/** One search removes at most about this many topics that were handed over and are not evicted yet. */
+const MAX_HANDED_OVER = 4_000;
+
+/**
+ * Whether a worker may prefetch tasks of a topic (`ahead`). A prefetched task waits at the worker. Meanwhile it would use up
+ * the topic's limits (Q9), or its own `maxRunMs`.
+ */
+export const allowsPrefetch = (settings: TopicSettings): boolean => !hasLimits(settings) && settings.maxRunMs === null;
 
 export class ReadyTopics {
-  readonly #trees = Array.from({ length: TIERS }, () => new RankTree<Topic>());
+  /** One tree for each tier with the topics that allow prefetching, and then one for each tier with the other topics. */
+  readonly #trees = Array.from({ length: 2 * TIERS }, () => new RankTree<Topic>());
   readonly #topics: ReadonlyMap<string, Topic>;
-  #added = 0;
+  #additions = 0;
 
-  /** @param topics all topics in memory, by their names */
+  /** @param topics the resident topics by name */
   constructor(topics: ReadonlyMap<string, Topic>) {
     this.#topics = topics;
   }
 
-  /** The topic has something to give: it goes behind all others, unless it is there already. */
+  /** Adds a topic at the back. A topic that is ready already keeps its position, and only its tiers are updated. */
   add(topic: Topic): void {
-    if (topic.ringTiers === 0) {
-      this.#added++;
-      topic.rank = topic.turnsTaken === 0 ? this.#added : (this.#added % NEGATIVE_RANKS) - NEGATIVE_RANKS;
+    if (topic.readyTrees === 0) {
+      this.#additions++;
+      topic.rank = topic.turnsTaken === 0 ? this.#additions : (this.#additions % NEGATIVE_RANKS) - NEGATIVE_RANKS;
     }
-    this.#place(topic, topic.readyTiers);
+    this.#setTrees(topic, topic.readyTiers << (allowsPrefetch(topic.settings) ? 0 : TIERS));
   }
 
   delete(topic: Topic): void {
-    this.#place(topic, 0);
+    this.#setTrees(topic, 0);
   }
 
-  /** A lease took tasks of the topic for so many turns. If its turns are over, the topic goes behind all others. */
-  served(topic: Topic, turns: number): void {
-    this.delete(topic);
-    topic.turnsTaken += turns;
-    if (topic.turnsTaken >= topic.settings.weight) topic.turnsTaken = 0;
-    this.add(topic);
+  /** Counts the turns that the running decision has given to a topic. After its last turn, the topic goes to the back. */
+  countTurns(topic: Topic, turns: number, undo: UndoLog): void {
+    const taken = topic.turnsTaken + turns;
+    undo.set(topic, 'turnsTaken', taken >= topic.settings.weight ? 0 : taken);
+    undo.afterDecision(() => {
+      this.delete(topic);
+      this.add(topic);
+    });
   }
 
-  /** At most `count` topics of a selection, the next one first. */
-  first({ names, prefixes, tiers }: Selection, count: number): readonly Topic[] {
+  /** Returns the next `count` ready topics of a selection, in order. */
+  first(selection: Selection, count: number): readonly Topic[] {
+    for (let width = count; ; width *= 2) {
+      const topics = this.#search(selection, width);
+      if (!topics.some((topic) => topic.isHandedOver)) return width === count ? topics : topics.slice(0, count);
+      for (const topic of topics) if (topic.isHandedOver) this.delete(topic);
+      if (2 * width > MAX_HANDED_OVER) return topics.filter((topic) => !topic.isHandedOver).slice(0, count);
+    }
+  }
+
+  #search({ names, prefixes, tiers, max, ahead }: Selection, count: number): readonly Topic[] {
     const search = new RankSearch<Topic>();
     const ranges = prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes;
-    let wanted = 0;
-    for (let tier = 0; tier < TIERS; tier++) {
-      if (tiers !== null && !tiers.has(tier)) continue;
-      wanted |= 1 << tier;
-      for (const prefix of ranges) search.addRange(this.#trees[tier]!, prefix);
+    const treeCount = ahead >= max ? TIERS : 2 * TIERS;
+    let selected = 0;
+    for (let index = 0; index < treeCount; index++) {
+      if (tiers !== null && !tiers.has(index % TIERS)) continue;
+      selected |= 1 << index;
+      for (const prefix of ranges) search.addRange(this.#trees[index]!, prefix);
     }
     for (const name of names ?? []) {
       const topic = this.#topics.get(name);
-      if (topic !== undefined && topic.ringTiers & wanted) search.add(topic);
+      if (topic !== undefined && topic.readyTrees & selected) search.add(topic);
     }
     return search.lowest(count);
   }
 
-  /** Puts a topic into the trees of these tiers, and takes it out of the others. @param tiers a bit set */
-  #place(topic: Topic, tiers: number): void {
-    for (let [tier, changed] = [0, topic.ringTiers ^ tiers]; changed !== 0; tier++, changed >>= 1) {
+  /** Puts a topic into exactly these trees. @param trees a bit set */
+  #setTrees(topic: Topic, trees: number): void {
+    for (let index = 0, changed = topic.readyTrees ^ trees; changed !== 0; index++, changed >>= 1) {
       if ((changed & 1) === 0) continue;
-      if (tiers & (1 << tier)) this.#trees[tier]!.add(topic);
-      else this.#trees[tier]!.delete(topic);
+      if (trees & (1 << index)) this.#trees[index]!.add(topic);
+      else this.#trees[index]!.delete(topic);
     }
-    topic.ringTiers = tiers;
+    topic.readyTrees = trees;
   }
 }

@@ -1,167 +1,125 @@
 /**
- * Decides which settled tasks can be deleted, and when.
+ * The retention is the time for which a settled task stays in the store. This file decides which tasks can be deleted, and when.
  *
- * No task has to be read for that. Now and then, a log notes its completion cursor and the time. When the retention is over,
- * all tasks below that mark are deleted. A task that takes long holds the completion cursor back. Above it, whole segments are
- * deleted if they had no open task at that time. The row of the log stores the marks, so a restart does not prolong the retention.
+ * Settlements set trim marks (`state/trim-marks.ts`). When the retention of a mark is over, all tasks below the mark are
+ * deleted. A long-running task holds the completion cursor back, so a mark also lists the fully settled segments above it (Q5).
  *
- *     mark ──window over──▶ closed segments noted ──retention over──▶ deleted
+ *     open mark ──window over──▶ closed mark ──retention over──▶ tasks deleted
  */
-import type { TrimmedRange } from '../../storage/store.ts';
-import { type Log, type Mark, NO_MARKS, type Topic } from '../state/topic.ts';
-import type { TimerQueue } from './timer-queue.ts';
+import type { Store } from '../../storage/store.ts';
+import type { State } from '../state/state.ts';
+import type { Log, Topic } from '../state/topic.ts';
+import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '../state/trim-marks.ts';
 
-/** Tasks that were settled within so long are deleted together. */
-const windowOf = ({ topic }: Log): number => topic.settings.retentionMs / 16;
-
-const NO_SEGMENTS: readonly number[] = [];
-
-/** The value of `LogRow.trimMarks`. */
-const textOf = (marks: readonly Mark[]): string | null =>
-  marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, to }) => [at, to]).slice(0, -1));
+/** Tasks that are settled within one window are deleted together. So a task stays at most a sixteenth longer than asked. */
+const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
+const trimTime = (log: Log, { at }: TrimMark): number => at + windowMs(log) + log.topic.settings.retentionMs;
 
 export class Retention {
-  readonly #segmentSize: number;
-  readonly #alarms: TimerQueue<string>;
-  readonly #rowsAtOnce: number;
-  /** Of logs in which a segment is partly deleted: up to which id. */
-  readonly #partly = new Map<Log, number>();
+  readonly #state: State;
+  readonly #store: Pick<Store, 'segmentSize' | 'trimRows'>;
 
-  /** @param rowsAtOnce so many rows are deleted together at the most */
-  constructor(segmentSize: number, rowsAtOnce: number, timers: TimerQueue<string>) {
-    this.#segmentSize = segmentSize;
-    this.#rowsAtOnce = rowsAtOnce;
-    this.#alarms = timers;
+  constructor(state: State, store: Pick<Store, 'segmentSize' | 'trimRows'>) {
+    this.#state = state;
+    this.#store = store;
   }
 
-  /** A task of the log may have been settled. The row of the log must be part of the next commit. */
+  /** Makes sure that an open mark covers the tasks that the running decision has settled in a log. */
   mark(log: Log, now: number): void {
     const last = log.marks.at(-1);
-    if (last !== undefined && last.closed === null) {
-      last.to = log.completionCursor;
-      if (now <= last.at + windowOf(log)) return;
-      // The alarm that closes the window is late.
-      last.at = Math.ceil(now - windowOf(log));
-    } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetween(log)) {
-      log.marks = log.marks.concat({ at: now, to: log.completionCursor, closed: null });
-      this.arm(log.topic);
-    } else return;
-    log.trimMarks = textOf(log.marks);
+    if (last?.segments === null) {
+      if (now <= last.at + windowMs(log)) return;
+      // The timer that closes the window is late. Moving the window gives the new settlement its full retention.
+      this.#setMarks(log, log.marks.with(-1, { ...last, at: Math.ceil(now - windowMs(log)) }));
+    } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
+      this.#setMarks(log, log.marks.concat({ at: now, to: log.completionCursor, segments: null }));
+    }
   }
 
-  /** Takes the marks from the row of the log: after a load, or after the store has refused a commit. */
-  restore(log: Log, now: number): void {
-    const stored = JSON.parse(
-      log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : '[]'),
-    ) as readonly number[];
-    const marks = Array.from({ length: Math.ceil(stored.length / 2) }, (_, index): Mark => {
-      const to = stored[2 * index + 1];
-      // A stored time lies in the future if the clock was ahead then.
-      return {
-        at: Math.min(stored[2 * index]!, now),
-        to: to ?? log.completionCursor,
-        closed: to === undefined ? null : NO_SEGMENTS,
-      };
-    });
-    log.marks = marks.length === 0 ? NO_MARKS : marks;
-    // Otherwise the next settlement would join an old mark, and prolong the retention of its tasks.
-    this.#close(log, now);
-    this.arm(log.topic);
+  /** Returns the marks of a log that was just loaded. */
+  storedMarks(log: Log, now: number): readonly TrimMark[] {
+    const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : null);
+    // An old mark must be closed at once. Otherwise the next settlement would move it, and prolong the retention of its tasks.
+    return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
   }
 
-  arm({ name, logs }: Topic): void {
+  /** The next time at which `trim` has work in a topic. Infinity: never. */
+  nextAt({ logs }: Topic): number {
     let next = Number.POSITIVE_INFINITY;
     for (const log of logs) {
-      const [first, last] = [log.marks[0], log.marks.at(-1)];
-      if (first?.closed != null) next = Math.min(next, first.at + windowOf(log) + log.topic.settings.retentionMs);
-      if (last?.closed === null) next = Math.min(next, last.at + windowOf(log));
+      const [first] = log.marks;
+      const last = log.marks.at(-1);
+      if (first?.segments != null) next = Math.min(next, trimTime(log, first));
+      if (last?.segments === null) next = Math.min(next, last.at + windowMs(log));
     }
-    this.#alarms.set(name, next);
+    return next;
   }
 
-  /** Whether `take` will change the row of the log. */
-  isDue(log: Log, now: number): boolean {
-    return log.marks.length > 0 && log.marks[0]!.at + windowOf(log) + log.topic.settings.retentionMs <= now;
-  }
-
-  /** The next ranges of a log that can be deleted by now. It also notes closed segments, for later. */
-  take(log: Log, now: number): readonly TrimmedRange[] {
-    const { topic, tier } = { topic: log.topic.name, tier: log.tier };
-    const size = this.#segmentSize;
-    this.#close(log, now);
-    if (!this.isDue(log, now)) return [];
-    const ranges: TrimmedRange[] = [];
-    let left = this.#rowsAtOnce;
-    /** @returns how far it got */
-    const trim = (from: number, to: number): number => {
-      const end = Math.min(to, from + left);
-      if (end > from) ranges.push({ topic, tier, from, to: end });
-      left -= end - from;
+  /** Closes the last mark if its window is over, and deletes at most `Store.trimRows` tasks whose retention is over. */
+  trim(log: Log, now: number): void {
+    const state = this.#state;
+    const { segmentSize, trimRows } = this.#store;
+    state.undo.set(log, 'marks', this.#closed(log, log.marks, now));
+    let rowsLeft = trimRows;
+    /** @returns the id up to which the range is deleted */
+    const deleteRange = (from: number, to: number): number => {
+      const end = Math.min(to, from + rowsLeft);
+      if (end > from) state.trim({ topic: log.topic.name, tier: log.tier, from, to: end });
+      rowsLeft -= end - from;
       return end;
     };
-    while (left > 0 && this.isDue(log, now)) {
-      const [{ to, closed }, ...later] = log.marks as [Mark, ...Mark[]];
-      if (to > log.trimmed) log.trimmed = trim(log.trimmed, to);
-      const segment = closed!.find((one) => segmentEnd(one, size) > log.trimmed && !log.holes?.has(one));
-      if (segment === undefined) {
-        if (log.trimmed >= to) log.marks = later;
-        continue;
-      }
-      const [start, behind] = [segmentStart(segment, size), segmentEnd(segment, size)];
-      const begun = this.#partly.get(log) ?? start;
-      const end = trim(begun > start && begun < behind ? begun : start, behind);
-      if (end < behind) this.#partly.set(log, end);
-      else {
-        this.#partly.delete(log);
-        log.holes ??= new Set();
-        log.holes.add(segment);
-      }
+    const isAboveTrimmed = (segment: number): boolean => (segment + 1) * segmentSize > log.trimmed;
+    let holes = [...(log.holes ?? [])];
+    while (rowsLeft > 0) {
+      const [mark, ...later] = log.marks;
+      if (mark === undefined || trimTime(log, mark) > now) break;
+      if (mark.to > log.trimmed) state.edit(log).trimmed = deleteRange(log.trimmed, mark.to);
+      const [segment, ...others] = (mark.segments ?? []).filter((one) => isAboveTrimmed(one) && !log.holes?.has(one));
+      if (segment !== undefined) {
+        const [start, end] = [segment * segmentSize, (segment + 1) * segmentSize];
+        const partlyTo = deleteRange(Math.max(start, mark.partlyTo ?? 0), end);
+        if (partlyTo === end) holes.push(segment);
+        this.#setMarks(log, [
+          { ...mark, partlyTo, segments: partlyTo === end ? others : [segment, ...others] },
+          ...later,
+        ]);
+      } else if (log.trimmed >= mark.to) this.#setMarks(log, later);
+      holes = holes.filter(isAboveTrimmed);
+      state.undo.set(log, 'holes', holes.length === 0 ? null : new Set(holes));
     }
-    for (const segment of log.holes ?? []) if (segmentEnd(segment, size) <= log.trimmed) log.holes!.delete(segment);
-    if (log.holes?.size === 0) log.holes = null;
-    log.trimMarks = textOf(log.marks);
-    return ranges;
   }
 
-  /** How many segments of a log hold tasks. */
+  /** Counts the segments of a log that still hold tasks. */
   segmentsOf({ trimmed, nextId, holes }: Log): number {
-    if (trimmed === nextId) return 0;
-    const size = this.#segmentSize;
-    return segmentOf(nextId - 1, size) - segmentOf(trimmed, size) + 1 - (holes?.size ?? 0);
+    return trimmed === nextId ? 0 : this.#segmentOf(nextId - 1) - this.#segmentOf(trimmed) + 1 - (holes?.size ?? 0);
   }
 
-  /** Closes the last mark if its window is over. */
-  #close(log: Log, now: number): void {
-    const last = log.marks.at(-1);
-    if (last?.closed !== null || last.at + windowOf(log) > now) return;
-    const size = this.#segmentSize;
-    last.closed = this.#hasSegmentsBetween(log)
-      ? closableSegments(log.completionCursor, log.scanCursor, log.open ?? [], size)
-      : NO_SEGMENTS;
+  #setMarks(log: Log, marks: readonly TrimMark[]): void {
+    this.#state.edit(log).trimMarks = formatMarks(marks);
+    this.#state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
   }
 
-  #hasSegmentsBetween({ completionCursor, scanCursor }: Log): boolean {
-    return segmentOf(scanCursor, this.#segmentSize) > segmentOf(completionCursor, this.#segmentSize) + 1;
+  /** Returns the marks with the last one closed, if its window is over. */
+  #closed(log: Log, marks: readonly TrimMark[], now: number): readonly TrimMark[] {
+    const last = marks.at(-1);
+    if (last?.segments !== null || last.at + windowMs(log) > now) return marks;
+    return marks.with(-1, { at: last.at, to: log.completionCursor, segments: this.#settledSegments(log) });
   }
-}
 
-const segmentOf = (id: number, size: number): number => Math.floor(id / size);
-const segmentStart = (segment: number, size: number): number => segment * size;
-const segmentEnd = (segment: number, size: number): number => (segment + 1) * size;
+  /** Returns the segments between the cursors that have no open task. */
+  #settledSegments(log: Log): readonly number[] {
+    if (!this.#hasSegmentsBetweenCursors(log)) return NO_SEGMENTS;
+    const occupied = new Set(Array.from(log.open ?? [], (id) => this.#segmentOf(id)));
+    const first = this.#segmentOf(log.completionCursor) + 1;
+    const between = Array.from({ length: this.#segmentOf(log.scanCursor) - first }, (_, index) => first + index);
+    return between.filter((segment) => !occupied.has(segment));
+  }
 
-/** Segments between the cursors in which every task is settled. */
-function closableSegments(
-  completionCursor: number,
-  scanCursor: number,
-  open: Iterable<number>,
-  size: number,
-): readonly number[] {
-  const first = segmentOf(completionCursor, size) + 1;
-  const behind = segmentOf(scanCursor, size);
-  if (first >= behind) return [];
-  const occupied = new Set<number>();
-  for (const id of open) occupied.add(segmentOf(id, size));
-  return Array.from({ length: behind - first }, (_, index) => first + index).filter(
-    (segment) => !occupied.has(segment),
-  );
+  #hasSegmentsBetweenCursors({ completionCursor, scanCursor }: Log): boolean {
+    return this.#segmentOf(scanCursor) > this.#segmentOf(completionCursor) + 1;
+  }
+
+  #segmentOf(id: number): number {
+    return Math.floor(id / this.#store.segmentSize);
+  }
 }

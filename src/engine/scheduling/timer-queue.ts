@@ -1,67 +1,71 @@
+/** A timer queue runs any number of timers on one timer of the system. Each key has at most one timer, at its earliest time. */
 import TinyQueue from 'tinyqueue';
 import type { Environment } from '../../api/environment.ts';
 
-interface Alarm<K> {
+interface Timer<K> {
   readonly at: number;
   readonly key: K;
 }
 
-/** At most this many alarms ring in one turn of the event loop. */
-const ALARMS_PER_TURN = 1_000;
-/** The heap is rebuilt when it has this many more cancelled alarms than live ones. */
-const CANCELLED_ALARMS = 1_000;
+/** At most this many timers fire in one turn of the event loop. */
+const TIMERS_PER_TURN = 1_000;
+/** The heap is rebuilt when its cancelled timers outnumber the live ones by this many. */
+const CANCELLED_TIMERS = 1_000;
 
-const byTime = <K>(a: Alarm<K>, b: Alarm<K>): number => a.at - b.at;
+const byTime = <K>(a: Timer<K>, b: Timer<K>): number => a.at - b.at;
 
-/** One timer for many alarms. Each key has at most one alarm, at the earliest time that was set for it. */
 export class TimerQueue<K> {
   readonly #env: Pick<Environment, 'now' | 'timer'>;
-  readonly #ring: (keys: readonly K[]) => void;
-  readonly #alarms = new Map<K, Alarm<K>>();
-  /** It also has alarms that were cleared or replaced. */
-  #heap = new TinyQueue<Alarm<K>>([], byTime);
+  readonly #onDue: (keys: readonly K[]) => void;
+  readonly #timers = new Map<K, Timer<K>>();
+  /** The heap also contains timers that were cleared or replaced. `#timers` says which are live. */
+  #heap = new TinyQueue<Timer<K>>([], byTime);
   #cancel: (() => void) | null = null;
   #armedAt = Number.POSITIVE_INFINITY;
-  #stopped = false;
+  #isStopped = false;
 
   /**
-   * @param env the clock of the alarms
-   * @param ring called with the keys that are due, whose alarms are cleared by then
+   * @param env the clock to which all times refer
+   * @param onDue gets the keys whose timers have fired. Those timers are already cleared
    */
-  constructor(env: Pick<Environment, 'now' | 'timer'>, ring: (keys: readonly K[]) => void) {
+  constructor(env: Pick<Environment, 'now' | 'timer'>, onDue: (keys: readonly K[]) => void) {
     this.#env = env;
-    this.#ring = ring;
+    this.#onDue = onDue;
   }
 
   get size(): number {
-    return this.#alarms.size;
+    return this.#timers.size;
   }
 
-  /** Sets a key to a time, unless it is set to an earlier one. */
+  has(key: K): boolean {
+    return this.#timers.has(key);
+  }
+
+  /** Sets the timer of a key, unless it is already set to an earlier time. */
   set(key: K, at: number): void {
-    if (this.#stopped || at >= (this.#alarms.get(key)?.at ?? Number.POSITIVE_INFINITY)) return;
-    const alarm = { at, key };
-    this.#alarms.set(key, alarm);
-    this.#heap.push(alarm);
+    if (this.#isStopped || at >= (this.#timers.get(key)?.at ?? Number.POSITIVE_INFINITY)) return;
+    const timer = { at, key };
+    this.#timers.set(key, timer);
+    this.#heap.push(timer);
     this.#compact();
     if (at < this.#armedAt) this.#arm(at);
   }
 
   clear(key: K): void {
-    if (this.#alarms.delete(key)) this.#compact();
+    if (this.#timers.delete(key)) this.#compact();
   }
 
   stop(): void {
-    this.#stopped = true;
+    this.#isStopped = true;
     this.#cancel?.();
     this.#cancel = null;
-    this.#alarms.clear();
-    this.#heap = new TinyQueue<Alarm<K>>([], byTime);
+    this.#timers.clear();
+    this.#heap = new TinyQueue<Timer<K>>([], byTime);
   }
 
   #compact(): void {
-    if (this.#heap.length > 2 * this.#alarms.size + CANCELLED_ALARMS) {
-      this.#heap = new TinyQueue([...this.#alarms.values()], byTime);
+    if (this.#heap.length > 2 * this.#timers.size + CANCELLED_TIMERS) {
+      this.#heap = new TinyQueue([...this.#timers.values()], byTime);
     }
   }
 
@@ -77,16 +81,16 @@ export class TimerQueue<K> {
     const now = this.#env.now();
     const due: K[] = [];
     for (let next = this.#heap.peek(); next !== undefined; next = this.#heap.peek()) {
-      const isLive = this.#alarms.get(next.key) === next;
-      if (isLive && (next.at > now || due.length === ALARMS_PER_TURN)) {
+      const isLive = this.#timers.get(next.key) === next;
+      if (isLive && (next.at > now || due.length === TIMERS_PER_TURN)) {
         this.#arm(next.at);
         break;
       }
       this.#heap.pop();
       if (!isLive) continue;
-      this.#alarms.delete(next.key);
+      this.#timers.delete(next.key);
       due.push(next.key);
     }
-    if (due.length > 0) this.#ring(due);
+    if (due.length > 0) this.#onDue(due);
   }
 }

@@ -1,10 +1,9 @@
 /** The delayed promoter moves delayed tasks into the logs of their topic when they are due. A topic's timer starts it. */
-import { delayedPage } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
-import { forAll } from '../state/state.ts';
-import { end, move, STEP, tierIn } from '../state/transitions.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { end, move, tierIn } from '../state/transitions.ts';
 
 /**
  * Moves one page of a topic's delayed tasks into its logs, the earliest first.
@@ -27,18 +26,20 @@ export async function promoteDelayed(engine: Engine, topic: string): Promise<boo
 
 /** @returns the key at which the next page begins. Null: no more tasks are due */
 async function promotePage(engine: Engine, topic: string, run: DelayedRun): Promise<KeyOf<'delayed'> | null> {
-  const { state, store, env, scheduler } = engine;
+  const { state, loader, env, scheduler } = engine;
   const { cursor } = run;
-  engine.flush();
+  engine.commits.flush();
+  const log = state.topics.get(topic)?.find(DELAYED_TIER);
+  if (log === undefined) return null;
   // No task is due before `wakeAt`. The cursor skips more deleted rows, but it is valid only if no new task lies before it.
-  const first = { topic, dueAt: state.topics.get(topic)?.find(DELAYED_TIER)?.wakeAt ?? 0, uid: '' };
+  const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
-  const page = await delayedPage(store, from, STEP);
+  const page = await loader.readDelayedKeys(log, from);
   return engine.step(() => {
-    const log = state.topic(topic).log(DELAYED_TIER);
+    if (state.topics.get(topic) !== log.topic) return null;
     const now = env.now();
-    const left = state.all('delayed', page.rows);
+    const left = state.all('delayed', page.keys);
     const due = left.filter(({ dueAt }) => dueAt <= now);
     forAll(due, (row) => {
       if (row.era < state.topic(topic).era) end(state, row, 'cancelled', { reason: 'purged' }, now);
@@ -47,10 +48,9 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
     const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt);
     const wakeAt = next === Number.POSITIVE_INFINITY ? null : next;
-    if (wakeAt !== log.wakeAt) state.touch(log);
-    log.wakeAt = wakeAt;
+    if (wakeAt !== log.wakeAt) state.edit(log).wakeAt = wakeAt;
     if (next <= now) return unread ?? { topic, dueAt: next, uid: '' };
-    scheduler.timers.delayed.set(topic, nextTick(next));
+    state.undo.afterDecision(() => scheduler.timers.delayed.set(topic, nextTick(next)));
     return null;
   });
 }

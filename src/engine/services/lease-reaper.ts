@@ -4,13 +4,14 @@
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { TaskRow } from '../../storage/tables.ts';
-import { lapse } from '../commands/settle.ts';
+import { lapse } from '../commands/retry.ts';
 import type { Engine } from '../engine.ts';
-import { dueTime } from '../scheduling/scheduler.ts';
+import { forAll } from '../state/cache-miss.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { changed, forAll } from '../state/state.ts';
+import { inSteps } from '../state/steps.ts';
+import { changed, dueTime } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
-import { end, expire, STEP } from '../state/transitions.ts';
+import { end, expire } from '../state/transitions.ts';
 
 /** A lease is checked again after this delay while the store writes the large result of its settlement. */
 const REPORTED_MS = 500;
@@ -23,10 +24,10 @@ export async function reapLeases(engine: Engine, name: string): Promise<void> {
   const now = env.now();
   for (const log of topic.logs.toSorted(byOrder)) {
     const ids = log.open?.due(now) ?? [];
-    for (let from = 0; from < ids.length; from += STEP) {
+    for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
       await engine.step(() => {
         if (state.topics.get(name) !== topic) return;
-        const open = ids.slice(from, from + STEP).filter((id) => log.open?.has(id));
+        const open = step.filter((id) => log.open?.has(id));
         forAll(open, (id) => {
           const row = state.get('task', { topic: name, tier: log.tier, id });
           if (row !== null) handleDeadline(engine, log, row, env.now());
@@ -39,20 +40,18 @@ export async function reapLeases(engine: Engine, name: string): Promise<void> {
 
 /** Applies the deadline of a task if it has passed. Otherwise records the deadline for the next run. */
 export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: number): void {
-  const { state, env } = engine;
+  const { state } = engine;
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
   if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);
   if (at > now) {
-    log.open?.set(row.id, at);
+    log.open?.set(row.id, at, state.undo);
     return;
   }
   const topic = state.topic(row.topic);
-  if (row.status === 'leased') {
-    topic.countSettlement(env);
-    lapse(engine, topic, row, now);
-  } else if (row.tier === DEAD_TIER) end(state, row, 'expired', { reason: 'dead letter retention over' }, now);
+  if (row.status === 'leased') lapse(engine, topic, row, now);
+  else if (row.tier === DEAD_TIER) end(state, row, 'expired', { reason: 'dead letter retention over' }, now);
   else if (row.expiresAt !== null && row.expiresAt <= now) expire(state, row, now);
   else state.put('task', row, changed<TaskRow>(row, { dueAt: null, changedAt: now }));
 }

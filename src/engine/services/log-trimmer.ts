@@ -7,11 +7,7 @@ export async function trimLogs(engine: Engine, name: string): Promise<void> {
   await engine.step(() => {
     const topic = state.topics.get(name);
     if (topic === undefined) return;
-    for (const log of topic.logs) {
-      if (scheduler.retention.isDue(log, env.now())) state.touch(log);
-      engine.trim(scheduler.retention.take(log, env.now()));
-    }
-    scheduler.retention.arm(topic);
-    state.updateTopicSize(topic);
+    for (const log of topic.logs) scheduler.retention.trim(log, env.now());
+    state.undo.afterDecision(() => scheduler.setTimers(topic));
   });
 }

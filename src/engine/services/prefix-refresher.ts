@@ -12,7 +12,7 @@ export async function refreshPrefixes(engine: Engine): Promise<void> {
 
 /** Applies the settings of a prefix to its resident topics, unless this server has the same or newer settings. */
 export async function applyPrefix({ state, topicScan }: Engine, row: PrefixRow): Promise<void> {
-  if (!state.prefixes.isNews(row)) return;
+  if (!state.prefixes.isNewer(row)) return;
   state.prefixes.configure(row.prefix, row);
   await topicScan.offer(row.prefix);
 }

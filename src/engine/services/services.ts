@@ -1,5 +1,6 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
 import type { QueueLogger } from '../../api/logger.ts';
+import { QueueError } from '../../core/errors.ts';
 import { finishPurge } from '../commands/purge.ts';
 import { fire } from '../commands/schedules.ts';
 import type { Engine } from '../engine.ts';
@@ -22,13 +23,19 @@ export interface ServiceContext {
 
 export type Services = ReturnType<typeof createServices>;
 
+/** A retry cannot help a quarantined topic, and would occupy one of the job's slots for ever. */
+function dropIfDamaged(error: unknown): void {
+  if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
+}
+
 export function createServices({ engine, log, warn, run }: ServiceContext) {
   const { env, store } = engine;
   /** A job skips keys whose shard has moved. The new owner does their work. */
   const jobFor =
     (table: 'topic' | 'schedule') =>
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {
-      const stepIfOwned = async (key: string) => engine.owns(table, { topic: key }) && run(() => step(engine, key));
+      const stepIfOwned = async (key: string) =>
+        engine.owns(table, { topic: key }) && run(() => step(engine, key)).catch(dropIfDamaged);
       return new BackgroundJob({ action, concurrency, step: stepIfOwned }, env, warn);
     };
   const [perTopic, perSchedule] = [jobFor('topic'), jobFor('schedule')];

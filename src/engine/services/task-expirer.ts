@@ -6,11 +6,11 @@
  */
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { blockOf, dueTime } from '../scheduling/scheduler.ts';
-import { CacheMiss, forAll, taskIn } from '../state/state.ts';
-import { isUntouched, type Log } from '../state/topic.ts';
-import { STEP } from '../state/transitions.ts';
-import { Deadlines } from '../util/deadlines.ts';
+import { CacheMiss, forAll } from '../state/cache-miss.ts';
+import { blockOf, STEP, stepSize } from '../state/steps.ts';
+import { dueTime, isUntouched } from '../state/task-row.ts';
+import { type Log, taskIn } from '../state/topic.ts';
+import { Deadlines, UNRECORDED } from '../util/deadlines.ts';
 import { handleDeadline } from './lease-reaper.ts';
 
 export async function expireTasks(engine: Engine, name: string): Promise<void> {
@@ -19,42 +19,60 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
   if (topic === undefined) return;
   for (const log of topic.logs) {
     if (log.wakeAt === null || log.wakeAt > env.now() || log.scanCursor >= log.nextId) continue;
-    const expiries = log.expiries ?? allBlocksDue(log);
-    log.expiries = expiries;
+    const expiries = log.expiries ?? (await engine.step(() => markAllBlocksDue(engine, log)));
     const isCurrent = (): boolean => state.topics.get(name) === topic && log.expiries === expiries;
     for (const block of expiries.due(env.now())) {
-      if (block < blockOf(log.scanCursor)) expiries.delete(block);
-      else await engine.step(() => isCurrent() && expireBlock(engine, log, expiries, block));
+      let progress: Progress | null = { from: block * STEP, earliest: Number.POSITIVE_INFINITY };
+      while (progress !== null) {
+        const start: Progress = progress;
+        progress = await engine.step(() => (isCurrent() ? expireStep(engine, log, expiries, block, start) : null));
+      }
     }
     await engine.step(() => {
       if (!isCurrent()) return;
-      state.touch(log);
-      log.wakeAt = expiries.size === 0 ? null : expiries.earliest();
+      state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
       // A short log keeps no blocks in memory: one block is cheap to read again.
-      if (log.nextId - log.scanCursor <= STEP) log.expiries = null;
+      if (log.nextId - log.scanCursor <= STEP) state.undo.set(log, 'expiries', null);
     });
   }
   if (state.topics.get(name) === topic) scheduler.setTimers(topic);
 }
 
-function allBlocksDue({ scanCursor, nextId, wakeAt }: Log): Deadlines {
+function markAllBlocksDue({ state }: Engine, log: Log): Deadlines {
+  const { scanCursor, nextId, wakeAt } = log;
   const expiries = new Deadlines();
-  for (let block = blockOf(scanCursor); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt!);
+  if (wakeAt === null) return expiries;
+  for (let block = blockOf(scanCursor); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt, UNRECORDED);
+  state.undo.set(log, 'expiries', expiries);
   return expiries;
 }
 
-function expireBlock(engine: Engine, log: Log, expiries: Deadlines, block: number): void {
+/** How far the expirer is in a block. A block of large tasks takes several steps. */
+interface Progress {
+  readonly from: number;
+  /** The earliest expiry among the tasks that stay. */
+  readonly earliest: number;
+}
+
+/** @returns null when the block is finished */
+function expireStep(engine: Engine, log: Log, expiries: Deadlines, block: number, start: Progress): Progress | null {
   const now = engine.env.now();
-  const [due, to] = [[] as TaskRow[], Math.min((block + 1) * STEP, log.nextId)];
-  let next = Number.POSITIVE_INFINITY;
-  for (let id = Math.max(block * STEP, log.scanCursor); id < to; id++) {
+  const from = Math.max(start.from, log.scanCursor);
+  const blockEnd = Math.min((block + 1) * STEP, log.nextId);
+  const to = Math.min(blockEnd, from + stepSize(log, from));
+  const due: TaskRow[] = [];
+  let { earliest } = start;
+  for (let id = from; id < to; id++) {
     const row = taskIn(log, id);
     if (row === undefined) throw new CacheMiss([{ log, from: id, limit: to - id }]);
-    const at = row !== null && isUntouched(row) ? dueTime(row) : null;
-    if (at !== null && at <= now) due.push(row!);
-    else next = Math.min(next, at ?? next);
+    if (row === null || !isUntouched(row)) continue;
+    const at = dueTime(row) ?? Number.POSITIVE_INFINITY;
+    if (at <= now) due.push(row);
+    else earliest = Math.min(earliest, at);
   }
   forAll(due, (row) => handleDeadline(engine, log, row, now));
-  if (next === Number.POSITIVE_INFINITY) expiries.delete(block);
-  else expiries.set(block, next);
+  if (to < blockEnd) return { from: to, earliest };
+  if (earliest === Number.POSITIVE_INFINITY) expiries.delete(block, engine.state.undo);
+  else expiries.set(block, earliest, engine.state.undo);
+  return null;
 }

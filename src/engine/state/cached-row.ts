@@ -1,64 +1,64 @@
-/** A row that is in memory, and the order in which such rows are evicted. */
+/** A cached row is a row in memory, together with the state that the cache needs to commit it and to evict it. */
 import type { Rows, Table } from '../../storage/tables.ts';
+import { inlineBytes } from './task-row.ts';
 
-/** Tables whose rows are held one by one. The counts of logs and folders are held with their topics. */
+/** The tables whose rows are cached one by one. `Log` and `Prefix` hold the columns of the other two. */
 export type CachedTable = Exclude<Table, 'checkpoint' | 'prefixCount'>;
 
 export interface CachedRow {
   readonly table: CachedTable;
-  /** A task is held with its log, under its id. Null: the row is no task. */
-  readonly log: { held: Map<string | number, CachedRow> | null; readonly scanCursor: number } | null;
+  /** The log whose map holds this row. Null: the row is no task, and the cache's own map holds it. */
+  readonly log: { cached: Map<string | number, CachedRow> | null; readonly scanCursor: number } | null;
+  /** The row's key in that map: the id of a task, or else the table and the key columns as text. */
   readonly name: string | number;
+  /** Null: the row does not exist. */
   row: Rows[CachedTable] | null;
-  /** The row as the store has it, or will have it by the commits that were sent. */
+  /** The row as the store has it after all commits that were sent. */
   stored: Rows[CachedTable] | null;
-  /** It has changed since the last commit was sent. */
-  isChanged: boolean;
-  /** When it last changed, as a count of changes. */
-  changedNth: number;
-  /** About how much memory it takes. */
+  /** Whether a decision has written the row since the last commit was sent. */
+  isDirty: boolean;
+  /** The cache's write count when the row was last loaded, written or sent. Pins compare it with their own. */
+  sequence: number;
+  /** The estimated memory of the row. */
   bytes: number;
-  /** Its neighbours in the `EvictionOrder`. */
+  /** The row's neighbours in the `EvictionOrder`. */
   older: CachedRow | null;
   newer: CachedRow | null;
 }
 
-/** All held rows, in the order in which they were last loaded or committed. It is a doubly linked list. */
+/** A doubly linked list of all cached rows, sorted by their last load or commit. */
 export class EvictionOrder {
   oldest: CachedRow | null = null;
   #newest: CachedRow | null = null;
 
-  /** Makes a row the newest. */
-  push(held: CachedRow): void {
-    this.delete(held);
-    held.older = this.#newest;
-    if (this.#newest === null) this.oldest = held;
-    else this.#newest.newer = held;
-    this.#newest = held;
+  /** Adds a row as the newest, or moves it there. */
+  push(cached: CachedRow): void {
+    this.delete(cached);
+    cached.older = this.#newest;
+    if (this.#newest === null) this.oldest = cached;
+    else this.#newest.newer = cached;
+    this.#newest = cached;
   }
 
-  delete(held: CachedRow): void {
-    const { older, newer } = held;
+  delete(cached: CachedRow): void {
+    const { older, newer } = cached;
     if (older !== null) older.newer = newer;
-    else if (this.oldest === held) this.oldest = newer;
+    else if (this.oldest === cached) this.oldest = newer;
     if (newer !== null) newer.older = older;
-    else if (this.#newest === held) this.#newest = older;
-    held.older = null;
-    held.newer = null;
+    else if (this.#newest === cached) this.#newest = older;
+    cached.older = null;
+    cached.newer = null;
   }
 }
 
-/** The memory that a row takes without its strings and bytes. */
+/** The memory of a cached row without its strings and bytes. */
 export const ROW_BYTES = 500;
 
-/** About how much memory a held row takes. */
+/** Estimates the memory of a cached row. */
 export function bytesOf({ row, name }: CachedRow): number {
-  // The row has its key too.
-  const own = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
-  if (row === null) return own;
-  if (!('payload' in row)) return own + ('value' in row ? row.value.length : 0);
-  const bytes = own + row.payload.length + (row.metadata?.length ?? 0);
-  if (!('uid' in row)) return bytes;
-  const { messageId, history, progress, result } = row;
-  return bytes + (messageId?.length ?? 0) + (history?.length ?? 0) + (progress?.length ?? 0) + (result?.length ?? 0);
+  // The key counts twice: in the name, and in the row's columns.
+  const overhead = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
+  if (row === null) return overhead;
+  if (!('payload' in row)) return overhead + ('value' in row ? row.value.length : 0);
+  return overhead + ('uid' in row ? inlineBytes(row) : row.payload.length + (row.metadata?.length ?? 0));
 }

@@ -1,37 +1,40 @@
-/** Large payloads and results: they stand apart from their task, and are read only for an answer that has them. */
+/**
+ * Large content is a payload or result above `Store.largeBytes`. It has its own row in the table `content`, and the task has only a
+ * reference. So a change of the task does not write the content again, and only an answer that includes it reads it.
+ */
 
 import type { TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { type Store, StoreDamagedError } from '../../storage/store.ts';
 import { apart, type Content, type ContentRow, isApart, type KeyOf, type Task } from '../../storage/tables.ts';
 import type { State } from './state.ts';
-import { isSettled } from './topic.ts';
+import { isSettled } from './task-row.ts';
 
-interface Place {
+interface Storage {
   readonly state: State;
   readonly store: Store;
 }
 
 /**
- * Stores a value that the task has not had yet.
- * @returns what the task's row has in its place
+ * Stores a new payload or result.
+ * @returns the value for the task's column: the content itself, or a reference if it is large
  */
-export function store({ state, store }: Place, key: KeyOf<'content'>, value: Content): Content {
+export function storeContent({ state, store }: Storage, key: KeyOf<'content'>, value: Content): Content {
   if (value.length <= store.largeBytes) return value;
   state.put('content', null, { ...key, version: 1, value });
   return apart(value);
 }
 
-/** Puts a value in the place of the one that the task has. @returns what its row has then */
-export function replaceContent(engine: Place, key: KeyOf<'content'>, before: Content, value: Content): Content {
+/** Like `storeContent`, but replaces the content that the task has. @param before the current value of the column */
+export function replaceContent(engine: Storage, key: KeyOf<'content'>, before: Content, value: Content): Content {
   const row = isApart(before) ? engine.state.get('content', key) : null;
   const isLarge = value.length > engine.store.largeBytes;
-  if (row === null) return store(engine, key, value);
+  if (row === null) return storeContent(engine, key, value);
   engine.state.put('content', row, isLarge ? { ...row, version: row.version + 1, value } : null);
   return isLarge ? apart(value) : value;
 }
 
-/** Copies the bytes in a caller's input. The caller may use its buffer again while the engine loads rows. */
+/** Copies the bytes in a caller's input, because the caller may reuse its buffer while the engine loads rows. */
 export function withOwnBytes<I>(input: I): I {
   for (const name in input) {
     const value = input[name];
@@ -40,7 +43,7 @@ export function withOwnBytes<I>(input: I): I {
   return input;
 }
 
-/** Stands for a value in an answer until that is read. */
+/** A placeholder for a large payload in an answer. `readLarge` replaces it. */
 class Unread {
   readonly key: KeyOf<'content'>;
 
@@ -50,14 +53,14 @@ class Unread {
 }
 
 /**
- * The payload or the result of a task. A large value is loaded for the decision, so it belongs to this version of the task.
+ * Returns the payload or the result of a task. It reads large content within the decision, so the content matches the row.
  * @throws CacheMiss
  */
 export function valueIn(state: State, task: Task, name: ContentRow['name']): Content | null {
   if (!isApart(task[name])) return task[name];
   const row = state.get('content', { topic: task.topic, uid: task.uid, name });
   if (row !== null) return row.value;
-  // A shorter retention has deleted the task since its row was read.
+  // The retention was shortened, and the task was deleted after its row was cached.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missing(name, task.topic);
 }
@@ -65,11 +68,11 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
 const missing = (name: string, topic: string): Error =>
   new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
 
-/** The same for a task that is being leased, whose payload no call can change. If it is large, `readLarge` has to follow. */
+/** Returns the payload of a task that is being leased, or a placeholder if it is large. Pass the answer to `readLarge`. */
 export const contentOf = (task: Task, name: ContentRow['name']): TaskPayload =>
   isApart(task[name]) ? (new Unread(task, name) as unknown as TaskPayload) : decode(task[name]);
 
-/** Parses JSON text. Bytes stay as they are. */
+/** Parses JSON text, and returns bytes unchanged. */
 export const decode = (content: Content | null): TaskPayload =>
   typeof content === 'string' ? JSON.parse(content) : content;
 
@@ -78,21 +81,21 @@ export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string,
 
 type Answer = { readonly payload: unknown };
 
-/** The same answers with the values that were stored apart. One is read at a time, so that others have their turn. */
+/** Replaces the placeholders in answers with their payloads. It reads one at a time, so that other calls run in between. */
 export function readLarge<A extends Answer>(store: Store, answers: readonly A[]): readonly A[] | Promise<readonly A[]> {
-  const isWhole = !answers.some(({ payload }) => payload instanceof Unread);
-  return isWhole ? answers : fillIn(store, answers);
+  const isComplete = !answers.some(({ payload }) => payload instanceof Unread);
+  return isComplete ? answers : fillIn(store, answers);
 }
 
 async function fillIn<A extends Answer>(store: Store, answers: readonly A[]): Promise<readonly A[]> {
-  const whole: A[] = [];
+  const complete: A[] = [];
   for (const answer of answers) {
     const value = answer.payload;
     if (value instanceof Unread) {
       const [row] = await store.read('content', [value.key]);
       if (row == null) throw missing('payload', value.key.topic);
-      whole.push({ ...answer, payload: decode(row.value) });
-    } else whole.push(answer);
+      complete.push({ ...answer, payload: decode(row.value) });
+    } else complete.push(answer);
   }
-  return whole;
+  return complete;
 }

@@ -1,60 +1,60 @@
 /**
- * Each topic with work is in memory, so the heap bounds the number of topics. The budget estimates how much they take, and
- * refuses new ones before the heap is full (Q10). It never refuses a lease or an ack, so workers can always make room.
+ * The memory budget limits the heap that topics may take. Every active topic is resident, so the budget refuses new topics before
+ * the heap is full (Q10). It never refuses a lease or an ack, so workers can always free memory.
  *
- * The last quarter of the budget is a reserve for small tenants. So one API key cannot take all of it.
+ * The last quarter of the budget is a reserve for small tenants, so one API key cannot take everything.
  *
- * The estimate counts objects instead of asking V8. So it includes neither garbage nor the program that embeds the queue, and
- * it is the same after a restart.
+ * The estimate counts objects instead of asking V8. So it excludes garbage and the embedding program, and is the same after a
+ * restart.
  */
 import { QueueError } from '../../core/errors.ts';
-import type { State } from './state.ts';
+import type { Residents } from './residents.ts';
 import type { Topic } from './topic.ts';
 import { tierIn } from './transitions.ts';
 
 const MIB = 1024 * 1024;
-/** V8's young generation, the code, and calls that are under way. */
+/** The heap for V8's young generation, for code, and for calls in progress. */
 const OTHER_BYTES = 96 * MIB;
-/** The garbage collector needs the rest of the heap to work in short pauses. */
+/** The usable fraction of the remaining heap. The garbage collector needs the rest to keep its pauses short. */
 const USABLE = 0.75;
-/** A Map of V8 has at most 2^24 entries. This many bytes are fewer topics than that. */
-const MOST_TOPIC_BYTES = 10_000 * MIB;
-/** The size of the row cache, unless the heap is small. */
-export const MOST_ROW_BYTES = 64 * MIB;
+/** This cap keeps the number of topics below 2^24, the maximum size of a Map in V8. */
+const MAX_TOPIC_BYTES = 10_000 * MIB;
+/** The size of the row cache. A small heap gets less. */
+export const MAX_CACHE_BYTES = 64 * MIB;
 
 const RESERVE = 0.25;
-/** A tenant is small while it has less than one topic for this many bytes of the budget. */
+/** A tenant may use the reserve while it has fewer topics than the budget divided by this number. */
 const BYTES_PER_SMALL_TENANT_TOPIC = 20_000;
-/** The timer of a schedule, with its name. */
+/** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
 
 export interface MemoryLimits {
-  /** Memory for rows that the store has as well. */
+  /** The budget of the row cache. */
   readonly cacheBytes: number;
-  /** Memory for topics, prefixes and schedules. */
+  /** The budget for topics, prefixes and schedules. */
   readonly topicBytes: number;
 }
 
-/** Divides a heap. @param heapBytes V8's `heap_size_limit` */
+/** Derives both budgets from the size of the heap. @param heapBytes V8's `heap_size_limit` */
 export function memoryLimitsOf(heapBytes: number): MemoryLimits {
-  const cacheBytes = Math.floor(Math.min(MOST_ROW_BYTES, heapBytes / 8));
+  const cacheBytes = Math.floor(Math.min(MAX_CACHE_BYTES, heapBytes / 8));
   const left = Math.max(heapBytes / 10, (heapBytes - OTHER_BYTES - cacheBytes) * USABLE);
-  return { cacheBytes, topicBytes: Math.floor(Math.min(MOST_TOPIC_BYTES, left)) };
+  return { cacheBytes, topicBytes: Math.floor(Math.min(MAX_TOPIC_BYTES, left)) };
 }
 
 export class MemoryBudget {
   readonly limitBytes: number;
-  readonly #state: State;
+  readonly #residents: Residents;
   readonly #schedules: { readonly size: number };
 
-  constructor(limitBytes: number, state: State, schedules: { readonly size: number }) {
+  constructor(limitBytes: number, residents: Residents, schedules: { readonly size: number }) {
     this.limitBytes = limitBytes;
-    this.#state = state;
+    this.#residents = residents;
     this.#schedules = schedules;
   }
 
   get usedBytes(): number {
-    return this.#state.topicBytes + this.#state.prefixes.bytes + this.#schedules.size * SCHEDULE_BYTES;
+    return this.#residents.bytes + this.#residents.prefixes.bytes + this.#schedules.size * SCHEDULE_BYTES;
   }
 
   get isFull(): boolean {
@@ -67,24 +67,24 @@ export class MemoryBudget {
   }
 
   /**
-   * Why a topic may not get its first task, or its first of another priority. Null: it may.
+   * Returns the error for a task that would make a log active. Null: there is room.
    * @param tenant the prefixes of the caller's API key. Absent: the caller may use all topics
    */
   refusalOfTopic(tenant?: readonly string[]): QueueError | null {
     if (!this.isTight) return null;
     if (this.isFull) return this.#refusal('new topics');
-    const topics = tenant?.reduce((sum, prefix) => sum + this.#state.topics.countBelow(prefix), 0) ?? 0;
+    const topics = tenant?.reduce((sum, prefix) => sum + this.#residents.topics.countBelow(prefix), 0) ?? 0;
     if (topics * BYTES_PER_SMALL_TENANT_TOPIC < this.limitBytes) return null;
     return this.#refusal(`new topics of this API key, which has ${topics}`);
   }
 
-  /** A task that gets another priority may need another log. @returns why it may not; null: it may */
+  /** Returns the error for a change of priority that would make another log active. Null: there is room. */
   refusalOfPriority(topic: Topic, from: number, to: number): QueueError | null {
     if (from === to || !this.isTight || topic.find(tierIn(topic, to))?.isActive) return null;
     return this.#refusal('another priority in this topic');
   }
 
-  /** For growth that must leave the reserve alone. @param what for example «new schedules» @throws QueueError `store-full` */
+  /** Checks growth that may not use the reserve. @param what for example «new schedules» @throws QueueError `store-full` */
   checkRoom(what: string): void {
     if (this.isTight) throw this.#refusal(what);
   }

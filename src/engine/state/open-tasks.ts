@@ -1,79 +1,91 @@
 /**
- * An open task was handed out and is not settled: a worker has it, or it waits for another attempt. Open tasks lie between the
- * completion cursor and the scan cursor of their log. Memory keeps their ids, each with the time at which it needs attention.
+ * An open task was leased and is not settled: a worker has it, or it waits for a retry. Open tasks lie between the completion
+ * cursor and the scan cursor. A log keeps the id and the deadline of each, so it needs no rows to move its completion cursor.
  */
 import TinyQueue from 'tinyqueue';
-import type { CheckpointRow } from '../../storage/tables.ts';
-import { Deadlines } from '../util/deadlines.ts';
+import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
+import { Deadlines, type Recorder } from '../util/deadlines.ts';
+import { dueTime, isRetry } from './task-row.ts';
 
-/** `LogRow.openRanges` has at most this many ranges. */
-const RANGES = 64;
-/** A load reads a shorter run of settled tasks, rather than skip it. */
-const SHORTEST_GAP = 100;
+/** `CheckpointRow.openRanges` has at most this many ranges. */
+const MAX_RANGES = 64;
+/** A shorter run of settled tasks stays inside its range, because reading it is cheaper than one more query. */
+const MIN_GAP = 100;
 
 interface Retry {
   readonly id: number;
-  readonly at: number;
+  /** The retry with the lowest rank is leased first. */
+  readonly rank: number;
+  isRolledBack: boolean;
 }
 
 export class OpenTasks extends Deadlines {
-  /** Tasks that can be handed out again, by when they came back. Some may have gone since: ask the row. */
+  /** The retries that are ready. An entry can outlive its retry, so the reader must check the row. */
   #retries: TinyQueue<Retry> | null = null;
-  /** Ids that were deleted since `ranges` last gave an answer. */
-  #deleted = 0;
+  /** The number of deletions since `ranges` last returned a value. */
+  #deletions = 0;
 
-  override delete(id: number): void {
-    super.delete(id);
-    this.#deleted++;
+  /** Adds an open task, or updates it. @param before its previous row. Null: the task is being loaded */
+  track(before: TaskRow | null, after: TaskRow, isOrdered: boolean, undo: Recorder): void {
+    this.set(after.id, dueTime(after) ?? Number.POSITIVE_INFINITY, undo);
+    if (!isRetry(after) || isRetry(before)) return;
+    // In an ordered topic all retries have the same rank, so they follow their ids.
+    const retry = { id: after.id, rank: isOrdered ? 0 : after.changedAt, isRolledBack: false };
+    undo.record(() => {
+      retry.isRolledBack = true;
+    });
+    this.#retries ??= new TinyQueue<Retry>([], (a, b) => a.rank - b.rank || a.id - b.id);
+    this.#retries.push(retry);
   }
 
-  /** @param at the lowest goes first */
-  addRetry(id: number, at: number): void {
-    this.#retries ??= new TinyQueue<Retry>([], (a, b) => a.at - b.at || a.id - b.id);
-    this.#retries.push({ id, at });
+  override delete(id: number, undo: Recorder): void {
+    super.delete(id, undo);
+    this.#deletions++;
   }
 
-  /** The id of the next retry. Null: there is none. */
+  /** The id of the next retry. Null: no retry is ready. */
   get firstRetry(): number | null {
+    while (this.#retries?.peek()?.isRolledBack) this.#retries.pop();
     return this.#retries?.peek()?.id ?? null;
   }
 
-  dropFirstRetry(): void {
-    this.#retries?.pop();
+  dropFirstRetry(undo: Recorder): void {
+    const retry = this.#retries?.pop();
+    if (retry !== undefined) undo.record(() => this.#retries?.push(retry));
   }
 
-  /** The ids of the next retries, at most `count`. */
+  /** Returns the ids of the next `count` retries, and leaves them in the queue. */
   nextRetries(count: number): readonly number[] {
     const next: Retry[] = [];
     while (next.length < count && this.firstRetry !== null) next.push(this.#retries!.pop()!);
-    for (const retry of next) this.#retries!.push(retry);
+    for (const retry of next) this.#retries?.push(retry);
     return next.map(({ id }) => id);
   }
 
   /**
-   * A new value for `LogRow.openRanges`. Null: the last one is good enough. It stays true, since settled tasks stay settled.
-   * A new value takes a sort of all ids, so there is one only after as many settlements as there are ids.
+   * Computes `CheckpointRow.openRanges`. This sorts all ids, so it happens only after many settlements.
+   * @returns null to keep the previous value. That value stays correct, because a settled task never opens again
    */
   ranges(scanCursor: number): string | null {
-    if (this.#deleted < Math.max(this.size, RANGES * SHORTEST_GAP) / 4) return null;
-    this.#deleted = 0;
+    if (this.#deletions < Math.max(this.size, MAX_RANGES * MIN_GAP) / 4) return null;
+    this.#deletions = 0;
     const ids = Float64Array.from([...this, scanCursor]).sort();
     const gaps: [from: number, to: number][] = [];
     for (let index = 1; index < ids.length; index++) {
-      if (ids[index]! - ids[index - 1]! > SHORTEST_GAP) gaps.push([ids[index - 1]! + 1, ids[index]!]);
+      if (ids[index]! - ids[index - 1]! > MIN_GAP) gaps.push([ids[index - 1]! + 1, ids[index]!]);
     }
-    const longest = gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).slice(0, RANGES - 1);
+    const longest = gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).slice(0, MAX_RANGES - 1);
     return JSON.stringify([0, ...longest.sort((a, b) => a[0] - b[0]).flat()]);
   }
 }
 
-/** The ranges of ids that a load must read to find all open tasks of a log. `to` is not part of its range. */
-export function openRangesOf({
-  openRanges,
-  completionCursor,
-  scanCursor,
-}: CheckpointRow): { from: number; to: number }[] {
-  const bounds = JSON.parse(openRanges ?? '[0]') as readonly number[];
+/** `openRanges` only saves reads. So a value that does not match this pattern is ignored. */
+const BOUNDS = /^\[0(,[1-9]\d*)*\]$/;
+
+/** Returns the ranges of ids that a load must read to find all open tasks of a log. `to` is exclusive. */
+export function openRangesOf(checkpoint: CheckpointRow): { from: number; to: number }[] {
+  const { openRanges, completionCursor, scanCursor } = checkpoint;
+  const bounds = JSON.parse(openRanges !== null && BOUNDS.test(openRanges) ? openRanges : '[0]') as readonly number[];
   const ranges = [];
   for (let index = 0; index < bounds.length; index += 2) {
     ranges.push({

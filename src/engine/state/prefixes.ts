@@ -1,95 +1,108 @@
 /**
- * A folder stands for all topics below a prefix. It has their common settings, and the sums of their counts. A topic is in
- * one folder for each slash of its name, and in the folder of all topics: `crawl/example.org` is in `crawl/*` and in `*`.
+ * A prefix stands for all topics whose names start with it. It holds their common settings and the sums of their counts. A topic
+ * has one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
  *
- * The sums change along with each task, so they can be read at once, also for a million topics. A folder is in memory while
- * one of its topics is. The store keeps only the number of completed tasks. All other counts come from the topics, when they
- * are loaded.
+ * The sums change with each task, so reading them takes constant time for any number of topics. A prefix is resident while one
+ * of its topics is. The store keeps only the number of completed tasks. Loading the topics restores the other sums.
  */
+import assert from 'node:assert';
+import type { TopicCounts } from '../../api/queue.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { shardOf } from '../../core/message.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
-/** Settings of a topic or a prefix, over those of the prefix around it. */
+/** The settings that were set on one topic or prefix. They override the inherited settings. */
 export class SettingsLayer {
   readonly own: Partial<TopicSettings>;
-  #under: TopicSettings | null = null;
-  #all = DEFAULT_SETTINGS;
+  #inherited: TopicSettings | null = null;
+  #merged = DEFAULT_SETTINGS;
 
-  constructor(text: string) {
-    this.own = JSON.parse(text) as Partial<TopicSettings>;
+  constructor(json: string) {
+    this.own = JSON.parse(json) as Partial<TopicSettings>;
   }
 
-  over(under: TopicSettings): TopicSettings {
-    if (this.#under !== under) this.#all = { ...under, ...this.own };
-    this.#under = under;
-    return this.#all;
+  /** Merges the layer over inherited settings. The result is cached until those change. */
+  over(inherited: TopicSettings): TopicSettings {
+    if (this.#inherited !== inherited) this.#merged = { ...inherited, ...this.own };
+    this.#inherited = inherited;
+    return this.#merged;
   }
 }
 
-/** The settings of a prefix. */
-interface Own {
+/** A prefix's row, with its settings parsed. */
+interface PrefixConfig {
   readonly version: number;
   readonly generation: number;
   readonly layer: SettingsLayer;
 }
 
-/** The topics of one shard that lie below a prefix. */
+export const COUNT_NAMES = ['ready', 'delayed', 'leased', 'dead'] as const;
+
+/** One prefix within one shard. */
 export class Prefix {
   readonly table = 'prefixCount';
   readonly key: KeyOf<'prefixCount'>;
-  /** The next larger one; null: it has all topics of this server. */
+  /** The next shorter prefix. Null: this is `Prefixes.all`. */
   parent: Prefix | null = null;
-  /** The settings of the prefix. Null: it has none. */
-  own: Own | null = null;
-  /** The row as the store has it; null: none. */
-  stored: PrefixCountRow | null;
-  /** Topics in memory. */
+  /** Null: the prefix was never configured or purged. */
+  config: PrefixConfig | null = null;
+  /** Whether the shard has gone to another server since this object was loaded. */
+  isHandedOver = false;
+  /** The number of resident topics in the prefix. */
   topics = 0;
-  ready = 0;
-  delayed = 0;
-  leased = 0;
-  dead = 0;
+  readonly ready: number = 0;
+  readonly delayed: number = 0;
+  readonly leased: number = 0;
+  readonly dead: number = 0;
+  #version = 0;
   #done = 0;
-  /** In which `#done` were counted. */
-  #countedIn = 0;
+  /** The generation to which `#done` belongs. */
+  #doneGeneration = 0;
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
     this.key = key;
-    this.stored = row;
-    this.restore();
+    if (row !== null) this.restore(row);
   }
 
-  restore(): void {
-    this.#done = this.stored?.done ?? 0;
-    this.#countedIn = this.stored?.generation ?? 0;
-  }
-
-  /** There are few, so each keeps its row. */
-  remember(): void {}
-
-  committed(row: PrefixCountRow): void {
-    this.stored = row;
+  /** Sets the stored count from a row, for a load or a rollback. */
+  restore({ version, done, generation }: PrefixCountRow): void {
+    this.#version = version;
+    this.#done = done;
+    this.#doneGeneration = generation;
   }
 
   toRow(): PrefixCountRow {
-    return { ...this.key, version: (this.stored?.version ?? 0) + 1, done: this.#done, generation: this.#countedIn };
+    const { prefix, shard } = this.key;
+    return { prefix, shard, version: this.#version, done: this.#done, generation: this.#doneGeneration };
   }
 
-  /** Tasks that workers have completed since the message ids were forgotten. */
+  /** Raises the version, and returns the row for a commit. */
+  nextRow(): PrefixCountRow {
+    this.#version++;
+    return this.toRow();
+  }
+
+  /** The number of tasks that workers have completed in the current generation. */
   get done(): number {
-    return this.#countedIn === this.generation ? this.#done : 0;
+    return this.#doneGeneration === this.generation ? this.#done : 0;
   }
 
-  countDone(by: 1 | -1): void {
-    this.#done = this.done + by;
-    this.#countedIn = this.generation;
+  /** Call it through `State.countCompleted`, which records the inverse. */
+  countCompleted(): void {
+    this.#done = this.done + 1;
+    this.#doneGeneration = this.generation;
   }
 
-  /** How often the message ids of its topics were forgotten. */
+  /** Adds to a sum of this prefix and of all shorter ones. A decision must record the inverse. */
+  add(name: keyof TopicCounts, amount: number): void {
+    (this as Record<'ready' | 'delayed' | 'leased' | 'dead', number>)[name] += amount;
+    this.parent?.add(name, amount);
+  }
+
+  /** The number of purges that have freed the message ids of this prefix, including purges of shorter ones. */
   get generation(): number {
-    return (this.own?.generation ?? 0) + (this.parent?.generation ?? 0);
+    return (this.config?.generation ?? 0) + (this.parent?.generation ?? 0);
   }
 
   get isDrained(): boolean {
@@ -97,121 +110,134 @@ export class Prefix {
   }
 
   get settings(): TopicSettings {
-    const under = this.parent === null ? DEFAULT_SETTINGS : this.parent.settings;
-    return this.own === null ? under : this.own.layer.over(under);
+    const inherited = this.parent === null ? DEFAULT_SETTINGS : this.parent.settings;
+    return this.config === null ? inherited : this.config.layer.over(inherited);
   }
 }
 
-/** The memory of a folder and of the settings of a prefix, each with a long name. */
-const BYTES = { folder: 700, settings: 1_500 };
+/** Estimates for the memory budget, for long names. */
+const BYTES = { prefix: 700, config: 1_500 };
 
+/** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** All topics of this server. */
+  /** The root above all shards. It has the sums of the whole server. */
   readonly all = new Prefix({ prefix: '', shard: 0 }, null);
-  readonly #shards: number;
-  readonly #folders = new Map<string, Prefix>();
-  readonly #own = new Map<string, Own>();
+  /** For each shard, its resident prefixes by name. */
+  readonly #shards: Map<string, Prefix>[];
+  readonly #configs = new Map<string, PrefixConfig>();
+  #size = 0;
 
   constructor(shards: number) {
-    this.#shards = shards;
+    this.#shards = Array.from({ length: shards }, () => new Map());
   }
 
-  /** About how much memory all folders and settings take. */
+  /** The estimated memory of all prefixes and their settings. */
   get bytes(): number {
-    return this.#folders.size * BYTES.folder + this.#own.size * BYTES.settings;
+    return this.#size * BYTES.prefix + this.#configs.size * BYTES.config;
   }
 
   find({ prefix, shard }: KeyOf<'prefixCount'>): Prefix | undefined {
-    return this.#folders.get(`${shard}/${prefix}`);
+    return this.#shards[shard]?.get(prefix);
   }
 
-  /** Folders around a topic that are not in memory. */
+  /** Returns the prefixes of a topic that are not resident. */
   missing(topic: string): readonly KeyOf<'prefixCount'>[] {
-    return this.#around(topic).filter((key) => this.find(key) === undefined);
+    return this.#keysOf(topic).filter((key) => this.find(key) === undefined);
   }
 
-  /** The folders around a topic, the largest first. */
-  #around(topic: string): readonly KeyOf<'prefixCount'>[] {
-    const shard = shardOf(topic, this.#shards);
-    return prefixesOf(topic).map((prefix) => ({ prefix, shard }));
-  }
-
-  /** A prefix in each shard. */
+  /** Returns the key of a prefix in each shard. */
   in(prefix: string): readonly KeyOf<'prefixCount'>[] {
-    return Array.from({ length: this.#shards }, (_, shard) => ({ prefix, shard }));
+    return this.#shards.map((_, shard) => ({ prefix, shard }));
   }
 
+  /** Makes a prefix resident with its stored row, unless it is resident already. */
   adopt(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null): void {
-    const folder = new Prefix(key, row);
-    folder.own = this.#own.get(key.prefix) ?? null;
-    this.#folders.set(`${key.shard}/${key.prefix}`, folder);
+    if (this.find(key) !== undefined) return;
+    const prefix = new Prefix(key, row);
+    prefix.config = this.#configs.get(key.prefix) ?? null;
+    this.#shards[key.shard]?.set(key.prefix, prefix);
+    this.#size++;
   }
 
-  /** A topic comes into memory, and all folders around it are there. @returns the smallest of them */
-  enter(topic: string): Prefix {
-    let inner = this.all;
-    for (const key of this.#around(topic)) {
-      const folder = this.find(key)!;
-      folder.parent = inner;
-      folder.topics++;
-      inner = folder;
+  /** Registers a loaded topic with its prefixes, which must be resident. @returns the longest of them */
+  addTopic(topic: string): Prefix {
+    let longest = this.all;
+    for (const key of this.#keysOf(topic)) {
+      const prefix = this.find(key);
+      assert(prefix !== undefined, 'a topic was loaded before its prefixes');
+      prefix.parent = longest;
+      prefix.topics++;
+      longest = prefix;
     }
-    return inner;
+    return longest;
   }
 
-  leave(inner: Prefix): void {
-    for (let folder = inner; folder.parent !== null; folder = folder.parent) {
-      if (--folder.topics === 0) this.#folders.delete(`${folder.key.shard}/${folder.key.prefix}`);
+  /** Unregisters an evicted topic, and evicts the prefixes that have no other resident topic. */
+  removeTopic(longest: Prefix): void {
+    if (longest.isHandedOver) return;
+    for (let prefix = longest; prefix.parent !== null; prefix = prefix.parent) {
+      if (--prefix.topics === 0 && this.#shards[prefix.key.shard]?.delete(prefix.key.prefix)) this.#size--;
     }
   }
 
-  /** Forgets folders whose topics are still being read. They are read again then. */
-  forgetEmpty(): void {
-    for (const [name, { topics }] of this.#folders) if (topics === 0) this.#folders.delete(name);
+  /** Evicts all prefixes of lost shards, and subtracts their sums from the server's. */
+  handOver(isLost: (shard: number) => boolean): void {
+    for (const [shard, prefixes] of this.#shards.entries()) {
+      if (!isLost(shard)) continue;
+      for (const name of COUNT_NAMES) this.all.add(name, -(prefixes.get('*')?.[name] ?? 0));
+      for (const prefix of prefixes.values()) prefix.isHandedOver = true;
+      this.#size -= prefixes.size;
+      prefixes.clear();
+    }
   }
 
-  /** Settings of a prefix, also if none of its topics is in memory. */
+  /** The settings in force for a prefix, resident or not. */
   settingsOf(prefix: string): TopicSettings {
-    const layers = [...prefixesOf(prefix.slice(0, -1))].map((one) => this.#own.get(one)?.layer);
-    return layers.reduce((under, layer) => layer?.over(under) ?? under, DEFAULT_SETTINGS);
+    const layers = prefixesOf(prefix.slice(0, -1)).map((name) => this.#configs.get(name)?.layer);
+    return layers.reduce((inherited, layer) => layer?.over(inherited) ?? inherited, DEFAULT_SETTINGS);
   }
 
-  /** A prefix's own settings. */
+  /** The settings that were set on the prefix itself. */
   ownOf(prefix: string): Partial<TopicSettings> {
-    return this.#own.get(prefix)?.layer.own ?? {};
+    return this.#configs.get(prefix)?.layer.own ?? {};
   }
 
-  /** How often the message ids of a prefix itself were forgotten. */
+  /** The number of purges of exactly this prefix that have freed its message ids. */
   generationOf(prefix: string): number {
-    return this.#own.get(prefix)?.generation ?? 0;
+    return this.#configs.get(prefix)?.generation ?? 0;
   }
 
-  /** Takes the settings of a prefix over. @param row null: there are none any more */
-  configure(prefix: string, row: PrefixRow | null): void {
-    const own = row === null ? null : { ...row, layer: new SettingsLayer(row.settings) };
-    if (own === null) this.#own.delete(prefix);
-    else this.#own.set(prefix, own);
-    for (const key of this.in(prefix)) {
-      const folder = this.find(key);
-      if (folder !== undefined) folder.own = own;
+  /** Applies the row of a prefix in all shards. @param row null: the prefix has no row */
+  configure(name: string, row: PrefixRow | null): void {
+    const config = row === null ? null : { ...row, layer: new SettingsLayer(row.settings) };
+    if (config === null) this.#configs.delete(name);
+    else this.#configs.set(name, config);
+    for (const prefixes of this.#shards) {
+      const prefix = prefixes.get(name);
+      if (prefix !== undefined) prefix.config = config;
     }
   }
 
-  /** Whether the settings of a row are newer than those that are known. */
-  isNews({ prefix, version }: PrefixRow): boolean {
-    return version > (this.#own.get(prefix)?.version ?? 0);
+  /** Whether a row is newer than the row that was last applied. */
+  isNewer({ prefix, version }: PrefixRow): boolean {
+    return version > (this.#configs.get(prefix)?.version ?? 0);
   }
 
-  /** Which prefix each setting comes from that a prefix or a topic does not set itself. The closest one wins. */
+  /** Maps each setting that a topic or prefix inherits to the longest prefix that sets it. */
   sourcesOf(name: string): Record<string, string> {
     const sources: Record<string, string> = {};
     for (const prefix of prefixesOf(name))
       for (const setting of Object.keys(this.ownOf(prefix))) sources[setting] = prefix;
     return sources;
   }
+
+  #keysOf(topic: string): readonly KeyOf<'prefixCount'>[] {
+    const shard = shardOf(topic, this.#shards.length);
+    return prefixesOf(topic).map((prefix) => ({ prefix, shard }));
+  }
 }
 
-/** The prefixes of a name up to `PREFIX_DEPTH` slashes, the shortest first: `*`, `crawl/*`. */
+/** Returns the prefixes of a name up to `PREFIX_DEPTH` slashes, the shortest first: `*`, `crawl/*`. */
 export function prefixesOf(name: string): readonly string[] {
   const prefixes = ['*'];
   for (let at = name.indexOf('/'); at >= 0 && prefixes.length <= PREFIX_DEPTH; at = name.indexOf('/', at + 1))

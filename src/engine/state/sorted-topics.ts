@@ -1,19 +1,38 @@
+/**
+ * The resident topics, as a map by name and as a list sorted by name. In the list, the topics of a prefix form one range.
+ *
+ * After a handover, the topics of the lost shards are evicted in steps. Until then, `get`, `has` and `from` hide them.
+ */
 import type { Topic } from './topic.ts';
 
-/** The list is cut into chunks of at most so many topics. To add a topic moves half a chunk on average. */
-const MOST = 1_000;
+/** The list consists of chunks of at most this many topics. An insertion moves half a chunk on average. */
+const CHUNK_SIZE = 1_000;
 
-/** All topics in memory, by their names and in the order of their names. */
 export class SortedTopics extends Map<string, Topic> {
-  /** None is empty but the only one. */
+  /** A chunk is empty only if the whole list is empty. */
   readonly #chunks: Topic[][] = [[]];
+
+  override get(name: string): Topic | undefined {
+    const topic = super.get(name);
+    return topic?.isHandedOver ? undefined : topic;
+  }
+
+  override has(name: string): boolean {
+    return this.get(name) !== undefined;
+  }
+
+  /** Returns the topic of this name if it is hidden. */
+  handedOver(name: string): Topic | undefined {
+    const topic = super.get(name);
+    return topic?.isHandedOver ? topic : undefined;
+  }
 
   override set(name: string, topic: Topic): this {
     const index = this.#chunkOf(name);
     const chunk = this.#chunks[index]!;
-    const at = placeIn(chunk, name);
+    const at = countBefore(chunk, name);
     chunk.splice(at, chunk[at]?.name === name ? 1 : 0, topic);
-    if (chunk.length > MOST) this.#chunks.splice(index + 1, 0, chunk.splice(MOST / 2));
+    if (chunk.length > CHUNK_SIZE) this.#chunks.splice(index + 1, 0, chunk.splice(CHUNK_SIZE / 2));
     return super.set(name, topic);
   }
 
@@ -21,34 +40,34 @@ export class SortedTopics extends Map<string, Topic> {
     if (!super.delete(name)) return false;
     const index = this.#chunkOf(name);
     const chunk = this.#chunks[index]!;
-    chunk.splice(placeIn(chunk, name), 1);
+    chunk.splice(countBefore(chunk, name), 1);
     if (chunk.length === 0 && this.#chunks.length > 1) this.#chunks.splice(index, 1);
     return true;
   }
 
-  /** Goes through the topics from a name on. Meanwhile, nothing may change. */
+  /** Yields the topics in sorted order, starting at a name. The caller must not add or delete topics meanwhile. */
   *from(name: string): Generator<Topic> {
     let index = this.#chunkOf(name);
-    let at = placeIn(this.#chunks[index]!, name);
+    let at = countBefore(this.#chunks[index]!, name);
     for (; index < this.#chunks.length; index++, at = 0) {
       const chunk = this.#chunks[index]!;
-      for (; at < chunk.length; at++) yield chunk[at]!;
+      for (; at < chunk.length; at++) if (!chunk[at]!.isHandedOver) yield chunk[at]!;
     }
   }
 
-  /** How many names begin with a text. */
+  /** Counts the topics whose names start with a prefix. */
   countBelow(prefix: string): number {
-    return this.#countBefore(`${prefix}\uffff`) - this.#countBefore(prefix);
+    return this.#positionOf(`${prefix}\uffff`) - this.#positionOf(prefix);
   }
 
-  #countBefore(name: string): number {
+  #positionOf(name: string): number {
     const index = this.#chunkOf(name);
-    let count = placeIn(this.#chunks[index]!, name);
-    for (let before = 0; before < index; before++) count += this.#chunks[before]!.length;
+    let count = countBefore(this.#chunks[index]!, name);
+    for (let earlier = 0; earlier < index; earlier++) count += this.#chunks[earlier]!.length;
     return count;
   }
 
-  /** The last chunk that begins with this name, or before it. */
+  /** Returns the index of the chunk in which a name belongs. */
   #chunkOf(name: string): number {
     let [low, high] = [0, this.#chunks.length - 1];
     while (low < high) {
@@ -60,8 +79,8 @@ export class SortedTopics extends Map<string, Topic> {
   }
 }
 
-/** How many topics come before a name. */
-function placeIn(chunk: readonly Topic[], name: string): number {
+/** Counts the topics of a chunk that sort before a name, by binary search. */
+function countBefore(chunk: readonly Topic[], name: string): number {
   let [low, high] = [0, chunk.length];
   while (low < high) {
     const middle = (low + high) >> 1;

@@ -1,15 +1,15 @@
-/** Where a task stands, and the id by which callers know it. */
+/** A place is the key of a task's row within its topic, and changes when the task moves. A task id is public, and never changes. */
 import type { DelayedRow, TaskRow } from '../../storage/tables.ts';
 
 export type AnyTask = TaskRow | DelayedRow;
 type Place = { readonly tier: number; readonly id: number } | { readonly dueAt: number };
 
-/** `TIER.ID` in a log, `dDUE` among the delayed tasks. */
+/** Formats a place: `TIER.ID` in a log, or `dDUE` among the delayed tasks. */
 export const placeOf = (task: Place): string => ('tier' in task ? `${task.tier}.${task.id}` : `d${task.dueAt}`);
 
 const PLACE = /^(?:d(\d{1,15})|(\d{1,2})\.(\d{1,15}))$/;
 
-/** Null: the text names no place. */
+/** The inverse of `placeOf`. Null: the text is not a place. */
 export function parsePlace(text: string): Place | null {
   const match = PLACE.exec(text);
   if (match === null) return null;
@@ -17,13 +17,13 @@ export function parsePlace(text: string): Place | null {
 }
 
 /**
- * The id of a task stays the same wherever the task moves. `UID~MESSAGE-ID` (base64url) if the task has a message id, else
- * `UID.PLACE` with the place in which it was enqueued.
+ * Returns a task's public id. With a message id it is `UID~MESSAGE-ID`, the second part in base64url. Otherwise it is
+ * `UID.PLACE`, with the place where the task was enqueued.
  */
 export const taskIdOf = (task: AnyTask): string =>
   task.messageId !== null ? idWithMessage(task.uid, task.messageId) : placeIdOf(task);
 
-/** An id that finds the task too, and does not reveal its message id. */
+/** Returns a task's id in the form `UID.PLACE`, which does not reveal the message id. */
 export const placeIdOf = (task: AnyTask): string => task.taskId ?? `${task.uid}.${placeOf(task)}`;
 
 export const idWithMessage = (uid: string, messageId: string): string =>
@@ -31,7 +31,7 @@ export const idWithMessage = (uid: string, messageId: string): string =>
 
 const UID = /^[0-9A-HJKMNP-TV-Z]{26}$/;
 
-/** Null: the text is no task id. */
+/** The inverse of `taskIdOf`. Null: the text is not a task id. */
 export function parseTaskId(
   text: string,
 ): { readonly uid: string; readonly messageId: string } | { readonly uid: string; readonly place: Place } | null {

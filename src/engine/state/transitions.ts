@@ -1,38 +1,30 @@
-/** The steps from which commands are made: find a task, put it into a log, move it, end it. */
+/**
+ * A transition is one change in a task's life: it is placed, moved, ended or dead-lettered. Commands are built from transitions.
+ *
+ * A pointer is a row of the table `message` that leads to a task. Each transition updates the task's pointers in the same decision.
+ */
 
 import type { TaskState } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { dedupWindowOf, messageIdKey, uidKey } from '../../core/message.ts';
 import { tierOf } from '../../core/priority.ts';
-import type { DelayedRow, KeyOf, MessageRow, Task, TaskRow, TaskStatus } from '../../storage/tables.ts';
-import { changed, type State, successor } from './state.ts';
+import type { DelayedRow, MessageRow, Task, TaskRow, TaskStatus } from '../../storage/tables.ts';
+import { invariant } from './invariants.ts';
+import type { State } from './state.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeIdOf, placeOf } from './task-id.ts';
-import type { Log, Topic } from './topic.ts';
+import { changed, changedTask } from './task-row.ts';
+import type { Topic } from './topic.ts';
 
-/** Long work changes this many tasks in one decision. Other calls go on in between. */
-export const STEP = 200;
-
-/** The keys of the tasks of a log that may be unsettled now, in steps. It skips the settled tasks between the cursors. */
-export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
-  const { topic, tier, scanCursor, nextId } = log;
-  const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
-  const open = [...(log.open ?? [])];
-  for (let at = 0; at < open.length; at += STEP) yield open.slice(at, at + STEP).map(keyOf);
-  for (let at = scanCursor; at < nextId; at += STEP) {
-    yield Array.from({ length: Math.min(STEP, nextId - at) }, (_, index) => keyOf(at + index));
-  }
-}
-
-/** A tier: the end of its log. A time: among the delayed tasks. */
+/** With `tier`, a task goes to the end of that log. With `dueAt`, it goes to the delayed tasks. */
 export type Destination = { readonly tier: number } | { readonly dueAt: number };
 
 export const isDelayed = (task: AnyTask): task is DelayedRow => !('tier' in task);
 
-/** All that a task takes along when it moves. */
+/** The columns that a task keeps when it moves. */
 export type Content = Omit<Task, 'topic' | 'version' | 'status' | 'leaseId' | 'worker' | 'leasedAt' | 'leaseUntil'>;
 
-/** Puts a task into a place where none was. */
+/** Creates a new row for a task. */
 export function place(state: State, topic: Topic, content: Content, to: Destination): AnyTask {
   if ('tier' in to) {
     const row = freshRow(topic.name, content, to.tier, topic.log(to.tier).nextId);
@@ -44,7 +36,7 @@ export function place(state: State, topic: Topic, content: Content, to: Destinat
   return row;
 }
 
-/** Names each column: what a task has of its former place stays there. And it is ten times faster than a copy. */
+/** Lists each column, because `content` may be a whole row whose lease and key must not be copied. */
 const freshRow = (topic: string, content: Content, tier: number, id: number): TaskRow => ({
   tier,
   id,
@@ -75,14 +67,18 @@ const freshRow = (topic: string, content: Content, tier: number, id: number): Ta
   payload: content.payload,
 });
 
-/** Moves a task that waits, or whose lease has just ended. @param patch what is different there */
+/**
+ * Moves a waiting task, or a task whose lease is ending. The old row becomes `moved`, so only one row is live (Q2).
+ * @param patch the columns that differ in the new row
+ * @param byWorker the worker has returned the task itself
+ */
 export function move(
   state: State,
   task: AnyTask,
   to: Destination,
   patch: Partial<Content>,
   now: number,
-  byHolder = false,
+  byWorker = false,
 ): AnyTask {
   const topic = state.topic(task.topic);
   if (topic.settings.ordered && keepsPlace(task, to)) {
@@ -96,7 +92,7 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // The server's log names a failed task by its place, even if it has a message id. That name must find the task too.
+  // The server's log output names a failed task by its place, even if it has a message id. That id must stay valid.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
@@ -109,8 +105,8 @@ export function move(
     const ended = changed<TaskRow>(task, {
       status: 'moved',
       attempt: placed.attempt,
-      // It stays if its holder gave the task back, so that a repeated call gets the same answer.
-      leaseId: byHolder ? task.leaseId : null,
+      // The old row keeps the lease id, so that a repeated nack or release gets the same answer.
+      leaseId: byWorker ? task.leaseId : null,
       changedAt: now,
       keepUntil: now + topic.settings.retentionMs,
       payload: 'null',
@@ -123,14 +119,14 @@ export function move(
   return placed;
 }
 
-/** In an ordered topic: a task that waits leaves its place only if it has not begun yet, and is to come later. */
+/** Whether a task of an ordered topic stays in its row. It leaves only as a dead letter, or for a delay before its first lease. */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
   task.status === 'ready' &&
   task.tier !== DEAD_TIER &&
   ('dueAt' in to ? task.leasedAt !== null : to.tier !== DEAD_TIER);
 
-/** Ends a task for good. */
+/** Settles a task, and starts its retention. */
 export function end(
   state: State,
   task: AnyTask,
@@ -138,17 +134,12 @@ export function end(
   patch: Partial<Task>,
   now: number,
 ): TaskRow {
-  // The table of delayed tasks holds only those that wait.
+  // The table `delayed` holds only waiting tasks, so a delayed task moves to a log before it ends.
   const row = isDelayed(task)
     ? (move(state, task, { tier: tierIn(state.topic(task.topic), task.priority) }, {}, now) as TaskRow)
     : task;
   const { retentionMs } = state.topic(row.topic).settings;
-  const ended = successor(row);
-  Object.assign(ended, patch);
-  ended.status = status;
-  ended.dueAt = null;
-  ended.changedAt = now;
-  ended.keepUntil = now + retentionMs;
+  const ended = changedTask(row, { status, dueAt: null, changedAt: now, keepUntil: now + retentionMs, ...patch });
   settlePointers(state, ended, now);
   state.put('task', row, ended);
   return ended;
@@ -157,14 +148,14 @@ export function end(
 export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
   end(state, task, 'expired', { reason: 'ttlMs is over' }, now);
 
-/** Puts a task to the dead letters. As far as dedup goes, it is settled. */
-export function bury(state: State, task: TaskRow, patch: Partial<Content>, now: number, byHolder = false): void {
+/** Moves a task to the dead letters. Its dedup window starts now, as for a settled task. */
+export function bury(state: State, task: TaskRow, patch: Partial<Content>, now: number, byWorker = false): void {
   const keepUntil = now + state.topic(task.topic).settings.deadRetentionMs;
-  const dead = move(state, task, { tier: DEAD_TIER }, { ...patch, keepUntil }, now, byHolder);
+  const dead = move(state, task, { tier: DEAD_TIER }, { ...patch, keepUntil }, now, byWorker);
   settlePointers(state, dead, now);
 }
 
-/** The tier in which the topic puts a task of this priority. With buckets, the tiers take turns. */
+/** Returns the tier for a new task of this priority. With `buckets`, the tiers rotate. */
 export const tierIn = (topic: Topic, priority: number): number =>
   tierOf(
     priority,
@@ -173,8 +164,8 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * The rows by which a task is found. The row of its message id leads to it until another task takes that id. The row of its
- * uid leads to it from then on, or since it left the place that one of its ids names.
+ * Returns the pointers of a task. The pointer by message id lasts until another task takes that id. The pointer by uid exists
+ * after that, and also after the task has left the place that its id names.
  */
 export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
   if (messageId === null && taskId === null) return [];
@@ -186,7 +177,7 @@ export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyT
 
 export const isByUid = ({ key, uid }: MessageRow): boolean => key === uidKey(uid);
 
-/** Adds the row that finds a task by its uid. */
+/** Creates the pointer that finds a task by its uid. */
 export function pointByUid(state: State, task: AnyTask, settledAt: number | null): void {
   const { topic, uid } = task;
   const keepUntil = settledAt === null ? null : task.keepUntil;
@@ -196,37 +187,42 @@ export function pointByUid(state: State, task: AnyTask, settledAt: number | null
 
 function settlePointers(state: State, task: AnyTask, now: number): void {
   const { settings } = state.topic(task.topic);
-  // A dead letter that expires is kept for the retention after that.
-  const foundUntil = task.keepUntil! + (task.status === 'ready' ? settings.retentionMs : 0);
+  invariant(task.keepUntil !== null, task, 'a settled task has no retention');
+  // When a dead letter expires, its row stays for one more retention, so its pointers must too.
+  const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
-    // The dedup window of a dead letter began when the task died. Its end does not start another one.
+    // A dead letter keeps the dedup window that began when it died.
     const settledAt = pointer.settledAt ?? now;
-    const windowMs = isByUid(pointer) ? 0 : dedupWindowOf(task.messageId!, settings);
+    const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
     const keepUntil = windowMs === null ? null : Math.max(settledAt + windowMs, foundUntil);
     state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
   }
 }
 
-/** The task of this id where it stands now. @throws QueueError `task-not-found` */
+/** Returns the current row of the task with this id. @throws QueueError `task-not-found` */
 export function find(state: State, topic: Topic, id: unknown, now: number): AnyTask {
   const parsed = typeof id === 'string' ? parseTaskId(id) : null;
   if (parsed === null) throw new QueueError('task-not-found');
   const { uid } = parsed;
   let task =
-    'place' in parsed ? at(state, topic, parsed.place, uid) : follow(state, topic, messageIdKey(parsed.messageId), uid);
+    'place' in parsed
+      ? taskAt(state, topic, parsed.place, uid)
+      : follow(state, topic, messageIdKey(parsed.messageId), uid);
   if (task === null || task.status === 'moved') task = follow(state, topic, uidKey(uid), uid);
   if (task === null || isForgotten(task, now)) throw new QueueError('task-not-found');
   return task;
 }
 
-/** The task to which a message row leads. */
+/** Returns the task to which a pointer leads. @param uid the expected task. Null: any task of the current generation */
 export function follow(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });
   if (row === null || (uid === null ? row.generation < topic.generation : row.uid !== uid)) return null;
-  return at(state, topic, parsePlace(row.place)!, row.uid);
+  const place = parsePlace(row.place);
+  invariant(place !== null, row, 'a message row points to no place');
+  return taskAt(state, topic, place, row.uid);
 }
 
-function at(
+function taskAt(
   state: State,
   { name }: Topic,
   place: NonNullable<ReturnType<typeof parsePlace>>,
@@ -239,7 +235,7 @@ function at(
   return row?.uid === uid ? row : null;
 }
 
-/** The state that callers see. A purge or a time to live ends a task before the engine has changed its row. */
+/** Returns the state that callers see. A purged or expired task counts as ended even before its row has changed. */
 export function stateOf(topic: Topic, task: AnyTask, now: number): TaskState {
   if (task.status !== 'ready') return task.status === 'moved' ? 'ready' : task.status;
   if (task.era < topic.era) return 'cancelled';
@@ -248,5 +244,5 @@ export function stateOf(topic: Topic, task: AnyTask, now: number): TaskState {
   return task.dueAt !== null ? 'delayed' : 'ready';
 }
 
-/** Whether the retention of a task is over. */
+/** Whether the retention of a task is over. Callers no longer see it, even if its row still exists. */
 export const isForgotten = (task: AnyTask, now: number): boolean => task.keepUntil !== null && task.keepUntil <= now;

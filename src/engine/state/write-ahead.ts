@@ -1,49 +1,60 @@
 /**
- * Lets the store write the large content of a decision before its commit.
+ * Write-ahead stores the large content of a decision before its commit. Commits are in order, so a commit of many megabytes
+ * would delay all later ones.
  *
- * Commits are in order, so a commit of megabytes would hold up all others. Therefore the engine shows each decision to the
- * store. If the store begins to write, the engine undoes the decision, and makes it again when the content is written.
- * Meanwhile two rules hold:
+ * The engine shows each decision to the store. If the store starts a write, the engine rolls the decision back, and runs it again
+ * when the write has finished. Two rules hold in between:
  *
- * - Calls that add tasks to the same log wait in line. So tasks keep their order, and the large one gets the same id again.
- * - The leases that a waiting call ends do not run out. Their worker has reported in time.
+ * - Calls that append to the same log wait in line. So the tasks keep their order, and the large task gets the same id again.
+ * - A lease that the waiting call settles does not run out, because its worker has reported in time.
  *
- * If the second decision differs, or the write fails, the commit writes the content itself.
+ * If the second run decides differently, or the write fails, the commit writes the content itself.
  */
 import type { Change, Store } from '../../storage/store.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import { type Deferred, deferred } from '../util/deferred.ts';
+import { CacheMiss } from './cache-miss.ts';
+import type { State } from './state.ts';
 
-/** A call that waits for its own content, or for calls before it. */
-interface Turn {
-  /** The logs to which it adds tasks. */
+/** A call that waits for its own write, or for an earlier call. */
+interface Pending {
+  /** The logs to which the call appends tasks. */
   readonly logs: ReadonlySet<string>;
-  /** The uids of the leased tasks that it changes. */
+  /** The uids of the leased tasks that the call changes. */
   readonly leased: ReadonlySet<string>;
-  readonly over: Deferred<void>;
-  /** Each call writes ahead once, so that it comes to an end. */
+  readonly ended: Deferred<void>;
+  /** A call writes ahead at most once, so it cannot loop. */
   hasWritten: boolean;
 }
 
 export class WriteAhead {
   readonly #store: Pick<Store, 'writeAhead'>;
-  readonly #turns = new Map<object, Turn>();
-  /** The last call in the line of each log. */
-  readonly #last = new Map<string, Turn>();
+  readonly #pending = new Map<object, Pending>();
+  /** The last waiting call of each log. */
+  readonly #last = new Map<string, Pending>();
 
   constructor(store: Pick<Store, 'writeAhead'>) {
     this.#store = store;
   }
 
   /**
-   * @param call the same object for each decision of one call
-   * @returns null if the decision can stand. Otherwise the promise resolves when the engine can decide again
+   * Runs a decision, and aborts it if it has to wait.
+   * @param decide the same function in each run of one call. It identifies the call
+   * @throws CacheMiss
    */
-  check(call: object, changes: readonly Change[]): Promise<unknown> | null {
-    const turn = this.#turns.get(call);
-    if (changes.length === 0 || turn?.hasWritten) return null;
-    if (turn === undefined && this.#last.size > 0) {
-      const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.over.promise ?? []);
+  guard<A>(decide: () => A, state: State): A {
+    const answer = decide();
+    const written = this.#check(decide, state.changedRows);
+    if (written !== null) throw new CacheMiss([{ written }]);
+    return answer;
+  }
+
+  /** Returns null if the decision can stand. Otherwise the promise resolves when the call may decide again. */
+  #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
+    const pending = this.#pending.get(call);
+    if (changes.length === 0 || pending?.hasWritten) return null;
+    if (pending === undefined && this.#last.size > 0) {
+      const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.ended.promise ?? []);
       if (before.length > 0) {
         this.#lineUp(call, changes);
         return Promise.all(before);
@@ -51,42 +62,46 @@ export class WriteAhead {
     }
     const writing = this.#store.writeAhead?.(changes);
     if (writing == null) return null;
-    (turn ?? this.#lineUp(call, changes)).hasWritten = true;
+    (pending ?? this.#lineUp(call, changes)).hasWritten = true;
     return writing.catch(() => {});
   }
 
-  /** The call has made its decision, or has failed. */
+  /** Takes a call out of the line, after its decision stands or has failed. */
   end(call: object): void {
-    const turn = this.#turns.get(call);
-    if (turn === undefined) return;
-    this.#turns.delete(call);
-    for (const log of turn.logs) if (this.#last.get(log) === turn) this.#last.delete(log);
-    turn.over.resolve();
+    const pending = this.#pending.get(call);
+    if (pending === undefined) return;
+    this.#pending.delete(call);
+    for (const log of pending.logs) if (this.#last.get(log) === pending) this.#last.delete(log);
+    pending.ended.resolve();
   }
 
-  /** Whether a report on this task waits for large content. */
+  /** Whether a worker's report on this task is waiting for its write. */
   isReported({ uid }: TaskRow): boolean {
-    for (const { leased } of this.#turns.values()) if (leased.has(uid)) return true;
+    for (const { leased } of this.#pending.values()) if (leased.has(uid)) return true;
     return false;
   }
 
-  #lineUp(call: object, changes: readonly Change[]): Turn {
+  #lineUp(call: object, changes: readonly Change[]): Pending {
     const leased = changes.flatMap(({ table, before }) =>
       table === 'task' && before?.status === 'leased' ? before.uid : [],
     );
-    const turn: Turn = {
+    const pending: Pending = {
       logs: logsWithNewTasks(changes),
       leased: new Set(leased),
-      over: deferred(),
+      ended: deferred(),
       hasWritten: false,
     };
-    this.#turns.set(call, turn);
-    for (const log of turn.logs) this.#last.set(log, turn);
-    return turn;
+    this.#pending.set(call, pending);
+    for (const log of pending.logs) this.#last.set(log, pending);
+    return pending;
   }
 }
 
 const logsWithNewTasks = (changes: readonly Change[]): ReadonlySet<string> =>
-  new Set(changes.flatMap(({ table, before, after }) => (table === 'task' && before === null ? logOf(after!) : [])));
+  new Set(
+    changes.flatMap(({ table, before, after }) =>
+      table === 'task' && before === null && after !== null ? logOf(after) : [],
+    ),
+  );
 
 const logOf = ({ tier, topic }: TaskRow): string => `${tier}/${topic}`;

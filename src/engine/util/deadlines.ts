@@ -1,12 +1,21 @@
-/** A search for due ids takes about a millisecond for this many. The pause after it is longer in proportion. */
+/**
+ * A map from ids to deadlines that needs only one timer, at `nextAt`. It is unsorted, because most tasks are settled long before
+ * their deadline: setting and deleting must be cheap, and a search may be slow.
+ */
+
+/** Takes the inverse of each change. The undo log implements it. */
+export interface Recorder {
+  record(inverse: () => void): void;
+}
+
+/** For a map that is being built, whose content needs no rollback. */
+export const UNRECORDED: Recorder = { record: () => {} };
+
+/** A search takes about a millisecond for this many ids. The next search waits at least as long. */
 const IDS_PER_PAUSE_MS = 2_000;
 
-/**
- * A time for each of some ids. To set or delete a time is cheap, because nothing is sorted: most tasks are settled long
- * before their time. The owner of the ids needs one timer, at `nextAt`.
- */
 export class Deadlines {
-  /** No id has to be looked at before this time. Infinity: none has a time. */
+  /** The time of the next search. It may be earlier than every deadline. Infinity: no id has a deadline. */
   nextAt = Number.POSITIVE_INFINITY;
   readonly #times = new Map<number, number>();
 
@@ -26,24 +35,24 @@ export class Deadlines {
     return this.#times.keys();
   }
 
-  /** @param at Infinity: the id is never due */
-  set(id: number, at: number): void {
-    this.#times.set(id, at);
-    if (at < this.nextAt) this.nextAt = at;
+  /** @param at Infinity: the id is never due. Undefined: delete the id */
+  set(id: number, at: number | undefined, undo: Recorder): void {
+    const before = this.#times.get(id);
+    undo.record(() => this.#write(id, before));
+    this.#write(id, at);
   }
 
-  delete(id: number): void {
-    this.#times.delete(id);
+  delete(id: number, undo: Recorder): void {
+    this.set(id, undefined, undo);
   }
 
-  /** The earliest time of all ids. */
   earliest(): number {
     let earliest = Number.POSITIVE_INFINITY;
     for (const at of this.#times.values()) if (at < earliest) earliest = at;
     return earliest;
   }
 
-  /** The ids that are due, the lowest first. The caller must delete each of them, or set its time anew. */
+  /** Returns the due ids in ascending order. `nextAt` ignores them afterwards, so the caller must delete or set each. */
   due(now: number): readonly number[] {
     const due: number[] = [];
     let next = Number.POSITIVE_INFINITY;
@@ -53,5 +62,11 @@ export class Deadlines {
     });
     this.nextAt = Math.max(next, now + Math.floor(this.#times.size / IDS_PER_PAUSE_MS));
     return due.sort((a, b) => a - b);
+  }
+
+  #write(id: number, at: number | undefined): void {
+    if (at === undefined) this.#times.delete(id);
+    else this.#times.set(id, at);
+    if (at !== undefined && at < this.nextAt) this.nextAt = at;
   }
 }

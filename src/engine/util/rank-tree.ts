@@ -1,20 +1,20 @@
 /**
- * A search tree by name that finds the items of the lowest ranks among all names with a prefix.
+ * A rank tree is a search tree by name that finds the items with the lowest ranks among all names with a prefix.
  *
- * It is a treap (Seidel and Aragon, «Randomized search trees», 1996). Each node also stores the lowest rank of its subtree, so a
+ * It is a treap (Seidel and Aragon, «Randomized search trees», 1996). Each node also stores the lowest rank in its subtree, so a
  * best-first search visits only the paths to its results.
  */
 import TinyQueue from 'tinyqueue';
 
 export interface Ranked {
   readonly name: string;
-  /** It is unique, and must not change while the item is in a tree. */
+  /** The rank must be unique, and must not change while the item is in a tree. */
   readonly rank: number;
 }
 
 interface Node<T> {
   readonly item: T;
-  /** Pseudo-random. No child has a higher one, which keeps the tree balanced. */
+  /** A pseudo-random number that is at least as high as those of the node's children. This keeps the tree balanced. */
   readonly priority: number;
   lowestRank: number;
   left: Node<T> | null;
@@ -26,7 +26,7 @@ export class RankTree<T extends Ranked> {
   /** The state of a xorshift generator (Marsaglia, 2003). */
   #random = 1;
 
-  /** @param item no item of its name may be in the tree */
+  /** The tree must not contain an item of the same name. */
   add(item: T): void {
     this.#random ^= this.#random << 13;
     this.#random ^= this.#random >>> 17;
@@ -35,15 +35,15 @@ export class RankTree<T extends Ranked> {
     this.root = insert(this.root, node);
   }
 
-  /** @param item it must be in the tree */
+  /** The tree must contain the item. */
   delete(item: T): void {
     this.root = remove(this.root!, item);
   }
 }
 
-/** Collects ranges of trees and single items, and then finds the lowest ranks among them. */
+/** One search: add ranges of trees and single items, and then call `lowest`. */
 export class RankSearch<T extends Ranked> {
-  /** Single items, and subtrees that are not opened yet. */
+  /** A min-heap of single items, and of subtrees that are not expanded yet. */
   readonly #candidates = new TinyQueue<{ readonly rank: number; readonly item: T; readonly subtree: Node<T> | null }>(
     [],
     (a, b) => a.rank - b.rank,
@@ -67,7 +67,7 @@ export class RankSearch<T extends Ranked> {
     this.#addEdge(top.right, prefix, 'right', 'left');
   }
 
-  /** At most `count` items, the lowest rank first. An item that was added several times occurs once. */
+  /** Returns at most `count` distinct items, the lowest rank first. */
   lowest(count: number): T[] {
     const found: T[] = [];
     while (found.length < count) {
@@ -84,7 +84,7 @@ export class RankSearch<T extends Ranked> {
     return found;
   }
 
-  /** Walks along one edge of a range. The inner subtree of each node in the range lies wholly in it. */
+  /** Follows one boundary of a range downwards. If a node is in the range, so is its whole inner subtree. */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
     for (let node = from; node !== null; ) {
       const isInside = node.item.name.startsWith(prefix);
@@ -128,7 +128,7 @@ function merge<T extends Ranked>(left: Node<T> | null, right: Node<T> | null): N
   return link(right, merge(left, right.left), right.right);
 }
 
-/** Gives a node its children. */
+/** Sets the children of a node, and recomputes its lowest rank. */
 function link<T extends Ranked>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
   let lowest = node.item.rank;
   if (left !== null && left.lowestRank < lowest) lowest = left.lowestRank;

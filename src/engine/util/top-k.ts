@@ -5,19 +5,19 @@ interface Ranked<T> {
   readonly rank: number;
 }
 
-/** The items with the highest ranks of all that were added. */
+/** Keeps the `limit` items with the highest ranks among all that are added. */
 export class TopK<T> {
   readonly #limit: number;
-  /** The last of those that are first so far is on top. */
+  /** A min-heap, so the next item to be displaced is on top. */
   readonly #items = new TinyQueue<Ranked<T>>([], (a, b) => a.rank - b.rank);
-  /** Nothing that ranks lower comes in any more. */
+  /** The lowest rank in the heap, once the heap is full. */
   #bound = Number.NEGATIVE_INFINITY;
 
   constructor(limit: number) {
     this.#limit = limit;
   }
 
-  /** Whether an item with this rank would be among them. */
+  /** Whether `add` would keep an item of this rank. */
   accepts(rank: number): boolean {
     return rank > this.#bound;
   }
@@ -29,7 +29,7 @@ export class TopK<T> {
     if (this.#items.length === this.#limit) this.#bound = this.#items.peek()!.rank;
   }
 
-  /** Empties it. @returns the items, the highest rank first */
+  /** Removes and returns all items, the highest rank first. */
   take(): readonly T[] {
     return Array.from({ length: this.#items.length }, () => this.#items.pop()!.item).reverse();
   }

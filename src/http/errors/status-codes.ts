@@ -30,6 +30,7 @@ export const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
   'rate-limited': 429,
   'topic-full': 429,
   'headers-too-large': 431,
+  'topic-damaged': 500,
   internal: 500,
   unsupported: 501,
   'store-unavailable': 503,

@@ -4,6 +4,7 @@
  */
 import type { ApiKey } from '../../core/api-key.ts';
 import { KEY_SHARE } from '../../core/bounds.ts';
+import { roomInShare } from '../../core/quota.ts';
 
 /** Each budget, with its name in errors. */
 export const BUDGET_NAMES = {
@@ -43,8 +44,7 @@ export class Account {
   /** How much more the key may take of a budget with this limit. Negative: it holds more than its share. */
   room(what: Holding, limit: number): number {
     if (this.share === 1) return Number.POSITIVE_INFINITY;
-    const others = this.#all[what] - this.#own[what];
-    return Math.ceil((limit - others) * this.share) - this.#own[what];
+    return roomInShare({ limit, share: this.share }, this.#own[what], this.#all[what]);
   }
 
   /** @param amount negative to release */

@@ -100,7 +100,7 @@ export class Server {
   }
 
   /** Starts the server, also after a crash: the one before is simply forgotten. */
-  async start(options: Pick<EngineOptions, 'cacheBytes' | 'restingTopics' | 'topicBytes'> = {}): Promise<EngineQueue> {
+  async start(options: Pick<EngineOptions, 'cacheBytes' | 'idleTopics' | 'topicBytes'> = {}): Promise<EngineQueue> {
     this.store = new UnsteadyStore(this.tables, this.clock.environment.now);
     const context = { ...this.clock.environment, soon: queueMicrotask, ...options };
     this.queue = await EngineQueue.start(this.store, context, silentLogger);

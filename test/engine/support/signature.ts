@@ -13,7 +13,7 @@
  */
 
 import type { AnyTask } from '../../../src/engine/state/task-id.ts';
-import { isSettled, isUntouched } from '../../../src/engine/state/topic.ts';
+import { isSettled, isUntouched } from '../../../src/engine/state/task-row.ts';
 import type { CheckpointRow, TaskRow } from '../../../src/storage/tables.ts';
 import { isPurged, type Snapshot } from './world.ts';
 

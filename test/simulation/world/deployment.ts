@@ -71,8 +71,8 @@ export class Deployment {
     };
     // Small caches force the engine to evict and reload rows.
     const cacheBytes = this.#faults.random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]);
-    const restingTopics = this.#faults.random.pick([0, 1, 10_000]);
-    const queue = await EngineQueue.start(store, { ...process.environment, soon, cacheBytes, restingTopics }, log);
+    const idleTopics = this.#faults.random.pick([0, 1, 10_000]);
+    const queue = await EngineQueue.start(store, { ...process.environment, soon, cacheBytes, idleTopics }, log);
     if (process.alive) this.#running = { process, queue, store };
     return queue;
   };

@@ -1,0 +1,116 @@
+/**
+ * A retry is a task that has returned from a lease: after a nack, after a release, or because the lease ran out. This file decides
+ * where such a task goes. It stays in its row, moves to another log or to the delayed tasks, or becomes a dead letter.
+ */
+import { TIERS } from '../../core/bounds.ts';
+import { type AttemptOutcome, withAttempt } from '../../core/history.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import type { Lease } from '../scheduling/lease-index.ts';
+import { byOrder } from '../state/ordered-topics.ts';
+import type { State } from '../state/state.ts';
+import { changed } from '../state/task-row.ts';
+import type { Topic } from '../state/topic.ts';
+import { bury, end, move, tierIn } from '../state/transitions.ts';
+
+/** A retry with a longer back-off moves to the delayed tasks, so that it does not hold the completion cursor back. */
+const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
+/** A retry in place takes memory for its id. Beyond this many in one log, retries move instead. */
+const MAX_RETRIES_IN_PLACE = 10_000;
+
+interface Failure {
+  readonly outcome: AttemptOutcome;
+  readonly reason: string | null;
+  /** The back-off before the next attempt. */
+  readonly waitMs: number;
+  /** The worker has asked for a dead letter, even if attempts are left. */
+  readonly isDead: boolean;
+  /** The worker's new payload or priority. */
+  readonly change?: Partial<TaskRow>;
+}
+
+/** Ends a lease that has run out. In an ordered topic, the attempt does not count while an earlier task is still leased. */
+export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
+  const reason = 'lease ran out';
+  const isEarlier = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
+  if (topic.settings.ordered && row.era >= topic.era && [...engine.leases.of(topic)].some(isEarlier))
+    requeue(engine, row, { ...released(row, reason, now), leaseId: null }, null, now);
+  else fail(engine, topic, row, { outcome: 'lapsed', reason, waitMs: 0, isDead: false }, now);
+}
+
+/** Returns a task without counting its attempt. @param change the worker's new payload or priority */
+export function release(engine: Engine, topic: Topic, row: TaskRow, change: Partial<TaskRow>, now: number): void {
+  if (row.era < topic.era) end(engine.state, row, 'cancelled', { reason: 'purged' }, now);
+  else requeue(engine, row, { ...released(row, null, now), ...change }, null, now);
+}
+
+/** Ends a failed attempt. The task waits for a retry, or becomes a dead letter if it has no attempt left. */
+export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failure, now: number): void {
+  const { state } = engine;
+  const { outcome, reason, waitMs, isDead, change } = failure;
+  if (row.era < topic.era) {
+    end(state, row, 'cancelled', { reason: 'purged' }, now);
+    return;
+  }
+  const byWorker = outcome === 'nack';
+  if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
+    const history = historyWith(row, byWorker ? 'dead' : outcome, reason, now);
+    bury(state, row, { history, reason, ...change }, now, byWorker);
+    if (topic.settings.ordered && topic.settings.stopAtDead) releaseFollowers(state, topic, row, byWorker, now);
+    return;
+  }
+  // The back-off ends no later than the time to live, so that the task expires on time.
+  const dueAt = waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
+  // After a nack the row keeps the lease id, so that a repeated nack gets the same answer.
+  const leaseId = byWorker ? row.leaseId : null;
+  requeue(engine, row, { history: historyWith(row, outcome, reason, now), leaseId, ...change }, dueAt, now);
+}
+
+function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
+  const { state, memory } = engine;
+  const topic = state.topic(row.topic);
+  const { ordered } = topic.settings;
+  const { open, leased } = topic.log(row.tier);
+  const { priority = row.priority } = patch;
+  const byWorker = patch.leaseId !== null;
+  const isCrowded = (open?.size ?? 0) - leased >= (memory.isTight ? 1 : MAX_RETRIES_IN_PLACE);
+  const isLongBackoff = dueAt !== null && dueAt > now + MAX_BACKOFF_IN_PLACE_MS;
+  if (!ordered && (priority !== row.priority || isCrowded || isLongBackoff)) {
+    const to = dueAt === null ? { tier: priority === row.priority ? row.tier : tierIn(topic, priority) } : { dueAt };
+    move(state, row, to, patch, now, byWorker);
+    return;
+  }
+  requeueInPlace(state, row, patch, dueAt, now);
+  if (ordered) releaseFollowers(state, topic, row, byWorker, now);
+}
+
+function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
+  const ready = changed(row, { ...patch, status: 'ready', dueAt, worker: null, leaseUntil: null, changedAt: now });
+  state.put('task', row, ready);
+}
+
+/**
+ * In an ordered topic, releases the later tasks of the same lease. Otherwise the worker could complete them out of order.
+ * @param byWorker the worker has returned the first task itself, so its reports on the others are still accepted
+ */
+function releaseFollowers(state: State, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
+  const keys = topic.logs
+    .filter((log) => log.tier < TIERS && byOrder(first, log) <= 0)
+    .flatMap(({ tier, open }) => [...(open ?? [])].map((id) => ({ topic: topic.name, tier, id })))
+    .filter(({ tier, id }) => tier !== first.tier || id > first.id);
+  for (const row of state.all('task', keys)) {
+    if (row.status !== 'leased' || row.leaseId !== first.leaseId) continue;
+    const patch = { ...released(row, 'a task before it came back', now), leaseId: byWorker ? row.leaseId : null };
+    if (row.era < topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
+    else requeueInPlace(state, row, patch, null, now);
+  }
+}
+
+/** The columns that record a release, and take its attempt back. */
+const released = (row: TaskRow, reason: string | null, now: number): Pick<TaskRow, 'attempt' | 'history'> => ({
+  attempt: row.attempt - 1,
+  history: historyWith(row, 'released', reason, now),
+});
+
+const historyWith = (row: TaskRow, outcome: AttemptOutcome, reason: string | null, at: number): TaskRow['history'] =>
+  withAttempt(row.history, { ...row, attempt: row.attempt - 1 }, { at, outcome, reason });

@@ -1,0 +1,175 @@
+/**
+ * Derived state is everything that follows from rows: checkpoints, sums of prefixes, limits, the lease index and counters.
+ *
+ * `State` reports each changed row to this class, which updates all of them through the undo log. So a command only puts rows,
+ * and a rollback restores rows and derived state together.
+ */
+import assert from 'node:assert';
+import type { Clock } from '../api/environment.ts';
+import { DEAD_TIER } from '../core/bounds.ts';
+import { afterLease, afterSettle, hasLimits } from '../core/limits.ts';
+import { DELAYED_TIER, type DelayedRow, type TaskRow } from '../storage/tables.ts';
+import { countTransition, type Statistics } from './counters.ts';
+import type { LeaseIndex } from './scheduling/lease-index.ts';
+import type { Listeners, Scheduler } from './scheduling/scheduler.ts';
+import {
+  advanceCursors,
+  applyDelayedChange,
+  applyTaskChange,
+  canAdvanceScan,
+  countNameOf,
+} from './state/checkpoints.ts';
+import { assertCheckpoint } from './state/invariants.ts';
+import { OpenTasks } from './state/open-tasks.ts';
+import { COUNT_NAMES } from './state/prefixes.ts';
+import type { RowChange, State, StateObserver } from './state/state.ts';
+import { isFailure, isSettled } from './state/task-row.ts';
+import { configOf, type Log, type Topic } from './state/topic.ts';
+import { UNRECORDED } from './util/deadlines.ts';
+
+/** The parts of the engine that hold derived state. */
+interface Parts extends Statistics {
+  readonly env: Clock;
+  readonly state: State;
+  readonly scheduler: Scheduler;
+  readonly leases: LeaseIndex;
+}
+
+export class DerivedState implements StateObserver {
+  readonly #engine: Parts;
+  readonly #on: Listeners;
+
+  constructor(engine: Parts, on: Listeners) {
+    this.#engine = engine;
+    this.#on = on;
+  }
+
+  onRowChanged({ table, before, after }: RowChange): void {
+    const { state } = this.#engine;
+    if (table === 'delayed') this.#onDelayedChanged(before, after);
+    if (table !== 'task' && table !== 'topic' && table !== 'prefix') return;
+    assert(after !== null, 'a decision deleted a task, a topic or a prefix');
+    if (table === 'task') this.#onTaskChanged(before, after);
+    else if (table === 'topic') state.undo.set(state.topic(after.topic), 'config', configOf(after));
+    else {
+      state.undo.record(() => state.prefixes.configure(after.prefix, before));
+      state.prefixes.configure(after.prefix, after);
+    }
+  }
+
+  onTopicChanged(topic: Topic): void {
+    this.#engine.scheduler.update(topic);
+  }
+
+  onTopicRolledBack(topic: Topic): void {
+    this.#engine.scheduler.restore(topic);
+  }
+
+  onQuarantined(topic: Topic): void {
+    this.#engine.scheduler.remove(topic);
+    this.#on.damaged(topic);
+  }
+
+  onEvicted(topic: Topic): void {
+    this.#engine.scheduler.remove(topic);
+    this.#engine.leases.deleteTopic(topic);
+  }
+
+  /** Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree. @param open its open tasks */
+  onLoaded(topic: Topic, open: readonly TaskRow[]): void {
+    const { state, scheduler } = this.#engine;
+    const counts = topic.counts();
+    for (const name of COUNT_NAMES) topic.prefix.add(name, counts[name]);
+    try {
+      for (const log of topic.logs) this.#onLogLoaded(log, open);
+    } catch (error) {
+      state.quarantine(topic, (error as Error).message);
+    }
+    scheduler.restore(topic);
+    state.residents.update(topic);
+  }
+
+  /** Moves the cursors of a log past settled tasks that were loaded after they ended. @returns how far the scan cursor moved */
+  skipSettled(log: Log): number {
+    if (!canAdvanceScan(log)) return 0;
+    const { state, scheduler, env } = this.#engine;
+    const from = log.scanCursor;
+    advanceCursors(state, log);
+    scheduler.retention.mark(log, env.now());
+    return log.scanCursor - from;
+  }
+
+  #onLogLoaded(log: Log, openInTopic: readonly TaskRow[]): void {
+    const { scheduler, leases, env } = this.#engine;
+    let open: OpenTasks | null = null;
+    for (const row of openInTopic) {
+      if (row.tier !== log.tier) continue;
+      open ??= new OpenTasks();
+      open.track(null, row, log.topic.settings.ordered, UNRECORDED);
+      if (row.status === 'leased') leases.add(log, row);
+    }
+    assertCheckpoint(log.toRow(), log, open?.size ?? 0);
+    // No decision has seen the log yet, so these fields need no undo log.
+    Object.assign(log, { open });
+    Object.assign(log, { marks: scheduler.retention.storedMarks(log, env.now()) });
+  }
+
+  #onTaskChanged(before: TaskRow | null, after: TaskRow): void {
+    const { state, scheduler, env } = this.#engine;
+    const { undo } = state;
+    const log = state.topic(after.topic).log(after.tier);
+    const { scanCursor } = log;
+    const wasLeased = before?.status === 'leased';
+    if (wasLeased !== (after.status === 'leased')) this.#updateLimits(log.topic, wasLeased);
+    applyTaskChange(state, log, before, after);
+    if (isSettled(after) || log.scanCursor > scanCursor + 1) scheduler.retention.mark(log, env.now());
+    this.#replaceInTotals(log, before, after);
+    countTransition(this.#engine, before, after, 1);
+    undo.record(() => {
+      // A handover removes the whole topic from the server's totals.
+      if (!log.topic.isHandedOver) this.#replaceInTotals(log, after, before);
+      countTransition(this.#engine, before, after, -1);
+    });
+    if (after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER))
+      undo.afterDecision(() => this.#on.settled(after.uid));
+    if (before !== null && isFailure(before, after))
+      undo.afterDecision(() => this.#on.failed(before, after.leaseId === null));
+  }
+
+  /** Replaces a task in the sums of its prefixes and in the lease index. Swapping the two rows gives the inverse. */
+  #replaceInTotals(log: Log, from: TaskRow | null, to: TaskRow | null): void {
+    const { prefix } = log.topic;
+    const isDead = log.tier === DEAD_TIER;
+    if (from !== null && !isSettled(from)) prefix.add(isDead ? 'dead' : countNameOf(from), -1);
+    if (to !== null && !isSettled(to)) prefix.add(isDead ? 'dead' : countNameOf(to), 1);
+    if (from?.status === to?.status) return;
+    if (from?.status === 'leased') this.#engine.leases.delete(log, from.id);
+    if (to?.status === 'leased') this.#engine.leases.add(log, to);
+  }
+
+  /** Counts the start or the end of a lease against the topic's limits (Q9). */
+  #updateLimits(topic: Topic, hasLeaseEnded: boolean): void {
+    const { state, env } = this.#engine;
+    const { settings } = topic;
+    if (!hasLimits(settings)) {
+      if (topic.limits !== null) state.undo.set(topic, 'limits', null);
+      return;
+    }
+    const [limits, now] = [topic.limitState(env), env.monotonic()];
+    state.undo.set(topic, 'limits', hasLeaseEnded ? afterSettle(limits, now) : afterLease(limits, settings, 1, now));
+  }
+
+  #onDelayedChanged(before: DelayedRow | null, after: DelayedRow | null): void {
+    const { state, scheduler } = this.#engine;
+    const row = after ?? before;
+    assert(row !== null);
+    const topic = state.topic(row.topic);
+    applyDelayedChange(state, topic.log(DELAYED_TIER), before, after);
+    const added = Number(after !== null) - Number(before !== null);
+    topic.prefix.add('delayed', added);
+    state.undo.record(() => {
+      if (!topic.isHandedOver) topic.prefix.add('delayed', -added);
+    });
+    if (after !== null) state.undo.afterDecision(() => scheduler.addDelayed(topic, after.dueAt));
+  }
+}

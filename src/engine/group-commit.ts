@@ -1,0 +1,121 @@
+/**
+ * Group commit sends the changes of all decisions in one turn of the event loop to the store together.
+ *
+ * A commit does not wait for earlier commits, and may build on them. If the store refuses a commit, this class rolls back that
+ * commit and everything that was decided later, and rejects all their callers.
+ */
+import assert from 'node:assert';
+import type { Environment } from '../api/environment.ts';
+import { QueueError } from '../core/errors.ts';
+import type { Store } from '../storage/store.ts';
+import type { Commit, State } from './state/state.ts';
+import { type Deferred, deferred } from './util/deferred.ts';
+
+/** After this time, the callers of a commit get `outcome-unknown`. The store may still apply the commit later. */
+const CALLER_TIMEOUT_MS = 20_000;
+/** A remote store counts as down while a commit has taken longer than this. */
+const STORE_LATE_MS = 2_000;
+
+interface SentCommit {
+  readonly commit: Commit;
+  /** In monotonic time. */
+  readonly sentAt: number;
+  readonly durable: Deferred<void>;
+}
+
+export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'timer'> {
+  /** Calls back in the next turn of the event loop. */
+  soon(call: () => void): void;
+}
+
+interface CommitEvents {
+  /** The last chance for decisions to join the commit. */
+  beforeSend(): void;
+  /** @param wasLate whether the store counted as down until now */
+  durable(wasLate: boolean): void;
+  rolledBack(error: unknown): void;
+}
+
+export class GroupCommit {
+  /** Whether the store is in another process. Only such a store can have several shards. */
+  readonly isRemote: boolean;
+  readonly #store: Store;
+  readonly #state: State;
+  readonly #env: CommitEnvironment;
+  readonly #on: CommitEvents;
+  /** Settles with the commit that is collecting changes. Null: no commit is scheduled. */
+  #next: Deferred<void> | null = null;
+  /** The commits that are not durable yet, the oldest first. */
+  readonly #sent: SentCommit[] = [];
+
+  constructor(store: Store, state: State, env: CommitEnvironment, on: CommitEvents) {
+    this.isRemote = store.shards > 1;
+    this.#store = store;
+    this.#state = state;
+    this.#env = env;
+    this.#on = on;
+  }
+
+  get inFlight(): number {
+    return this.#sent.length;
+  }
+
+  /** Whether the store counts as down. */
+  get isLate(): boolean {
+    const [oldest] = this.#sent;
+    return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
+  }
+
+  /** Schedules a commit. The promise resolves when all decisions so far are durable. The caller may ignore it. */
+  join(): Promise<void> {
+    if (this.#next === null) {
+      this.#next = deferred();
+      this.#next.promise.catch(() => {});
+      this.#env.soon(() => this.#send());
+    }
+    return this.#next.promise;
+  }
+
+  /** Sends all changes now, so that a direct read of the store sees them. */
+  flush(): void {
+    if (this.#state.hasChanges) void this.join();
+    this.#send();
+  }
+
+  #send(): void {
+    const durable = this.#next;
+    if (durable === null) return;
+    this.#on.beforeSend();
+    this.#next = null;
+    const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable };
+    this.#sent.push(sent);
+    const timeOut = (): void => durable.reject(new QueueError('outcome-unknown'));
+    const cancelTimer = this.isRemote ? this.#env.timer(CALLER_TIMEOUT_MS, timeOut) : null;
+    this.#store.commit(sent.commit.changes, sent.commit.trimmed).then(
+      () => {
+        cancelTimer?.();
+        const wasLate = this.isLate;
+        assert(this.#sent.shift() === sent, 'the store has answered commits out of order');
+        durable.resolve();
+        this.#on.durable(wasLate);
+      },
+      (error: unknown) => {
+        cancelTimer?.();
+        this.#rollBack(sent, error);
+      },
+    );
+  }
+
+  #rollBack(first: SentCommit, error: unknown): void {
+    const index = this.#sent.indexOf(first);
+    // The refusal of an earlier commit has already rolled this commit back.
+    if (index < 0) return;
+    const refused = this.#sent.splice(index);
+    // The callers of the unsent commit may have read changes that are now rolled back.
+    this.#next?.reject(error);
+    this.#next = null;
+    this.#state.rollBack(refused.map(({ commit }) => commit));
+    for (const { durable } of refused) durable.reject(error);
+    this.#on.rolledBack(error);
+  }
+}

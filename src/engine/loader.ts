@@ -1,0 +1,238 @@
+/**
+ * The loader reads the rows of a cache miss from the store into memory. Calls that miss the same topic, or the front of the same
+ * log, share one read. Each read of tasks is bounded in rows and in bytes (Q10).
+ */
+import { QueueError } from '../core/errors.ts';
+import { delayedPage, type Store } from '../storage/store.ts';
+import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type TaskRow } from '../storage/tables.ts';
+import type { KeysRequest, LoadRequest, RangeRequest } from './state/cache-miss.ts';
+import { type CachedTable, ROW_BYTES } from './state/cached-row.ts';
+import { openRangesOf } from './state/open-tasks.ts';
+import type { State } from './state/state.ts';
+import { largeBytesOf, rowsWithinBytes, STEP_BYTES, stepSize } from './state/steps.ts';
+import { isSettled } from './state/task-row.ts';
+import { type Log, Topic } from './state/topic.ts';
+import { Semaphore } from './util/semaphore.ts';
+
+/** A read at the front of a log fetches up to this many tasks, if the cache has room for as many in each active topic. */
+const READ_AHEAD = 200;
+/** More than a topic can have, so one read returns all its checkpoints. */
+const MAX_CHECKPOINTS = 100;
+/** The memory for large rows that calls have loaded and not yet committed. Loading topics has a second budget of this size. */
+const LARGE_LOADS_BYTES = 8 * STEP_BYTES;
+/** A smaller load needs no reservation, so ordinary calls never wait behind large ones. */
+const MIN_RESERVED_BYTES = 256 * 1024;
+
+interface LoaderContext {
+  readonly store: Store;
+  readonly state: State;
+  owns(table: Table, key: object): boolean;
+  /** @param open the topic's open tasks, without their content */
+  onLoaded(topic: Topic, open: readonly TaskRow[]): void;
+}
+
+export class Loader {
+  readonly #context: LoaderContext;
+  /** The reads in flight, by topic name, prefix or log. */
+  readonly #reads = new Map<string | Log, Promise<void>>();
+  readonly #callBudget = new Semaphore(LARGE_LOADS_BYTES);
+  /** A call may load a topic while it holds a reservation. With one budget for both, it could wait for itself. */
+  readonly #topicBudget = new Semaphore(LARGE_LOADS_BYTES);
+
+  constructor(context: LoaderContext) {
+    this.#context = context;
+  }
+
+  async load(requests: readonly LoadRequest[]): Promise<void> {
+    await Promise.all(mergedByTable(requests).map((request) => this.#load(request)));
+  }
+
+  /** Loads many topics with few reads. It skips topics that are being read: the older of two results could arrive last. */
+  async loadTopics(names: readonly string[]): Promise<void> {
+    const loading = this.#loadTopics(names.filter((name) => !this.#reads.has(name)));
+    await Promise.all([loading, ...names.map((name) => this.#share(name, () => loading))]);
+  }
+
+  /** Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end. */
+  async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
+    const count = stepSize(log, 0);
+    const reservation = this.reserve(count * log.largeBytesAt(0));
+    const release = reservation === null ? null : await reservation;
+    try {
+      const { rows, next } = await delayedPage(this.#context.store, from, count);
+      return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
+    } finally {
+      release?.();
+    }
+  }
+
+  /** An upper bound for the size of the large rows that these requests will load. */
+  largeBytesOf(requests: readonly LoadRequest[]): number {
+    const { topics } = this.#context.state;
+    let bytes = 0;
+    for (const request of requests) {
+      if ('log' in request) bytes += this.#countToRead(request) * request.log.largeBytesAt(request.from);
+      else if ('table' in request && request.table === 'task')
+        for (const key of request.keys) bytes += largeBytesOf(topics, key);
+      else if ('table' in request && request.table === 'delayed')
+        for (const { topic } of request.keys) bytes += largeBytesOf(topics, { topic, tier: DELAYED_TIER, id: 0 });
+    }
+    return bytes;
+  }
+
+  /** Waits until a call may load this many bytes of large rows. @returns the release function. Null: the load is small */
+  reserve(bytes: number): Promise<() => void> | null {
+    return bytes < MIN_RESERVED_BYTES ? null : this.#callBudget.reserve(bytes);
+  }
+
+  async #load(request: LoadRequest): Promise<unknown> {
+    if ('written' in request) return request.written;
+    if ('topic' in request) return this.#share(request.topic, () => this.#loadTopics([request.topic]));
+    if ('log' in request) return this.#share(request.log, () => this.#loadRange(request));
+    const { store, state } = this.#context;
+    const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
+    this.#checkOwner(table, keys[0]!);
+    return this.#read(
+      () => store.read(table, keys),
+      (rows) => {
+        for (const [index, key] of keys.entries()) state.residents.cache.adopt(table, key, rows[index] ?? null);
+      },
+    );
+  }
+
+  /** Joins a read that is in flight, or starts one. If the shared read fetches too little, the decision misses again. */
+  #share(key: string | Log, load: () => Promise<void>): Promise<void> {
+    const inFlight = this.#reads.get(key);
+    if (inFlight !== undefined) return inFlight;
+    const loading = load().finally(() => this.#reads.delete(key));
+    this.#reads.set(key, loading);
+    return loading;
+  }
+
+  /** Reads under a pin. It discards the result after a handover, because another server may have changed the rows. */
+  async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<void> {
+    const { residents } = this.#context.state;
+    const { handovers } = residents;
+    const unpin = residents.cache.pin();
+    try {
+      const result = await read();
+      if (handovers === residents.handovers) adopt(result);
+    } finally {
+      unpin();
+    }
+  }
+
+  /** Only the owner of a shard may read its rows: the tables lack the changes that are still in the owner's journal. */
+  #checkOwner(table: Table, key: object): void {
+    if (!this.#context.owns(table, key)) throw new QueueError('not-owner');
+  }
+
+  #countToRead({ log, from, limit }: RangeRequest): number {
+    const { cache, activeCount } = this.#context.state.residents;
+    const rowBytes = ROW_BYTES + (log.largeBytesAt(from) || log.bytes / (log.ready + 1));
+    const readAhead = Math.min(READ_AHEAD, Math.floor(cache.maxBytes / 2 / Math.max(1, activeCount) / rowBytes));
+    return Math.min(Math.max(limit, readAhead), rowsWithinBytes(log, from), log.nextId - from);
+  }
+
+  async #loadRange(request: RangeRequest): Promise<void> {
+    const { store, state } = this.#context;
+    const { log, from } = request;
+    const [topic, tier, count] = [log.topic.name, log.tier, this.#countToRead(request)];
+    this.#checkOwner('topic', { topic });
+    return this.#read(
+      () => store.readRange('task', { topic, tier, id: from }, count),
+      (rows) => {
+        const byId = new Map(rows.map((row) => [row.id, row]));
+        for (let id = from; id < from + count; id++)
+          state.residents.cache.adopt('task', { topic, tier, id }, byId.get(id) ?? null);
+      },
+    );
+  }
+
+  /** Makes topics resident, with their checkpoints, their prefixes and the ids of their open tasks. */
+  async #loadTopics(names: readonly string[]): Promise<void> {
+    const { state, onLoaded } = this.#context;
+    for (const topic of names) this.#checkOwner('topic', { topic });
+    return this.#read(
+      () => this.#readTopics(names),
+      (loaded) => {
+        for (const { name, row, checkpoints, open } of loaded) {
+          if (state.topics.has(name)) continue;
+          // The cache may still have the row from an earlier residency. `State.put` accepts only that object.
+          const cached = state.peek('topic', { topic: name });
+          const topic = new Topic(
+            name,
+            state.prefixes.addTopic(name),
+            cached === undefined ? row : cached,
+            checkpoints,
+          );
+          state.residents.add(topic);
+          onLoaded(topic, open);
+        }
+      },
+    );
+  }
+
+  async #readTopics(names: readonly string[]) {
+    const { store, state } = this.#context;
+    const keys = names.map((topic) => ({ topic, tier: 0 }));
+    const [rows, checkpoints] = await Promise.all([
+      store.read('topic', keys),
+      Promise.all(keys.map((key) => store.readRange('checkpoint', key, MAX_CHECKPOINTS))),
+    ]);
+    const begun = checkpoints.flat().filter(({ completionCursor, scanCursor }) => completionCursor < scanCursor);
+    const open = new Map(await Promise.all(begun.map(async (one) => [one, await this.#readOpen(one)] as const)));
+    // A prefix can be evicted while another one is being read, so the loop repeats until all are resident together.
+    for (;;) {
+      const missing = names.flatMap((name) => state.prefixes.missing(name));
+      if (missing.length === 0) break;
+      await Promise.all(missing.map((key) => this.#share(`${key.shard}/${key.prefix}`, () => this.#loadPrefix(key))));
+    }
+    return names.map((name, index) => {
+      const own = checkpoints[index] ?? [];
+      return { name, row: rows[index] ?? null, checkpoints: own, open: own.flatMap((one) => open.get(one) ?? []) };
+    });
+  }
+
+  async #loadPrefix(key: KeyOf<'prefixCount'>): Promise<void> {
+    const { store, state } = this.#context;
+    this.#checkOwner('prefixCount', key);
+    await this.#read(
+      () => store.read('prefixCount', [key]),
+      ([row]) => state.prefixes.adopt(key, row ?? null),
+    );
+  }
+
+  /** Reads the open tasks of a log page by page, and keeps them without their content. */
+  async #readOpen(checkpoint: CheckpointRow): Promise<readonly TaskRow[]> {
+    const { topic, tier, largeBytes, largeUntil } = checkpoint;
+    const open: TaskRow[] = [];
+    for (const range of openRangesOf(checkpoint)) {
+      for (let id = range.from; id < range.to; ) {
+        const rowBytes = id < largeUntil ? largeBytes : 0;
+        const count = Math.min(READ_AHEAD, range.to - id, Math.max(1, Math.floor(STEP_BYTES / rowBytes)));
+        const release = rowBytes === 0 ? null : await this.#topicBudget.reserve(count * rowBytes);
+        try {
+          const rows = await this.#context.store.readRange('task', { topic, tier, id }, count);
+          id += count;
+          for (const row of rows) if (row.id < id && !isSettled(row)) open.push({ ...row, ...NO_CONTENT });
+        } finally {
+          release?.();
+        }
+      }
+    }
+    return open;
+  }
+}
+
+const NO_CONTENT = { payload: 'null', metadata: null, history: null, progress: null } as const;
+
+/** Joins all requests for keys of one table, so that the store can read them together. */
+function mergedByTable(requests: readonly LoadRequest[]): readonly LoadRequest[] {
+  const byKeys = requests.filter((request) => 'table' in request);
+  const keysOf = (table: CachedTable) =>
+    byKeys.flatMap((request): readonly object[] => (request.table === table ? request.keys : []));
+  const tables = [...new Set(byKeys.map(({ table }) => table))];
+  const merged = tables.map((table) => ({ table, keys: keysOf(table) }) as KeysRequest);
+  return [...merged, ...requests.filter((request) => !('table' in request))];
+}

@@ -1,0 +1,52 @@
+/**
+ * A cache miss names the rows that a decision needs and the cache lacks. A decision cannot `await`, so it throws the miss. The
+ * engine rolls the decision back, loads the rows, and runs the decision again.
+ */
+import type { KeyOf } from '../../storage/tables.ts';
+import type { CachedTable } from './cached-row.ts';
+import type { Log } from './topic.ts';
+
+/** Asks for rows of one table by their keys. */
+export type KeysRequest = {
+  readonly [T in CachedTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] };
+}[CachedTable];
+
+/** Asks for `limit` consecutive tasks of a log. The loader may read more to save reads, or fewer to save memory. */
+export interface RangeRequest {
+  readonly log: Log;
+  readonly from: number;
+  readonly limit: number;
+}
+
+/** With `written`, the decision needs no row. It waits until the store has written its large content. */
+export type LoadRequest =
+  | KeysRequest
+  | RangeRequest
+  | { readonly topic: string }
+  | { readonly written: Promise<unknown> };
+
+/** It does not extend Error, because a stack trace costs more than the decision. */
+export class CacheMiss {
+  readonly requests: readonly LoadRequest[];
+
+  constructor(requests: readonly LoadRequest[]) {
+    this.requests = requests;
+  }
+}
+
+/** Like `map`, but continues after a cache miss and throws all misses together. So one round of reads serves all items. */
+export function forAll<I, R>(items: readonly I[], decide: (item: I, index: number) => R): R[] {
+  const requests: LoadRequest[] = [];
+  const results: R[] = [];
+  items.forEach((item, index) => {
+    try {
+      results.push(decide(item, index));
+    } catch (error) {
+      if (error instanceof CacheMiss) requests.push(...error.requests);
+      // After a miss, an error may come from the half-done item. The next run throws it again if it is real.
+      else if (requests.length === 0) throw error;
+    }
+  });
+  if (requests.length > 0) throw new CacheMiss(requests);
+  return results;
+}

@@ -1,0 +1,107 @@
+/**
+ * A checkpoint holds the cursors and counts of one log. These functions derive it from each change of a task, inside the
+ * decision that makes the change. So the task and its checkpoint are always in the same commit (Q4).
+ */
+import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
+import { assertTransition, invariant } from './invariants.ts';
+import { OpenTasks } from './open-tasks.ts';
+import type { CheckpointDraft, State } from './state.ts';
+import { blockOf, LARGE_ROW_BYTES } from './steps.ts';
+import { dueTime, inlineBytes, isOpen, isSettled, isUntouched, taskBytes } from './task-row.ts';
+import { type Log, taskIn } from './topic.ts';
+
+/** Updates a log after one of its tasks has changed. @param before null: the task is new */
+export function applyTaskChange(state: State, log: Log, before: TaskRow | null, after: TaskRow): void {
+  assertTransition(log.nextId, before, after);
+  const draft = state.edit(log);
+  if (before === null) draft.nextId++;
+  else count(draft, before, -1);
+  count(draft, after, 1);
+  trackSize(draft, after, after.id);
+  trackTimes(draft, before, after);
+  trackOpen(state, log, before, after);
+  if (isUntouched(after)) trackExpiry(state, log, after);
+  if (after.status === 'done') state.countCompleted(log.topic);
+  advanceCursors(state, log);
+}
+
+/** Updates the checkpoint of a topic's delayed tasks. A null row does not exist. */
+export function applyDelayedChange(state: State, log: Log, before: DelayedRow | null, after: DelayedRow | null): void {
+  const draft = state.edit(log);
+  if (before !== null) {
+    draft.delayed--;
+    draft.bytes -= taskBytes(before);
+  }
+  if (after !== null) {
+    draft.delayed++;
+    draft.bytes += taskBytes(after);
+    draft.wakeAt = Math.min(draft.wakeAt ?? after.dueAt, after.dueAt);
+    // Delayed tasks have no ids, so the id 0 stands for all of them.
+    trackSize(draft, after, 0);
+  }
+  if (draft.delayed === 0) draft.largeBytes = 0;
+}
+
+/** Moves both cursors as far as the cached rows allow. */
+export function advanceCursors(state: State, log: Log): void {
+  const draft = state.edit(log);
+  if (log.ready === 0) draft.scanCursor = log.nextId;
+  while (canAdvanceScan(log)) draft.scanCursor++;
+  while (log.completionCursor < log.scanCursor && !log.open?.has(log.completionCursor)) draft.completionCursor++;
+  if (log.scanCursor < log.nextId) return;
+  // No task waits for its first lease, so none can expire there.
+  draft.wakeAt = null;
+  state.undo.set(log, 'expiries', null);
+}
+
+/** Whether the cache shows that the task at the scan cursor was leased, settled or deleted. */
+export function canAdvanceScan(log: Log): boolean {
+  const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : undefined;
+  return row === null || (row !== undefined && !isUntouched(row));
+}
+
+/** The name of the count that includes an unsettled task. */
+export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
+  row.status === 'leased' ? 'leased' : row.dueAt === null ? 'ready' : 'delayed';
+
+function count(draft: CheckpointDraft, row: TaskRow, by: 1 | -1): void {
+  if (isSettled(row)) return;
+  draft[countNameOf(row)] += by;
+  if (row.status === 'ready') draft.bytes += by * taskBytes(row);
+}
+
+function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
+  const bytes = inlineBytes(row);
+  if (bytes <= LARGE_ROW_BYTES) return;
+  const areEarlierDeleted = draft.largeUntil <= draft.trimmed;
+  draft.largeBytes = areEarlierDeleted ? bytes : Math.max(draft.largeBytes, bytes);
+  draft.largeUntil = Math.max(draft.largeUntil, id + 1);
+}
+
+function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
+  if (draft.ready === 0) draft.readySince = null;
+  else if (draft.readySince === null) draft.readySince = after.changedAt;
+  // A log is in order of arrival, so the remaining tasks are no older than the task that has just left.
+  else if (before !== null && isUntouched(before)) draft.readySince = Math.max(draft.readySince, before.changedAt);
+  if (before?.status === after.status) return;
+  if (after.status === 'leased') draft.leasedAt = after.leasedAt;
+  else if (before?.status === 'leased') draft.settledAt = after.changedAt;
+}
+
+function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: TaskRow): void {
+  const wasOpen = before !== null && isOpen(before);
+  if (!wasOpen && !isOpen(after)) return;
+  const open = log.open ?? new OpenTasks();
+  invariant(open.has(after.id) === wasOpen, after, 'a leased task lies outside the open ranges of its checkpoint');
+  if (isOpen(after)) open.track(before, after, log.topic.settings.ordered, undo);
+  else open.delete(after.id, undo);
+  undo.set(log, 'open', open.size === 0 ? null : open);
+}
+
+function trackExpiry(state: State, log: Log, row: TaskRow): void {
+  const at = dueTime(row);
+  if (at === null) return;
+  if (log.wakeAt === null || at < log.wakeAt) state.edit(log).wakeAt = at;
+  const block = blockOf(row.id);
+  if (log.expiries !== null && at < log.expiries.timeOf(block)) log.expiries.set(block, at, state.undo);
+}

@@ -1,0 +1,79 @@
+/**
+ * The invariants of cursors, counts and leases (Q3, Q4). The engine asserts them in every decision, and when it loads a topic.
+ *
+ * A violation means a damaged store or a bug. The engine rolls the decision back and quarantines the topic: it still answers
+ * reads, refuses each change with `topic-damaged`, and gives no tasks to leases. All other topics go on.
+ */
+import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
+import { DELAYED_TIER } from '../../storage/tables.ts';
+import { isSettled } from './task-row.ts';
+
+export class InvariantViolation extends Error {
+  override readonly name = 'InvariantViolation';
+  readonly topic: string;
+
+  constructor(topic: string, fault: string) {
+    super(fault);
+    this.topic = topic;
+  }
+}
+
+/** @param fault describes the violation to an operator @throws InvariantViolation */
+export function invariant(holds: boolean, { topic }: { readonly topic: string }, fault: string): asserts holds {
+  if (!holds) throw new InvariantViolation(topic, fault);
+}
+
+type Checkpoint = Omit<CheckpointRow, 'topic'>;
+
+/**
+ * Asserts that a checkpoint agrees with itself and with the open tasks, and that no cursor has moved back.
+ * @param before the checkpoint before the decision
+ * @param open the number of open tasks
+ */
+export function assertCheckpoint(before: CheckpointRow, after: Checkpoint, open: number): void {
+  const fault = cursorFault(before, after) ?? countFault(after, open);
+  if (fault === null) return;
+  const { tier, trimmed, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes } = after;
+  const values = JSON.stringify({ tier, trimmed, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes });
+  throw new InvariantViolation(before.topic, `${fault} in the checkpoint ${values}, with ${open} open tasks`);
+}
+
+function cursorFault(before: Checkpoint, { trimmed, completionCursor, scanCursor, nextId }: Checkpoint): string | null {
+  if (!(0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId))
+    return 'the cursors are out of order';
+  const hasMovedBack =
+    trimmed < before.trimmed ||
+    completionCursor < before.completionCursor ||
+    scanCursor < before.scanCursor ||
+    nextId < before.nextId;
+  return hasMovedBack ? 'a cursor has moved back' : null;
+}
+
+function countFault(checkpoint: Checkpoint, open: number): string | null {
+  const { tier, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes } = checkpoint;
+  if (!(ready >= 0 && delayed >= 0 && leased >= 0 && bytes >= 0)) return 'a count is negative';
+  // The checkpoint of delayed tasks has neither ids nor open tasks.
+  if (tier === DELAYED_TIER) return null;
+  if (open > scanCursor - completionCursor) return 'more tasks are open than lie between the cursors';
+  // Leased tasks and retries in their back-off are always open. The other ready tasks lie after the scan cursor.
+  const openReady = open - leased - delayed;
+  if (openReady < 0 || openReady > ready) return 'the counts do not match the open tasks';
+  return ready - openReady > nextId - scanCursor ? 'more tasks are ready than lie after the scan cursor' : null;
+}
+
+/** Asserts that the change of a task is a legal transition. @param before null: the task is new */
+export function assertTransition(nextId: number, before: TaskRow | null, after: TaskRow): void {
+  if (before === null) invariant(after.id === nextId, after, 'a new task does not have the next id of its log');
+  else invariant(!isSettled(before), after, 'a settled task has changed');
+  if (after.status !== 'leased') return;
+  assertLease(after);
+  invariant(before?.status !== 'leased' || before.leaseId === after.leaseId, after, 'a leased task was leased again');
+}
+
+/** The row of a leased task. */
+export type LeasedRow = TaskRow & { readonly leaseId: string; readonly leasedAt: number; readonly leaseUntil: number };
+
+export function assertLease(row: TaskRow): asserts row is LeasedRow {
+  const isComplete = row.leaseId !== null && row.leasedAt !== null && row.leaseUntil !== null;
+  invariant(row.status === 'leased' && isComplete, row, 'a leased task has no lease');
+}

@@ -1,0 +1,181 @@
+/**
+ * The row cache holds rows of the store in memory, within a budget of bytes. Decisions read and write only this cache.
+ *
+ *     load ──▶ clean ──write──▶ dirty ──takeChanges──▶ clean ──evict──▶ gone
+ *
+ * A cached row is at least as new as the result of any read, so a read never replaces it. A read in flight pins all rows that
+ * are written or sent meanwhile. If the cache evicted such a row, the read could bring back an older version.
+ */
+import type { Change } from '../../storage/store.ts';
+import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../../storage/tables.ts';
+import { bytesOf, type CachedRow, type CachedTable, EvictionOrder } from './cached-row.ts';
+import { isSettled, isUntouched } from './task-row.ts';
+import type { Topic } from './topic.ts';
+
+/** When the cache is half full, it keeps only this many new tasks after the scan cursor of a log. */
+const FRONT_TASKS = 1_000;
+
+/** The numbers of writes and of commits at the moment when a pin was taken. */
+export interface Pin {
+  readonly writes: number;
+  readonly commits: number;
+}
+
+export class RowCache {
+  readonly maxBytes: number;
+  /** The number of commits that were sent. */
+  commits = 0;
+  readonly #topics: ReadonlyMap<string, Topic>;
+  /** All rows except tasks, which are in `Log.cached`. */
+  readonly #rows = new Map<CachedRow['name'], CachedRow>();
+  readonly #order = new EvictionOrder();
+  readonly #pins = new Set<Pin>();
+  #dirty: CachedRow[] = [];
+  #writes = 0;
+  #bytes = 0;
+
+  /** @param maxBytes dirty and pinned rows may exceed it */
+  constructor(topics: ReadonlyMap<string, Topic>, maxBytes: number) {
+    this.#topics = topics;
+    this.maxBytes = maxBytes;
+  }
+
+  get hasChanges(): boolean {
+    return this.#dirty.length > 0;
+  }
+
+  get oldestPin(): Pin | undefined {
+    const [pin] = this.#pins;
+    return pin;
+  }
+
+  find<T extends CachedTable>(table: T, key: KeyOf<T>): CachedRow | undefined {
+    if (table !== 'task') return this.#rows.get(nameOf(table, key));
+    const { topic, tier, id } = key as KeyOf<'task'>;
+    return this.#topics.get(topic)?.find(tier)?.cached?.get(id);
+  }
+
+  /**
+   * Caches a row as the store has it, unless the cache already has a row of that key.
+   * @returns the cached row. Null: the row is a task, and its topic is not resident
+   */
+  adopt<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): CachedRow | null {
+    const known = this.find(table, key);
+    if (known !== undefined) return known;
+    const task = key as KeyOf<'task'>;
+    const log = table === 'task' ? this.#topics.get(task.topic)?.log(task.tier) : null;
+    if (log === undefined) return null;
+    const name = log === null ? nameOf(table, key) : task.id;
+    const cached: CachedRow = {
+      table,
+      log,
+      name,
+      row,
+      stored: row,
+      isDirty: false,
+      sequence: this.#writes,
+      bytes: 0,
+      older: null,
+      newer: null,
+    };
+    if (log !== null) log.cached ??= new Map();
+    (log?.cached ?? this.#rows).set(name, cached);
+    this.#order.push(cached);
+    this.#updateSize(cached);
+    return cached;
+  }
+
+  write(cached: CachedRow, row: CachedRow['row']): void {
+    cached.row = row;
+    cached.sequence = ++this.#writes;
+    this.#updateSize(cached);
+    if (!cached.isDirty) this.#dirty.push(cached);
+    cached.isDirty = true;
+  }
+
+  /** Returns one change for each row that differs from the store, and marks all rows as clean. */
+  takeChanges(): Change[] {
+    this.commits++;
+    const changes: Change[] = [];
+    for (const cached of this.#dirty) {
+      const { table, row, stored } = cached;
+      if (!isSameRow(stored, row)) changes.push({ table, before: stored, after: row } as Change);
+      cached.stored = row;
+      cached.isDirty = false;
+      // A read that began between the write and this commit misses the row too, so its pin must cover the row.
+      cached.sequence = this.#writes;
+      if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
+      else if (this.#has(cached)) this.#order.push(cached);
+    }
+    this.#dirty = [];
+    return changes;
+  }
+
+  /** Protects all rows that are loaded or written from now on against eviction. @returns a function that ends the pin */
+  pin(): () => void {
+    const pin = { writes: this.#writes, commits: this.commits };
+    this.#pins.add(pin);
+    return () => this.#pins.delete(pin);
+  }
+
+  /** Evicts the oldest clean rows until the cache is within its budget, or the next row is pinned. */
+  evict(): void {
+    const pinnedFrom = this.oldestPin?.writes ?? Number.POSITIVE_INFINITY;
+    for (let cached = this.#order.oldest; cached !== null && this.#bytes > this.maxBytes; ) {
+      const { newer } = cached;
+      if (!cached.isDirty && cached.sequence >= pinnedFrom) return;
+      if (!cached.isDirty) this.#delete(cached);
+      cached = newer;
+    }
+  }
+
+  evictTasksOf({ logs }: Topic): void {
+    for (const log of logs) for (const cached of log.cached?.values() ?? []) this.#delete(cached);
+  }
+
+  evictAllButTasks(): void {
+    for (const cached of this.#rows.values()) this.#delete(cached);
+  }
+
+  #isNeededSoon({ table, log, row }: CachedRow): boolean {
+    if (row === null || table === 'content') return false;
+    if (log === null) return true;
+    const task = row as TaskRow;
+    if (isSettled(task)) return false;
+    return this.#bytes < this.maxBytes / 2 || !isUntouched(task) || task.id <= log.scanCursor + FRONT_TASKS;
+  }
+
+  #has(cached: CachedRow): boolean {
+    return (cached.log === null ? this.#rows : cached.log.cached)?.get(cached.name) === cached;
+  }
+
+  #delete(cached: CachedRow): void {
+    if (!this.#has(cached)) return;
+    const { log, name, bytes } = cached;
+    this.#order.delete(cached);
+    this.#bytes -= bytes;
+    (log?.cached ?? this.#rows).delete(name);
+    // An empty Map takes 200 bytes, and a server may have a million logs.
+    if (log?.cached?.size === 0) log.cached = null;
+  }
+
+  #updateSize(cached: CachedRow): void {
+    const bytes = bytesOf(cached);
+    this.#bytes += bytes - cached.bytes;
+    cached.bytes = bytes;
+  }
+}
+
+/** Two objects can be the same row: a decision may delete a row, and a later one may create it again with equal columns. */
+const isSameRow = (a: CachedRow['row'], b: CachedRow['row']): boolean =>
+  a === b ||
+  (a !== null &&
+    a.version === b?.version &&
+    Object.entries(a).every(([column, value]) => value === b[column as keyof typeof b]));
+
+/** Joins the table and the key with line breaks. The name is unique, because only the last key column can contain one. */
+function nameOf<T extends CachedTable>(table: T, key: KeyOf<T>): string {
+  let name: string = table;
+  for (const column of TABLES[table as Table].key) name += `\n${key[column as keyof KeyOf<T>]}`;
+  return name;
+}

@@ -1,0 +1,60 @@
+/**
+ * A step is the part of some long work that one decision does. Other calls run between the steps (Q10).
+ *
+ * All rows of a step are in memory at the same time, and on Cassandra a row includes its payload. So a step is bounded both in
+ * rows and in bytes. The checkpoint of a log says which ids may be large, before any row is read.
+ */
+import type { KeyOf } from '../../storage/tables.ts';
+import type { Log, Topic } from './topic.ts';
+
+/** The maximum number of tasks in one step. */
+export const STEP = 200;
+/** The maximum size of the large rows in one step. A single row may exceed it. */
+export const STEP_BYTES = 4 * 1024 * 1024;
+/** A checkpoint tracks rows above this size. A full step of smaller rows takes less than 1 MB. */
+export const LARGE_ROW_BYTES = 4 * 1024;
+
+/** How many tasks of a log, starting at an id, fit into `STEP_BYTES`. Infinity: they are all small. */
+export const rowsWithinBytes = (log: Log, from: number): number =>
+  Math.max(1, Math.floor(STEP_BYTES / log.largeBytesAt(from)));
+
+/** How many tasks of a log, starting at an id, one step may read. */
+export const stepSize = (log: Log, from: number): number => Math.min(STEP, rowsWithinBytes(log, from));
+
+/** An upper bound for the size of a task's row. 0: the row is small, or its topic is not resident. */
+export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
+  topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
+
+/** Returns the longest start of a list whose sizes fit into `STEP_BYTES`, and at least one item. */
+export function withinBytes<T>(items: readonly T[], bytesOf: (item: T) => number): readonly T[] {
+  let bytes = 0;
+  const end = items.findIndex((item) => {
+    bytes += bytesOf(item);
+    return bytes > STEP_BYTES;
+  });
+  return end < 0 ? items : items.slice(0, Math.max(1, end));
+}
+
+/** Splits a list into steps. @param bytesOf an upper bound for the size of an item's row */
+export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): Generator<readonly T[]> {
+  for (let from = 0; from < items.length; ) {
+    const step = withinBytes(items.slice(from, from + STEP), bytesOf);
+    from += step.length;
+    yield step;
+  }
+}
+
+/** Yields the keys of all tasks of a log that may be unsettled, in steps. It skips the settled tasks between the cursors. */
+export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
+  const { topic, tier, scanCursor, nextId } = log;
+  const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
+  for (const ids of inSteps([...(log.open ?? [])], (id) => log.largeBytesAt(id))) yield ids.map(keyOf);
+  for (let from = scanCursor; from < nextId; ) {
+    const length = Math.min(stepSize(log, from), nextId - from);
+    yield Array.from({ length }, (_, index) => keyOf(from + index));
+    from += length;
+  }
+}
+
+/** The waiting tasks of a log expire in blocks of `STEP` ids. Returns the block of an id. */
+export const blockOf = (id: number): number => Math.floor(id / STEP);

@@ -1,0 +1,60 @@
+/** Pure functions of a task's row: its stage, its next deadline, its size, and its next version. */
+import { DEAD_TIER } from '../../core/bounds.ts';
+import { COLUMNS } from '../../storage/columns.ts';
+import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
+
+/** The server ends a lease this long after `leaseUntil`, so that it still accepts an ack that is slightly late. */
+export const GRACE_MS = 100;
+
+/** Whether the row is final: the task has ended, or has moved to another row. */
+export const isSettled = ({ status }: Task): boolean => status !== 'ready' && status !== 'leased';
+
+/** Whether the task waits for its first lease in this log. */
+export const isUntouched = (row: TaskRow): boolean => row.status === 'ready' && row.leasedAt === null;
+
+/** Whether the task was leased from this log, and is not settled yet. */
+export const isOpen = (row: TaskRow): boolean =>
+  row.status === 'leased' || (row.status === 'ready' && row.leasedAt !== null);
+
+/** Whether the task has returned from a lease, and can be leased again now. */
+export const isRetry = (row: TaskRow | null): row is TaskRow =>
+  row?.status === 'ready' && row.leasedAt !== null && row.dueAt === null;
+
+/** Whether the change ends a lease with a failed attempt. A release lowers `attempt`, so it is no failure. */
+export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
+  before.status === 'leased' &&
+  (after.status === 'ready' || after.status === 'moved') &&
+  after.attempt === before.attempt;
+
+/** The task's next deadline: the end of its lease, of its back-off, or of its time to live. Null: it has none. */
+export function dueTime(row: TaskRow): number | null {
+  if (row.status === 'leased') return (row.leaseUntil ?? 0) + GRACE_MS;
+  if (row.status !== 'ready') return null;
+  if (row.tier === DEAD_TIER) return row.keepUntil;
+  return row.dueAt === null || (row.expiresAt !== null && row.expiresAt < row.dueAt) ? row.expiresAt : row.dueAt;
+}
+
+/** The bytes that a task counts against its topic's quota. */
+export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' | 'history'>): number {
+  const { payload, metadata, messageId, history } = task;
+  return 120 + contentBytes(payload) + textBytes(metadata) + textBytes(messageId) + textBytes(history);
+}
+
+const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));
+
+/** The memory that the strings and bytes of a row take. Content in a row of its own does not count. */
+export const inlineBytes = ({ payload, metadata, messageId, history, progress, result }: Task): number =>
+  payload.length + lengthOf(metadata) + lengthOf(messageId) + lengthOf(history) + lengthOf(progress) + lengthOf(result);
+
+const lengthOf = (value: string | Uint8Array | null): number => value?.length ?? 0;
+
+/** Returns the next version of a row of any table. */
+export const changed = <R extends { readonly version: number }>(row: R, patch: Partial<R>): R => ({
+  ...row,
+  ...patch,
+  version: row.version + 1,
+});
+
+/** Like `changed`, for the two changes that each task goes through. It keeps one object shape, which V8 handles much faster. */
+export const changedTask = (row: TaskRow, patch: Partial<TaskRow>): TaskRow =>
+  Object.assign(COLUMNS.task.nextVersion(row), patch);

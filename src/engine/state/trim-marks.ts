@@ -1,0 +1,33 @@
+/**
+ * A trim mark records how far a log was settled at some time. When the retention after that time is over, the tasks below the
+ * mark can be deleted without reading them. The checkpoint stores the marks, so a restart does not prolong the retention.
+ */
+
+export interface TrimMark {
+  /** The start of the mark's window. All tasks that are settled within one window share a mark. */
+  readonly at: number;
+  /** The completion cursor at the end of the window. */
+  readonly to: number;
+  /** The segments between the cursors that had no open task at the end of the window. Null: the window is still open. */
+  readonly segments: readonly number[] | null;
+  /** The id up to which one of those segments is already deleted. */
+  readonly partlyTo?: number;
+}
+
+/** All logs without marks share this list. */
+export const NO_MARKS: readonly TrimMark[] = [];
+export const NO_SEGMENTS: readonly number[] = [];
+
+/** Returns the value of `CheckpointRow.trimMarks`. It omits the last `to`, which equals the completion cursor. */
+export const formatMarks = (marks: readonly TrimMark[]): string | null =>
+  marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, to }) => [at, to]).slice(0, -1));
+
+/** The inverse of `formatMarks`. The last mark is open again. */
+export function parseMarks(text: string, completionCursor: number, now: number): readonly TrimMark[] {
+  const numbers = JSON.parse(text) as readonly number[];
+  return Array.from({ length: Math.ceil(numbers.length / 2) }, (_, index) => {
+    const [at = now, to] = numbers.slice(2 * index);
+    // A stored time lies in the future if the clock was ahead when it was written.
+    return { at: Math.min(at, now), to: to ?? completionCursor, segments: to === undefined ? null : NO_SEGMENTS };
+  });
+}

@@ -1,0 +1,77 @@
+/**
+ * The undo log lists the inverse of each change to the engine's state since the last commit was sent.
+ *
+ * It is the only way to roll back, for rows and for derived state alike (ADR 11). A decision that throws is rolled back to its
+ * first entry. A commit that the store refuses is rolled back with all later entries. So a command need not know whether it
+ * will run a second time: an aborted run leaves nothing behind.
+ *
+ * An effect is an action without an inverse, such as setting a timer or waking a call. It runs only once its decision stands.
+ */
+import assert from 'node:assert';
+import type { CheckpointRow } from '../../storage/tables.ts';
+
+/** The entries of one commit, the oldest first. */
+export type UndoEntries = readonly (() => void)[];
+
+export class UndoLog {
+  #entries: (() => void)[] = [];
+  /** The effects of the running decision. Null: no decision is running. */
+  #effects: (() => void)[] | null = null;
+
+  /** Runs a decision and then its effects. If the decision throws, rolls it back, drops its effects, and rethrows. */
+  decide<A>(decision: () => A): A {
+    assert(this.#effects === null, 'a decision began inside another decision');
+    const start = this.#entries.length;
+    const effects: (() => void)[] = [];
+    let answer: A;
+    this.#effects = effects;
+    try {
+      answer = decision();
+    } catch (error) {
+      undoAll(this.#entries.splice(start));
+      throw error;
+    } finally {
+      this.#effects = null;
+    }
+    for (const effect of effects) effect();
+    return answer;
+  }
+
+  /** Records the inverse of a change that the running decision makes. */
+  record(inverse: () => void): void {
+    assert(this.#effects !== null, 'state changed outside a decision');
+    this.#entries.push(inverse);
+  }
+
+  /** Assigns a read-only field that exists only in memory. The columns of a checkpoint change through `State.edit`. */
+  set<T extends object, F extends Exclude<keyof T, keyof CheckpointRow>>(target: T, field: F, value: T[F]): void {
+    const before = target[field];
+    if (value === before) return;
+    this.record(() => {
+      target[field] = before;
+    });
+    target[field] = value;
+  }
+
+  /** Runs an effect when the running decision stands. A refused commit does not revoke the effect. */
+  afterDecision(effect: () => void): void {
+    assert(this.#effects !== null, 'an effect was added outside a decision');
+    this.#effects.push(effect);
+  }
+
+  /** Removes and returns the entries of the commit that is being sent. The caller keeps them until the commit is durable. */
+  seal(): UndoEntries {
+    const entries = this.#entries;
+    this.#entries = [];
+    return entries;
+  }
+
+  /** Rolls back all unsent changes, and then the refused commits. @param refused the oldest commit first */
+  rollBack(refused: readonly UndoEntries[]): void {
+    for (const entries of [...refused, this.seal()].reverse()) undoAll(entries);
+  }
+}
+
+function undoAll(entries: UndoEntries): void {
+  for (const inverse of entries.toReversed()) inverse();
+}

@@ -1,0 +1,34 @@
+/** A topic whose stored rows contradict each other is quarantined. All other topics go on. */
+import { expect, test } from 'vitest';
+import type { Change } from '../../src/storage/store.ts';
+import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { Server } from './support/server.ts';
+
+const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a is damaged: .*ebbmark audit/) };
+
+test.each<[string, Partial<CheckpointRow>]>([
+  ['cursors that are out of order', { completionCursor: 2 }],
+  ['a negative count', { ready: -1 }],
+  ['a lease without a task', { leased: 2 }],
+  ['marks that are no JSON', { trimMarks: '[' }],
+  ['a size that the next lease makes negative', { bytes: 1 }],
+])('a checkpoint with %s stops only its own topic', async (_damage, patch) => {
+  const server = new Server();
+  await server.start();
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]);
+  const ack = (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId }));
+  const key = { topic: 'a', tier: 5, id: 0 };
+  const [before] = await server.store.read('checkpoint', [key]);
+  const after = { ...before, ...patch, version: before!.version + 1 };
+  await server.store.commit([{ table: 'checkpoint', before, after } as Change], []);
+  const rows = await server.store.readRange('task', key, 10);
+
+  const queue = await server.start();
+  expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b', payload: 2 }]);
+  expect((await queue.settle({ ack })).ack).toMatchObject([damaged, { ok: true }]);
+  await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
+  await expect(queue.enqueue('a', { payload: 3 })).rejects.toMatchObject(damaged);
+  expect((await queue.cursors('a')).priorities).toMatchObject([{ nextId: 2 }]);
+  await server.pass(3_600_000);
+  expect(await server.store.readRange('task', key, 10)).toEqual(rows);
+});

@@ -1,0 +1,33 @@
+/** A server that hands over a shard stops serving its topics at once, and evicts them in steps (Q10). */
+import { expect, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { MemoryStore } from '../../src/storage/memory.ts';
+import { Server } from './support/server.ts';
+
+const TOPICS = 2_500;
+
+test('a handover hides all topics at once, evicts them in steps, and can be reversed in between', async () => {
+  const server = new Server();
+  let isOwner = true;
+  const store = Object.assign(new MemoryStore(server.tables, server.clock.environment.now), { owns: () => isOwner });
+  let heldTurns: (() => void)[] | null = null;
+  const soon = (call: () => void): void => void (heldTurns?.push(call) ?? queueMicrotask(call));
+  const queue = await EngineQueue.start(store, { ...server.clock.environment, soon }, silentLogger);
+  await Promise.all(Array.from({ length: TOPICS }, (_, index) => queue.enqueue(`p/${index}`, { payload: index })));
+
+  const evictionSteps: (() => void)[] = [];
+  heldTurns = evictionSteps;
+  queue.leave(() => (isOwner = false));
+  heldTurns = null;
+  expect(queue.status()).toMatchObject({ ready: 0, activeTopics: TOPICS - 1_000 });
+  expect(await queue.lease({ max: 10 })).toEqual([]);
+  await expect(queue.enqueue(`p/${TOPICS - 1}`, { payload: 0 })).rejects.toMatchObject({ code: 'not-owner' });
+
+  isOwner = true;
+  await queue.enter([0]);
+  for (const step of evictionSteps) step();
+  await server.settle();
+  expect(queue.status()).toMatchObject({ ready: TOPICS, activeTopics: TOPICS });
+  expect(await queue.lease({ max: 1_000 })).toHaveLength(1_000);
+});
