@@ -1,6 +1,6 @@
 /**
- * Functions that go through all columns of a row. Their source text is generated from the list of tables, and names
- * each column. V8 reads a row about 15 times faster this way than in a loop over names.
+ * Accessors for all columns of a row. Their source text is generated from the list of tables, and names each column.
+ * Plain loops over the names are slower: in the best of three runs, a task on SQLite took 30 µs instead of 19.
  */
 import { type Rows, TABLES, type Table } from './tables.ts';
 
@@ -8,7 +8,7 @@ export type Value = string | number | Uint8Array | null;
 
 export interface Columns<T extends Table> {
   readonly names: readonly string[];
-  /** A row with these values. */
+  /** Builds a row from values in the order of `names`. */
   readonly rowOf: (values: readonly Value[]) => Rows[T];
   /** A copy of a row, with its version raised. */
   readonly nextVersion: (row: Rows[T]) => Rows[T];
