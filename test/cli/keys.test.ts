@@ -87,7 +87,7 @@ describe('a server that asks for keys', () => {
     await firstKey(store);
     const path = store.slice('sqlite:'.length);
     const db = new Database(path);
-    db.exec(`UPDATE apiKey SET value = 'x'`);
+    db.exec(`UPDATE api_key SET value = 'x'`);
     db.close();
     expect(await run([...SERVE, store])).toMatchObject({ code: 1, signal: null });
     expect(existsSync(`${path}-wal`)).toBe(false);
