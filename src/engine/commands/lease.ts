@@ -17,7 +17,7 @@ import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { rowsWithinBytes, STEP } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { changedTask, isRetry, taskBytes } from '../state/task-row.ts';
+import { isRetry, successor, taskBytes } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
@@ -277,18 +277,16 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   const { settings, leaseCalls } = log.topic;
   const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, settings.maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
-  const { worker } = request;
-  const leased = changedTask(row, {
-    status: 'leased',
-    attempt,
-    leaseId,
-    worker,
-    leasedAt: now,
-    leaseUntil,
-    changedAt: now,
-  });
+  const leased = successor(row);
+  leased.status = 'leased';
+  leased.attempt = attempt;
+  leased.leaseId = leaseId;
+  leased.worker = request.worker;
+  leased.leasedAt = now;
+  leased.leaseUntil = leaseUntil;
+  leased.changedAt = now;
   state.put('task', row, leased);
-  state.undo.set(log, 'lastLeaseCall', leaseCalls + 1);
+  if (log.lastLeaseCall <= leaseCalls) state.undo.set(log, 'lastLeaseCall', leaseCalls + 1);
   call.bytes += taskBytes(row);
   call.tasks.push({
     topic: row.topic,

@@ -5,6 +5,7 @@
 import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
 import { assertTransition, invariant } from './invariants.ts';
 import { OpenTasks } from './open-tasks.ts';
+import { addToCount } from './prefixes.ts';
 import type { CheckpointDraft, State } from './state.ts';
 import { blockOf, LARGE_ROW_BYTES } from './steps.ts';
 import { dueTime, inlineBytes, isOpen, isSettled, isUntouched, taskBytes } from './task-row.ts';
@@ -51,7 +52,7 @@ export function advanceCursors(state: State, log: Log): void {
   if (log.scanCursor < log.nextId) return;
   // No task waits for its first lease, so none can expire there.
   draft.wakeAt = null;
-  state.undo.set(log, 'expiries', null);
+  if (log.expiries !== null) state.undo.set(log, 'expiries', null);
 }
 
 /** Whether the cache shows that the task at the scan cursor was leased, settled or deleted. */
@@ -66,7 +67,7 @@ export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
 
 function count(draft: CheckpointDraft, row: TaskRow, by: 1 | -1): void {
   if (isSettled(row)) return;
-  draft[countNameOf(row)] += by;
+  addToCount(draft, countNameOf(row), by);
   if (row.status === 'ready') draft.bytes += by * taskBytes(row);
 }
 
@@ -95,7 +96,7 @@ function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: Tas
   invariant(open.has(after.id) === wasOpen, after, 'a leased task lies outside the open ranges of its checkpoint');
   if (isOpen(after)) open.track(before, after, log.topic.settings.ordered, undo);
   else open.delete(after.id, undo);
-  undo.set(log, 'open', open.size === 0 ? null : open);
+  if (log.open === null || open.size === 0) undo.set(log, 'open', open.size === 0 ? null : open);
 }
 
 function trackExpiry(state: State, log: Log, row: TaskRow): void {

@@ -39,6 +39,15 @@ interface PrefixConfig {
 
 export const COUNT_NAMES = ['ready', 'delayed', 'leased', 'dead'] as const;
 
+/** Equals `counts[name] += amount`. With a variable name, V8 would search for the property on each call. */
+export function addToCount<N extends keyof TopicCounts>(counts: Record<N, number>, name: N, amount: number): void {
+  const all = counts as Record<keyof TopicCounts, number>;
+  if (name === 'ready') all.ready += amount;
+  else if (name === 'leased') all.leased += amount;
+  else if (name === 'delayed') all.delayed += amount;
+  else all.dead += amount;
+}
+
 /** One prefix within one shard. */
 export class Prefix {
   readonly table = 'prefixCount';
@@ -96,7 +105,7 @@ export class Prefix {
 
   /** Adds to a sum of this prefix and of all shorter ones. A decision must record the inverse. */
   add(name: keyof TopicCounts, amount: number): void {
-    (this as Record<'ready' | 'delayed' | 'leased' | 'dead', number>)[name] += amount;
+    addToCount(this, name, amount);
     this.parent?.add(name, amount);
   }
 

@@ -55,6 +55,5 @@ export const changed = <R extends { readonly version: number }>(row: R, patch: P
   version: row.version + 1,
 });
 
-/** Like `changed`, for the two changes that each task goes through. It keeps one object shape, which V8 handles much faster. */
-export const changedTask = (row: TaskRow, patch: Partial<TaskRow>): TaskRow =>
-  Object.assign(COLUMNS.task.nextVersion(row), patch);
+/** Returns the next version of a task, for the caller to fill in. A lease and an ack use it, because `changed` is much slower. */
+export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;

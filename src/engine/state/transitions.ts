@@ -13,7 +13,7 @@ import type { DelayedRow, MessageRow, Task, TaskRow, TaskStatus } from '../../st
 import { invariant } from './invariants.ts';
 import type { State } from './state.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeIdOf, placeOf } from './task-id.ts';
-import { changed, changedTask } from './task-row.ts';
+import { changed, successor } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
 /** With `tier`, a task goes to the end of that log. With `dueAt`, it goes to the delayed tasks. */
@@ -139,7 +139,12 @@ export function end(
     ? (move(state, task, { tier: tierIn(state.topic(task.topic), task.priority) }, {}, now) as TaskRow)
     : task;
   const { retentionMs } = state.topic(row.topic).settings;
-  const ended = changedTask(row, { status, dueAt: null, changedAt: now, keepUntil: now + retentionMs, ...patch });
+  const ended = successor(row);
+  Object.assign(ended, patch);
+  ended.status = status;
+  ended.dueAt = null;
+  ended.changedAt = now;
+  ended.keepUntil = now + retentionMs;
   settlePointers(state, ended, now);
   state.put('task', row, ended);
   return ended;
