@@ -59,6 +59,14 @@ groups:
           description: "Workers fail, die, or hold tasks beyond their leases."
           runbook_url: docs/monitoring.md#ebbmarkredeliverieshigh
 
+      - alert: EbbmarkScannerRepairs
+        expr: sum by (job) (increase(ebbmark_scanner_repairs_total[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the completion scanner has repaired {{ $value | humanize }} faults"
+          description: "Some tasks were late because of a bug or a damaged store. The log names the topics."
+          runbook_url: docs/monitoring.md#ebbmarkscannerrepairs
+
       - alert: EbbmarkFiringsMissed
         expr: sum by (job) (increase(ebbmark_schedule_firings_missed_total[1h])) > 0
         labels: { severity: warning }

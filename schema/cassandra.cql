@@ -170,8 +170,8 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
   version bigint,                      -- 1 for a new row. Each change adds 1.
   after_topic text,                    -- The running pass goes on after this topic. Empty: no pass is running.
   started_at bigint,                   -- When the running pass began.
-  checkpoints bigint,                  -- The number of checkpoints that the running pass has read.
-  last_pass text,                      -- The last complete pass, as JSON: its start, end and number of checkpoints.
+  last_started_at bigint,              -- When the last complete pass began. Null: no pass is complete.
+  last_finished_at bigint,             -- When the last complete pass ended.
   repairs text,                        -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at bigint,               -- The time of the last repair. Null: there was none.
   PRIMARY KEY ((part), shard)

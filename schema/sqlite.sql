@@ -165,8 +165,8 @@ CREATE TABLE scanner (
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
   after_topic TEXT NOT NULL,           -- The running pass goes on after this topic. Empty: no pass is running.
   started_at INTEGER NOT NULL,         -- When the running pass began.
-  checkpoints INTEGER NOT NULL,        -- The number of checkpoints that the running pass has read.
-  last_pass TEXT,                      -- The last complete pass, as JSON: its start, end and number of checkpoints.
+  last_started_at INTEGER,             -- When the last complete pass began. Null: no pass is complete.
+  last_finished_at INTEGER,            -- When the last complete pass ended.
   repairs TEXT NOT NULL,               -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at INTEGER,              -- The time of the last repair. Null: there was none.
   PRIMARY KEY (shard)

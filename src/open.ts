@@ -1,12 +1,12 @@
 /** Creates a queue: opens the store at an address, and starts the engine and the connection to peers. */
 
 import { getHeapStatistics } from 'node:v8';
-import { type Environment, systemEnvironment } from './api/environment.ts';
+import { type Environment, type ScannerOptions, systemEnvironment } from './api/environment.ts';
 import { Keyring } from './api/keys.ts';
 import { type QueueLogger, silentLogger } from './api/logger.ts';
 import type { Queue } from './api/queue.ts';
 import type { ClusterQueue } from './cluster/queue.ts';
-import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES } from './core/bounds.ts';
+import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES, SCANNER } from './core/bounds.ts';
 import { invalid, QueueError } from './core/errors.ts';
 import { checkFields } from './core/fields.ts';
 import { optionalInteger } from './core/numbers.ts';
@@ -55,6 +55,8 @@ export interface OpenOptions {
   readonly maxStoreBytes?: number;
   /** Largest payload or result, up to 16 MiB. Default: 1 MiB. */
   readonly maxPayloadBytes?: number;
+  /** The budget of the completion scanner, a slow walk over the store that repairs stalled tasks. */
+  readonly scanner?: ScannerOptions;
   /** Logger for problems in the background. Default: none. */
   readonly log?: QueueLogger;
   /** Time, randomness and timers. Default: those of the system. */
@@ -70,6 +72,7 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
   'tls',
   'maxStoreBytes',
   'maxPayloadBytes',
+  'scanner',
   'log',
   'environment',
 ]);
@@ -100,6 +103,15 @@ function hostAndPort(address = '127.0.0.1:0'): [host: string, port: number] {
   return [found.ipv6 ?? found.host!, Number(found.port)];
 }
 
+function checkScanner(scanner: ScannerOptions = {}): ScannerOptions {
+  const example = '{"rowsPerSecond": 2000}';
+  if (typeof scanner !== 'object' || scanner === null) throw invalid('scanner', scanner, 'an object', example);
+  checkFields(scanner, 'scanner', 'the options of the scanner', new Set(Object.keys(SCANNER)), example);
+  for (const name of Object.keys(SCANNER) as (keyof ScannerOptions)[])
+    optionalInteger(scanner[name], `scanner.${name}`, SCANNER[name].min, SCANNER[name].max);
+  return scanner;
+}
+
 /** Like `openQueue`, but does not listen for peers. For servers, which answer peers on their own port. */
 export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue | ClusterQueue> {
   const example = '{"store": "sqlite:./ebbmark.db"}';
@@ -112,7 +124,13 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
   const memory = memoryLimitsOf(getHeapStatistics().heap_size_limit);
-  const context = { ...environment, ...memory, maxPayloadBytes, soon: setImmediate };
+  const context = {
+    ...environment,
+    ...memory,
+    maxPayloadBytes,
+    scanner: checkScanner(options.scanner),
+    soon: setImmediate,
+  };
   if (isCassandra(options.store)) {
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');

@@ -28,6 +28,7 @@ const SLOW_IN_CI = [
     'peers',
     'active-logs',
     'audit',
+    'scanner',
     'take-over',
     'write-behind',
     'large',

@@ -27,6 +27,14 @@ export interface Environment {
   readonly yieldToEventLoop?: () => Promise<void> | null;
 }
 
+/** The budget of the completion scanner. */
+export interface ScannerOptions {
+  /** How many checkpoints, index entries and tasks the scanner reads in a second. Default: 500. */
+  readonly rowsPerSecond?: number;
+  /** The pause between the end of a pass and the start of the next, in milliseconds. Default: one minute. */
+  readonly intervalMs?: number;
+}
+
 export type Clock = Pick<Environment, 'now' | 'monotonic'>;
 
 /**

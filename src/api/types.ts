@@ -46,6 +46,7 @@ export type WorkerInfo = Infer<typeof S.WorkerInfo>;
 export type LeaseInfo = Infer<typeof S.LeaseInfo>;
 export type WorkerList = Infer<typeof S.WorkerList>;
 export type PriorityCursors = Infer<typeof S.PriorityCursors>;
+export type ScannerStatus = Infer<typeof S.ScannerStatus>;
 export type TopicCursors = Infer<typeof S.TopicCursors>;
 export type Blocker = Infer<typeof S.Blocker>;
 export type Explanation = Infer<typeof S.Explanation>;

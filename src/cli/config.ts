@@ -3,7 +3,7 @@
  * the docs come from it.
  */
 import { BlockList, isIP, isIPv6 } from 'node:net';
-import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES } from '../core/bounds.ts';
+import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES, SCANNER } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from '../storage/cassandra/address.ts';
 
@@ -186,6 +186,16 @@ export const SETTINGS = {
     rule: 'a size from 1k to 16m',
     example: '16m',
     read: (text) => (text === '' ? { value: null } : readSize(text, MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max)),
+  }),
+  scannerRowsPerSecond: one<number>({
+    env: 'EBBMARK_SCANNER_ROWS_PER_SECOND',
+    flag: 'scanner-rows-per-second',
+    placeholder: 'rows',
+    fallback: String(SCANNER.rowsPerSecond.default),
+    about: 'Budget of the completion scanner, a slow walk over the store that repairs stalled tasks.',
+    rule: `a whole number from 1 to ${SCANNER.rowsPerSecond.max}`,
+    example: '2000',
+    read: (text) => readCount(text, SCANNER.rowsPerSecond.max),
   }),
   statusListen: one<StatusAddress>({
     env: 'EBBMARK_STATUS_LISTEN',
@@ -435,6 +445,7 @@ export const SERVER_SETTINGS = [
   'maxConnections',
   'maxStoreBytes',
   'maxPayloadBytes',
+  'scannerRowsPerSecond',
   'statusListen',
   'logLevel',
 ] as const;

@@ -91,6 +91,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     ...options,
     migrate: settings.migrate,
     reachMs: REACH_MS,
+    scanner: { rowsPerSecond: settings.scannerRowsPerSecond },
     tls: () => certificates.toShow,
     log,
     ...(settings.maxStoreBytes === null ? {} : { maxStoreBytes: settings.maxStoreBytes }),

@@ -1,6 +1,7 @@
 /** Commands on topics: list, look at, change, operate. */
 import type { Command } from 'commander';
 import type { Blocker, Explanation, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
+import { scannerText } from '../core/scanner-text.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
@@ -120,7 +121,9 @@ export function addTopicCommands(program: Command, context: CliContext): void {
   const cursors = program
     .command('cursors')
     .summary('Show how far a topic is worked off, for operators.')
-    .description('Show how far each priority of a topic was handed out and completed, for operators.')
+    .description(
+      'Show how far each priority of a topic was handed out and completed, and the last pass of the completion scanner.',
+    )
     .argument('<topic>', TOPIC, topicName);
   withQueue(cursors, context, async ({ queue }, options: QueueOptions, name: string) => {
     const answer = await queue.cursors(name);
@@ -199,7 +202,7 @@ const topicText = ({ topic, counts, done, settings, sources }: TopicInfo): strin
     settingsText(settings, topic, sources),
   ].join('\n\n');
 
-function cursorsText({ topic, priorities }: TopicCursors): string {
+function cursorsText({ topic, priorities, scanner }: TopicCursors): string {
   const rows = table(
     {
       nothing: `${safeText(topic)} has no tasks.`,
@@ -226,7 +229,7 @@ function cursorsText({ topic, priorities }: TopicCursors): string {
       `Priority ${priority} waits for entry ${oldestUnsettled.entry}: task ${shortId(oldestUnsettled.task)}${until}.`,
     ];
   });
-  return [rows, ...(holders.length === 0 ? [] : ['', ...holders])].join('\n');
+  return [rows, ...(holders.length === 0 ? [] : ['', ...holders]), '', scannerText(scanner, time)].join('\n');
 }
 
 export function whyText({ topic, task, servable, blockers, hasWorkers }: Explanation): string {

@@ -7,9 +7,10 @@
 
 import { type Environment, pause, within } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
-import type { Queue, Readiness } from '../api/queue.ts';
+import type { Readiness } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import type { TlsSource } from '../core/tls.ts';
+import type { Cluster } from '../engine/engine.ts';
 import { reasonOf } from '../engine/errors.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
@@ -43,14 +44,14 @@ export class Membership {
   session: Session | null = null;
   isStopped = false;
   readonly #log: QueueLogger;
-  readonly #everywhere: Queue;
+  readonly #everywhere: Cluster;
   readonly #onOwnersChanged: () => void;
   #openFailure = '';
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param everywhere the queue of the whole cluster, through which schedules enqueue */
-  constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Queue, onOwnersChanged: () => void) {
+  /** @param everywhere the queue of the whole cluster, for schedules and the completion scanner */
+  constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Cluster, onOwnersChanged: () => void) {
     // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
     this.peers = new Peers(env, tls, log);

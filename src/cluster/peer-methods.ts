@@ -25,6 +25,7 @@ const OTHER_METHODS = {
   ready: { waits: 'waitMs' },
   prefix: {},
   learn: {},
+  rescue: { bulk: true as const },
   ...KEY_STORE_METHODS,
 };
 

@@ -35,6 +35,7 @@ import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
 import { Counters } from '../engine/counters.ts';
 import type { EngineOptions } from '../engine/engine.ts';
+import type { Suspect } from '../engine/suspect.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { Leasing } from './lease-fan-out.ts';
 import { Membership } from './membership.ts';
@@ -75,7 +76,7 @@ export class ClusterQueue extends QueueBase implements Queue {
   /** Starts a queue on a keyspace, which it closes when it stops. @throws the errors of `open` */
   static async start(
     open: () => Promise<Keyspace>,
-    env: Environment & Pick<EngineOptions, 'maxPayloadBytes'>,
+    env: Environment & Pick<EngineOptions, 'maxPayloadBytes' | 'scanner'>,
     log: QueueLogger,
     { tls = {}, reachMs }: { readonly tls?: TlsSource | undefined; readonly reachMs?: number | undefined },
   ): Promise<ClusterQueue> {
@@ -205,6 +206,17 @@ export class ClusterQueue extends QueueBase implements Queue {
       ...{ progress: inOrder('progress'), release: inOrder('release') },
     };
   }
+
+  /** If a shard moves meanwhile, its old owner ignores the suspects. The next pass finds them again. */
+  readonly rescue = (suspects: readonly Suspect[]) => {
+    const { members, store } = this.#self.joined;
+    const byOwner = new Map<string | undefined, Suspect[]>();
+    for (const suspect of suspects) {
+      const owner = members.ownerOf(shardOf(suspect.topic, store.shards))?.name;
+      byOwner.set(owner, [...(byOwner.get(owner) ?? []), suspect]);
+    }
+    return Promise.all([...byOwner.values()].map((some) => this.#router.of(some[0]!.topic, 'rescue', [some])));
+  };
 
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = async (ids) => this.#self.session?.queue.endLeasesOfKeys(ids);
   backup: Queue['backup'] = () => this.#self.joined.queue.backup();

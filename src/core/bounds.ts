@@ -102,3 +102,9 @@ function assertBounds(): void {
   for (const [holds, rule] of rules) if (!holds) throw new Error(`bounds: ${rule}`);
 }
 assertBounds();
+
+/** The completion scanner. At 500 rows a second, one server checks a million active topics in about an hour. */
+export const SCANNER = {
+  rowsPerSecond: { min: 1, default: 500, max: 1_000_000 },
+  intervalMs: { min: 100, default: 60_000, max: 7 * 86_400_000 },
+} as const;

@@ -18,6 +18,7 @@ import { waitForDrain, waitForTask } from './queries/wait-for.ts';
 import { why } from './queries/why.ts';
 import { endLeases, workers } from './queries/workers.ts';
 import type { EventWaits } from './scheduling/event-waits.ts';
+import { scannerStatus } from './services/completion-scanner.ts';
 import type { Services } from './services/services.ts';
 
 export const bindOperations = (
@@ -40,7 +41,7 @@ export const bindOperations = (
   resume: (name) => configure(engine, name, { paused: false }),
   purge: (name, { forget = false }) => purgeTopics(engine, name, forget, (names) => services.purgeFinisher.add(names)),
   redrive: (name, request) => redrive(engine, name, request),
-  cursors: (name) => cursors(engine, name),
+  cursors: async (name) => ({ ...(await cursors(engine, name)), scanner: await scannerStatus(engine) }),
   why: (name, { task }) => why(engine, name, task),
   topTopics: (request, only) => topTopics(engine, request, only ?? null),
   deadLetterSummary: ({ prefix = '' }, only) => deadLetterSummary(engine, prefix, only ?? null),

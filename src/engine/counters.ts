@@ -18,6 +18,8 @@ export class Counters {
   expired = 0;
   firings = 0;
   firingsMissed = 0;
+  scannedRows = 0;
+  repairs = 0;
 }
 
 export interface Statistics {

@@ -8,7 +8,7 @@
  * A read waits for a commit too, because its answer may depend on a change that is not durable yet. Right before each commit,
  * the engine serves waiting lease calls. So a task that arrives while a worker waits is stored and leased in the same commit.
  */
-import type { Environment } from '../api/environment.ts';
+import type { Environment, ScannerOptions } from '../api/environment.ts';
 import { Measures } from '../api/measures.ts';
 import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
@@ -31,6 +31,7 @@ import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
 import { WriteAhead } from './state/write-ahead.ts';
+import type { Repairs, Suspect } from './suspect.ts';
 
 /** Most decisions need at most this many rounds of reads: a topic, message ids, tasks, and their content. */
 const USUAL_LOADS = 4;
@@ -40,12 +41,20 @@ const DEFAULT_IDLE_TOPICS = 10_000;
 /** After a handover, the engine checks this many resident topics for eviction in each turn of the event loop. */
 const EVICTIONS_PER_TURN = 1_000;
 
+/** The calls of the engine that may concern another server's topics. */
+export interface Cluster extends Pick<Queue, 'enqueue' | 'topic'> {
+  /** Passes the completion scanner's suspects to their owners. @returns the repairs of each owner */
+  readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
+}
+
 export interface EngineOptions
   extends Pick<Environment, 'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop'>,
     CommitEnvironment,
     Partial<MemoryLimits> {
   /** The queue of the whole cluster. Absent: this server owns all topics. */
-  readonly everywhere?: Pick<Queue, 'enqueue' | 'topic'>;
+  readonly everywhere?: Cluster;
+  /** False: no completion scanner runs. For queues on a virtual clock, where a week would take ten thousand passes. */
+  readonly scanner?: ScannerOptions | false;
   /** The maximum size of a payload or a result. The default is 1 MiB. */
   readonly maxPayloadBytes?: number | null;
   /** The maximum number of idle topics that stay resident. The default is 10,000. */

@@ -42,6 +42,8 @@ import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
 import { createServices, type Services } from './services/services.ts';
 import { readLarge } from './state/large-content.ts';
 import { placeIdOf } from './state/task-id.ts';
+import type { Repairs, Suspect } from './suspect.ts';
+import { deferred } from './util/deferred.ts';
 
 export class EngineQueue extends QueueBase implements Queue {
   readonly keys: Keyring;
@@ -52,6 +54,8 @@ export class EngineQueue extends QueueBase implements Queue {
   readonly #operations: Implementations<QueueOperation>;
   readonly #startedAt: number;
   readonly #services: Services;
+  /** Each function ends the pause of a service. */
+  readonly #sleepers = new Set<() => void>();
   #running = 0;
   #idle = (): void => {};
   #stopped: Promise<void> | null = null;
@@ -83,7 +87,13 @@ export class EngineQueue extends QueueBase implements Queue {
       trimsDue: (topics) => this.#services.logTrimmer.add(topics),
       schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
-    this.#services = createServices({ engine: this.#engine, log, warn, run: (step) => this.#run(step) });
+    this.#services = createServices({
+      engine: this.#engine,
+      log,
+      warn,
+      run: (step) => this.#run(step),
+      sleep: (ms) => this.#sleep(ms),
+    });
     this.#operations = bindOperations(this.#engine, this.#signals, this.#services, log);
     this.#startedAt = env.now();
     this.keyStore = apiKeys(this.#engine);
@@ -96,7 +106,7 @@ export class EngineQueue extends QueueBase implements Queue {
     await refreshPrefixes(queue.#engine);
     const all = Array.from({ length: store.shards }, (_, shard) => shard);
     await queue.enter(all.filter((shard) => store.owns?.(shard) ?? true));
-    for (const service of Object.values(queue.#services)) service?.start();
+    for (const service of queue.#services.all) service.start();
     return queue;
   }
 
@@ -141,6 +151,11 @@ export class EngineQueue extends QueueBase implements Queue {
   /** For a lease call that waits at another server: how many tasks are ready by priority. An empty list: the time is over. */
   ready(request: LeaseRequest): Promise<readonly number[]> {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
+  }
+
+  /** Examines and repairs the logs that a peer's completion scanner suspects. */
+  rescue(suspects: readonly Suspect[]): Promise<Repairs> {
+    return this.#run(() => this.#services.rescuer.rescue(suspects));
   }
 
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
@@ -250,7 +265,8 @@ export class EngineQueue extends QueueBase implements Queue {
   async #stop(): Promise<void> {
     await Promise.resolve();
     this.#signals.stop();
-    for (const service of Object.values(this.#services)) service?.stop();
+    for (const service of this.#services.all) service.stop();
+    for (const wake of this.#sleepers) wake();
     this.#engine.stop();
     if (this.#running > 0) await new Promise<void>((resolve) => (this.#idle = resolve));
     await this.#engine.store.close();
@@ -273,6 +289,18 @@ export class EngineQueue extends QueueBase implements Queue {
       this.#running--;
       if (this.#running === 0) this.#idle();
     }
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    if (this.#stopped === null) {
+      const { promise, resolve: wake } = deferred<void>();
+      const cancel = this.#engine.env.timer(ms, wake);
+      this.#sleepers.add(wake);
+      await promise;
+      this.#sleepers.delete(wake);
+      cancel();
+    }
+    if (this.#stopped !== null) throw new QueueError('shutting-down');
   }
 }
 

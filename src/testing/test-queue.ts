@@ -170,7 +170,7 @@ export class TestQueue extends QueueBase implements Queue {
 function start({ environment }: VirtualClock): Promise<Queue> {
   const store = new MemoryStore(new MemoryTables(), environment.now);
   const soon = (call: () => void): void => void environment.timer(0, call);
-  return EngineQueue.start(store, { ...environment, soon }, silentLogger);
+  return EngineQueue.start(store, { ...environment, soon, scanner: false }, silentLogger);
 }
 
 function checkTime(time: unknown, path: string, earliest: number): number {

@@ -271,6 +271,7 @@ test('a schedule goes on after its topic had no holder', async () => {
   const server = await started();
   let isAway = true;
   const everywhere = {
+    rescue: async () => [],
     topic: (name: string) => server.queue.topic(name),
     enqueue: ((topic: string, tasks: TaskInput[]) =>
       isAway ? Promise.reject(new QueueError('not-owner')) : server.queue.enqueue(topic, tasks)) as never,

@@ -46,7 +46,7 @@ export interface Calls {
   configure: { args: { topic: string; patch: SettingsPatch }; value: null };
   purge: { args: { topic: string }; value: null };
   redrive: { args: { topic: string; request: RedriveRequest }; value: RedriveResult };
-  cursors: { args: { topic: string }; value: TopicCursors };
+  cursors: { args: { topic: string }; value: Omit<TopicCursors, 'scanner'> };
   drained: { args: { topic: string; timeoutMs: number }; value: boolean };
   task: { args: { topic: string; id: string }; value: TaskInfo };
   list: { args: { topic: string; state: TaskState | null }; value: readonly TaskInfo[] };

@@ -50,6 +50,7 @@ export async function simulate(seed: number, options: SimulationOptions = {}): P
   const clock = (drawn: Random): ClockFault => ({
     ahead: drawn.pick([-1, 0, 1]) * scenario.aheadMs,
     drift: scenario.drift,
+    mayJump: scenario.jumpEveryMs > 0,
   });
   const { restartMs, exclusive } = scenario;
   const clusterRandom = random.fork();

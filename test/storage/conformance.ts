@@ -252,8 +252,8 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
     prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2 },
     prefixCount: { prefix: 'crawl/*', shard: 7, version: 5, done: 2 ** 41, generation: 2 },
     scanner: {
-      ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, checkpoints: 4 },
-      ...{ lastPass: '{}', repairs: '{"timers":1}', lastRepairAt: 5 },
+      ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, lastStartedAt: 4 },
+      ...{ lastFinishedAt: 6, repairs: '{"timers":1}', lastRepairAt: 5 },
     },
     apiKey: { id: 'abc', version: 1, value: '{}' },
   };

@@ -61,7 +61,7 @@ export const TOPIC_OPERATIONS = {
     repeatable: (_topic: string, { limit, ids }: Infer<typeof S.RedriveRequest>) => limit === undefined && ids === undefined,
   },
   cursors: {
-    summary: 'Show the scan cursor and the completion cursor of each priority of a topic',
+    summary: 'Show the scan cursor and the completion cursor of each priority of a topic, and the last pass of the completion scanner',
     http: 'GET /v1/admin/topics/:topic/cursors', tag: 'admin', roles: OBSERVERS,
     params: [TOPIC], output: S.TopicCursors, errors: ['topic-invalid', 'topic-not-found'],
     route: 'topic', scope: 'topic', writes: false,

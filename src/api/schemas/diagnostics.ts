@@ -147,4 +147,30 @@ export const PriorityCursors = Strict({
   open: List(Count(), 'The first 100 ids between the cursors whose tasks are not settled.'),
 });
 
-export const TopicCursors = Component('Cursors', Strict({ topic: Text(), priorities: List(PriorityCursors) }));
+export const ScannerStatus = Strict(
+  {
+    lastPass: Nullable(
+      Strict(
+        { startedAt: Time(), finishedAt: Time() },
+        'The scanner has read each checkpoint between these times. Null: it has not finished a pass yet.',
+      ),
+    ),
+    repairs: Strict(
+      {
+        stalledTasks: Count('Tasks that the scanner re-enqueued or ended, because their timer had not fired.'),
+        completionCursors: Count('Completion cursors that were stuck at a settled task.'),
+        indexEntries: Count('Logs that the index of active logs, or the memory of their owner, lacked.'),
+        timers: Count('Lost timers of delayed tasks, expiry or retention.'),
+        wakeUps: Count('Topics with ready tasks that workers could not get.'),
+      },
+      'The repairs of all passes. Each repair points to a bug or to a damaged store.',
+    ),
+    lastRepairAt: Nullable(Time()),
+  },
+  'The completion scanner. These values cover all topics.',
+);
+
+export const TopicCursors = Component(
+  'Cursors',
+  Strict({ topic: Text(), priorities: List(PriorityCursors), scanner: ScannerStatus }),
+);

@@ -87,6 +87,8 @@ export const QueueStatus = Strict({
   expired: Count(),
   firings: Count('Tasks enqueued by schedules.'),
   firingsMissed: Count('Runs of schedules that were skipped after downtime.'),
+  scannedRows: Count('Rows that the completion scanner has read.'),
+  repairs: Count('Faults that the completion scanner has repaired on this server.'),
 });
 
 export const ServerInfo = Strict({

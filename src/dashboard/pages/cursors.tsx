@@ -1,5 +1,6 @@
 /** Shows the progress of each priority of a topic: settled, leased and ready tasks. */
 import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
+import { scannerText } from '../../core/scanner-text.ts';
 import { path, useLive } from '../api.ts';
 import { brief, Count, count, counted } from '../parts.tsx';
 import { rate, useRates } from '../rates.ts';
@@ -9,7 +10,7 @@ export function Cursors({ topic }: { readonly topic: string }) {
   const { data, at } = useLive<TopicCursors>(path('admin', 'topics', topic, 'cursors'), 2_000);
   const logs = data?.priorities.filter(({ priority }) => priority !== 'dead') ?? [];
   const rateOf = useRates(data === null ? null : growing(logs), at);
-  if (logs.length === 0) return null;
+  if (data === null || logs.length === 0) return null;
   return (
     <section>
       <h2>Progress</h2>
@@ -71,6 +72,7 @@ export function Cursors({ topic }: { readonly topic: string }) {
         </tbody>
       </table>
       <p class="quiet">All tasks before ▼ have ended. All tasks before ▲ were handed to workers.</p>
+      <p class="quiet">{scannerText(data.scanner, (at) => new Date(at).toLocaleString())}</p>
     </section>
   );
 }

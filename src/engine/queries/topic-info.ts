@@ -98,7 +98,7 @@ function busyOf({ scheduler, env }: Engine, topic: Topic): BusyTopic {
   return { ...summaryOf(topic), waitingBytes: topic.waitingBytes, subscribers, idle: waiting.length };
 }
 
-export const cursors = (engine: Engine, name: string): Promise<TopicCursors> =>
+export const cursors = (engine: Engine, name: string): Promise<Omit<TopicCursors, 'scanner'>> =>
   engine.execute(() => {
     const { logs } = known(engine, name);
     const shown = logs

@@ -26,6 +26,8 @@ export class TopicScan {
   #readySince: number | null = null;
   /** The last pause in the queue of pauses. */
   #lastPause: Promise<unknown> = Promise.resolve();
+  /** The number of running calls of `offer`. */
+  #offers = 0;
 
   constructor(state: State, scheduler: Scheduler, env: EventLoop) {
     this.#state = state;
@@ -46,11 +48,17 @@ export class TopicScan {
   }
 
   /** Schedules the topics below a prefix again, after the settings of the prefix have changed. */
-  offer(prefix: string): Promise<void> {
+  async offer(prefix: string): Promise<void> {
     const visit = (topic: Topic): void => {
       this.#scheduler.update(topic);
     };
-    return this.each(visit, prefix.slice(0, -1));
+    this.#offers++;
+    await this.each(visit, prefix.slice(0, -1)).finally(() => this.#offers--);
+  }
+
+  /** Whether some topics still follow the old settings of their prefix. */
+  get isRescheduling(): boolean {
+    return this.#offers > 0;
   }
 
   /** @returns the names of the topics below a prefix such as `crawl/*` */

@@ -28,6 +28,8 @@ const MAX_HANDED_OVER = 4_000;
  */
 export const allowsPrefetch = (settings: TopicSettings): boolean => !hasLimits(settings) && settings.maxRunMs === null;
 
+const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(topic.settings) ? 0 : TIERS);
+
 export class ReadyTopics {
   /** One tree for each tier with the topics that allow prefetching, and then one for each tier with the other topics. */
   readonly #trees = Array.from({ length: 2 * TIERS }, () => new RankTree<Topic>());
@@ -45,7 +47,12 @@ export class ReadyTopics {
       this.#additions++;
       topic.rank = topic.turnsTaken === 0 ? this.#additions : (this.#additions % NEGATIVE_RANKS) - NEGATIVE_RANKS;
     }
-    this.#setTrees(topic, topic.readyTiers << (allowsPrefetch(topic.settings) ? 0 : TIERS));
+    this.#setTrees(topic, treesOf(topic));
+  }
+
+  /** Whether leases can find all ready tiers of a topic. */
+  has(topic: Topic): boolean {
+    return topic.readyTrees === treesOf(topic);
   }
 
   delete(topic: Topic): void {

@@ -1,6 +1,20 @@
 /** A service is work that no call waits for, such as ending leases. `services.ts` lists all services with their budgets. */
+import type { QueueLogger } from '../../api/logger.ts';
+import type { Engine } from '../engine.ts';
+
 export interface Service {
   start(): void;
   /** Cancels the service's timers, and starts no more steps. Running steps finish. */
   stop(): void;
+}
+
+export interface ServiceContext {
+  readonly engine: Engine;
+  readonly log: QueueLogger;
+  /** Like `log.warn`, but throttled. */
+  readonly warn: QueueLogger['warn'];
+  /** Runs a step as a call of the queue. A queue that stops waits for the step before it closes the store. */
+  run<T>(step: () => Promise<T>): Promise<T>;
+  /** @throws QueueError `shutting-down` as soon as the queue stops */
+  sleep(ms: number): Promise<void>;
 }

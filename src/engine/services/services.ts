@@ -1,25 +1,18 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
-import type { QueueLogger } from '../../api/logger.ts';
 import { QueueError } from '../../core/errors.ts';
 import { finishPurge } from '../commands/purge.ts';
 import { fire } from '../commands/schedules.ts';
 import type { Engine } from '../engine.ts';
 import { BackgroundJob } from './background-job.ts';
+import { CompletionScanner } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';
 import { reapLeases } from './lease-reaper.ts';
 import { trimLogs } from './log-trimmer.ts';
 import { PeriodicJob } from './periodic-job.ts';
 import { refreshPrefixes } from './prefix-refresher.ts';
+import { Rescuer } from './rescuer.ts';
+import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
-
-export interface ServiceContext {
-  readonly engine: Engine;
-  readonly log: QueueLogger;
-  /** Like `log.warn`, but throttled. */
-  readonly warn: QueueLogger['warn'];
-  /** Runs a step as a call of the queue. A queue that stops waits for it before it closes the store. */
-  run<T>(step: () => Promise<T>): Promise<T>;
-}
 
 export type Services = ReturnType<typeof createServices>;
 
@@ -28,7 +21,8 @@ function dropIfDamaged(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
 }
 
-export function createServices({ engine, log, warn, run }: ServiceContext) {
+export function createServices(context: ServiceContext) {
+  const { engine, log, warn, run } = context;
   const { env, store } = engine;
   /** A job skips keys whose shard has moved. The new owner does their work. */
   const jobFor =
@@ -42,16 +36,23 @@ export function createServices({ engine, log, warn, run }: ServiceContext) {
   const every = (pauseMs: number, action: string, step: () => Promise<unknown>) =>
     new PeriodicJob({ action, pauseMs, step }, env, warn);
   const { file } = store;
-  return {
+  const jobs = {
     leaseReaper: perTopic('end leases and retry tasks', 200, reapLeases),
     delayedPromoter: perTopic('move delayed tasks that are due', 200, promoteDelayed),
     taskExpirer: perTopic('expire tasks', 200, expireTasks),
     logTrimmer: perTopic('delete settled tasks', 200, trimLogs),
     purgeFinisher: perTopic('finish a purge', 200, finishPurge),
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
+  };
+  const rescuer = new Rescuer(context, jobs);
+  const rescue = env.everywhere?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
+  const periodic = {
+    completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:
       store.shards > 1 ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine))) : null,
     // Closing the store ends `reclaim`, so the queue does not wait for it.
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
   };
+  const all: readonly Service[] = [...Object.values(jobs), ...Object.values(periodic)].filter((one) => one !== null);
+  return { ...jobs, rescuer, all };
 }

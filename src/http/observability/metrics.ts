@@ -131,6 +131,8 @@ const COUNTERS: readonly Simple<Values>[] = [
     'Tasks of schedules that were skipped after downtime.',
     ({ status }) => status.firingsMissed,
   ],
+  ['ebbmark_scanner_rows_total', 'Rows that the completion scanner has read.', ({ status }) => status.scannedRows],
+  ['ebbmark_scanner_repairs_total', 'Faults that the completion scanner has repaired.', ({ status }) => status.repairs],
   [
     'ebbmark_store_errors_total',
     'Failed calls to the store, by operation.',

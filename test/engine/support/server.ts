@@ -100,9 +100,11 @@ export class Server {
   }
 
   /** Starts the server, also after a crash: the one before is simply forgotten. */
-  async start(options: Pick<EngineOptions, 'cacheBytes' | 'idleTopics' | 'topicBytes'> = {}): Promise<EngineQueue> {
+  async start(
+    options: Pick<EngineOptions, 'cacheBytes' | 'idleTopics' | 'topicBytes' | 'scanner'> = {},
+  ): Promise<EngineQueue> {
     this.store = new UnsteadyStore(this.tables, this.clock.environment.now);
-    const context = { ...this.clock.environment, soon: queueMicrotask, ...options };
+    const context = { ...this.clock.environment, soon: queueMicrotask, scanner: false as const, ...options };
     this.queue = await EngineQueue.start(this.store, context, silentLogger);
     return this.queue;
   }

@@ -21,7 +21,11 @@ export async function compareWithRestart(
   const now = environment.now();
   // Freeze the fresh server's clock and timers, so that it changes nothing.
   const frozen = { ...environment, now: () => now, timer: () => () => {}, soon: queueMicrotask };
-  const fresh = await EngineQueue.start(new MemoryStore(copy, () => now, segmentSize), frozen, silentLogger);
+  const fresh = await EngineQueue.start(
+    new MemoryStore(copy, () => now, segmentSize),
+    { ...frozen, scanner: false },
+    silentLogger,
+  );
   const [running, restarted] = [await askAll(queue, topics), await askAll(fresh, topics)];
   return Object.keys(running).flatMap((question) => {
     const [memory, tables] = [JSON.stringify(running[question]), JSON.stringify(restarted[question])];

@@ -129,6 +129,8 @@ export class Cluster {
     const note = (fields: object, message: string): void => {
       const error = 'err' in fields ? fields.err : undefined;
       this.#trace(() => `server ${process.id}: ${message} ${error instanceof Error ? error.message : ''}`);
+      // A repair would hide the bug that made it necessary.
+      if ('repair' in fields) this.unexpectedErrors.push(`scanner: repaired ${JSON.stringify(fields)}`);
       if (error === undefined || error instanceof StoreUnavailableError) return;
       if (error instanceof QueueError && error.code !== 'internal') return;
       this.#unexpected(error);

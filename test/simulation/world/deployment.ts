@@ -72,7 +72,12 @@ export class Deployment {
     // Small caches force the engine to evict and reload rows.
     const cacheBytes = this.#faults.random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]);
     const idleTopics = this.#faults.random.pick([0, 1, 10_000]);
-    const queue = await EngineQueue.start(store, { ...process.environment, soon, cacheBytes, idleTopics }, log);
+    const scanner = { intervalMs: this.#faults.random.pick([300, 2_000, 10_000]) * this.#scenario.timeScale };
+    const queue = await EngineQueue.start(
+      store,
+      { ...process.environment, soon, cacheBytes, idleTopics, scanner },
+      log,
+    );
     if (process.alive) this.#running = { process, queue, store };
     return queue;
   };
@@ -107,6 +112,7 @@ export class Deployment {
   /** Waits out the retention, and checks that no task remains in memory or in the tables. */
   async checkCleanup(): Promise<readonly string[]> {
     if (this.#running === null) return ['memory: no server runs at the end'];
+    this.#database.walkDelayMs = RETENTION_MS / 10;
     // Purge the dead letters, which outlive the retention.
     for (const topic of this.#topics) await this.#running.queue.purge(topic);
     // Refuse some commits, to check that the engine retries its deletions.

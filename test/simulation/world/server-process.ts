@@ -12,6 +12,7 @@ export interface ClockFault {
   readonly ahead: number;
   /** The seconds that the clock gains in each second. */
   readonly drift: number;
+  readonly mayJump: boolean;
 }
 
 /**
@@ -46,7 +47,11 @@ export class ServerProcess {
       random: () => own.next(),
       token: () => tokens.token(),
       ulid,
-      timer: (ms, call) => this.after(Math.max(0, ms) / (1 + clock.drift), call),
+      timer: (ms, call, options) => {
+        // A real timer checks the clock each second. Without jumps, those checks would only cost time.
+        const limitMs = options?.mayBeEarly && clock.mayJump ? 1_000 : ms;
+        return this.after(Math.max(0, Math.min(ms, limitMs)) / (1 + clock.drift), call);
+      },
     } as Environment;
   }
 

@@ -43,6 +43,8 @@ export class Database {
   readonly checker: CommitChecker;
   /** The store that opened the database last. All earlier stores are fenced. */
   owner: SimulatedStore | null = null;
+  /** Delays each page of the completion scanner. Without it, the long wait for the retention would take most of a run. */
+  walkDelayMs = 0;
 
   constructor(checker: CommitChecker) {
     this.checker = checker;
@@ -149,11 +151,13 @@ export class SimulatedStore implements Store {
   }
 
   readonly checkpoints: CheckpointWalk = {
-    page: (_slice, after, limit) =>
-      this.#read('walk checkpoints', () => {
+    page: async (_slice, after, limit) => {
+      await new Promise<void>((resolve) => this.#process.after(this.#database.walkDelayMs, resolve));
+      return this.#read('walk checkpoints', () => {
         const rows = this.#database.tables.page('checkpoint', afterTopic(after), limit, true);
         return wholeTopics(rows as readonly Rows['checkpoint'][], limit);
-      }),
+      });
+    },
     unindexed: () => this.#read('check the index', () => []),
     reindex: () => this.#read('reindex', () => {}),
   };

@@ -1,0 +1,181 @@
+/**
+ * The completion scanner is a slow walk over the checkpoint table. For each active log, it reads the tasks between the completion
+ * cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the index lacks.
+ *
+ * Timers and wake-ups do this work much sooner, but they live in memory, and a bug can lose one. The scanner reads only the
+ * store. So it recovers from such a loss, and it is the audit that needs no stop. See docs/adr/0012-the-completion-scanner.md.
+ *
+ * The walk only suspects, because the tables can be a second old. The owner of each topic decides, in `rescuer.ts`.
+ */
+import type { ScannerOptions } from '../../api/environment.ts';
+import type { ScannerStatus } from '../../api/types.ts';
+import { SCANNER } from '../../core/bounds.ts';
+import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { forCallers } from '../errors.ts';
+import { openRangesOf } from '../state/open-tasks.ts';
+import { LARGE_ROW_BYTES, STEP, STEP_BYTES } from '../state/steps.ts';
+import { dueTime, isOpen } from '../state/task-row.ts';
+import { NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
+import { PeriodicJob } from './periodic-job.ts';
+import { isOverdue } from './rescuer.ts';
+import type { Service, ServiceContext } from './service.ts';
+
+/** The first page after a start, and the next page after a failure, wait at most this long. */
+const START_DELAY_MS = 10_000;
+
+export class CompletionScanner implements Service {
+  readonly #context: ServiceContext;
+  readonly #options: Required<ScannerOptions>;
+  readonly #rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
+  readonly #job: PeriodicJob;
+
+  /** @param rescue passes each suspect to the owner of its topic, and returns the repairs of each owner */
+  constructor(
+    context: ServiceContext,
+    options: ScannerOptions,
+    rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>,
+  ) {
+    const { rowsPerSecond = SCANNER.rowsPerSecond.default, intervalMs = SCANNER.intervalMs.default } = options;
+    this.#context = context;
+    this.#options = { rowsPerSecond, intervalMs };
+    this.#rescue = rescue;
+    const pauseMs = Math.min(START_DELAY_MS, intervalMs);
+    const step = () => this.#scanNextPage().catch((error: unknown) => Promise.reject(forCallers(error)));
+    const job = { action: 'scan the checkpoints', pauseMs, step };
+    this.#job = new PeriodicJob(job, context.engine.env, context.warn);
+  }
+
+  start(): void {
+    this.#job.start();
+  }
+
+  stop(): void {
+    this.#job.stop();
+  }
+
+  /** Scans one page of the slice that is due first, and stores the position. @returns the pause before the next page */
+  async #scanNextPage(): Promise<number> {
+    const { engine, run } = this.#context;
+    const { state, store, env } = engine;
+    const { intervalMs } = this.#options;
+    const [progress] = (await run(() => ownedSlices(engine))).toSorted((a, b) => this.#dueAt(a) - this.#dueAt(b));
+    const waitMs = progress === undefined ? intervalMs : this.#dueAt(progress) - env.now();
+    if (progress === undefined || waitMs > 0) return waitMs;
+
+    const after = progress.afterTopic === '' ? null : progress.afterTopic;
+    const startedAt = after === null ? env.now() : progress.startedAt;
+    const { rows, next } = await store.checkpoints.page(progress.shard, after, STEP);
+    await this.#spend(rows.length);
+    const suspects = await this.#suspectsAmong(rows.filter(isActive));
+    const repairs = suspects.length === 0 ? NO_REPAIRS : sumOfRepairs(await this.#rescue(suspects));
+
+    const updated: ScannerRow = {
+      ...progress,
+      ...{ version: progress.version + 1, afterTopic: next ?? '', startedAt },
+      ...(next === null && { lastStartedAt: startedAt, lastFinishedAt: env.now() }),
+      ...(Object.values(repairs).some(Boolean) && { lastRepairAt: env.now() }),
+      repairs: JSON.stringify(sumOfRepairs([repairsOf(progress), repairs])),
+    };
+    await run(() =>
+      engine.execute(() => {
+        // If the shard has moved meanwhile, its new owner scans this page again.
+        if (!engine.owns('scanner', progress)) return;
+        const stored = state.get('scanner', progress);
+        if ((stored?.version ?? 0) === progress.version) state.put('scanner', stored, updated);
+      }),
+    );
+    return 0;
+  }
+
+  /** A running pass goes first. A pass that ended in the future, by a clock that was ahead, counts as long ago. */
+  #dueAt({ afterTopic, lastFinishedAt }: ScannerRow): number {
+    if (afterTopic !== '') return 0;
+    const isKnown = lastFinishedAt !== null && lastFinishedAt <= this.#context.engine.env.now();
+    return isKnown ? lastFinishedAt + this.#options.intervalMs : 1;
+  }
+
+  /** Each active log is a suspect, because only its owner can see whether a timer or a wake-up is missing. */
+  async #suspectsAmong(logs: readonly CheckpointRow[]): Promise<readonly Suspect[]> {
+    if (logs.length === 0) return [];
+    const { engine } = this.#context;
+    const unindexed = await engine.store.checkpoints.unindexed(logs);
+    await this.#spend(logs.length);
+    const suspects: Suspect[] = [];
+    for (const log of logs) {
+      const { topic, tier } = log;
+      const isUnindexed = unindexed.some((key) => key.topic === topic && key.tier === tier);
+      suspects.push({ topic, tier, isUnindexed, ...(await this.#walkBetweenCursors(log)) });
+    }
+    return suspects;
+  }
+
+  async #walkBetweenCursors(log: CheckpointRow): Promise<Pick<Suspect, 'stalledIds' | 'isCursorStuck'>> {
+    const stalledIds: number[] = [];
+    let isCursorStuck = log.completionCursor < log.scanCursor;
+    for await (const task of this.#openTasksOf(log)) {
+      if (task.id === log.completionCursor) isCursorStuck = false;
+      if (isOverdue(dueTime(task), this.#context.engine.env.now())) stalledIds.push(task.id);
+      // The rescuer starts the lease reaper for the rest.
+      if (stalledIds.length === STEP) break;
+    }
+    return { stalledIds, isCursorStuck };
+  }
+
+  async *#openTasksOf(log: CheckpointRow): AsyncGenerator<TaskRow> {
+    const { engine } = this.#context;
+    const { topic, tier, largeBytes, largeUntil } = log;
+    for (const { from, to } of openRangesOf(log)) {
+      for (let id = from; id < to; ) {
+        const rowBytes = id < largeUntil ? largeBytes : LARGE_ROW_BYTES;
+        const count = Math.min(STEP, to - id, Math.ceil(STEP_BYTES / rowBytes));
+        const rows = await engine.store.readRange('task', { topic, tier, id }, count);
+        yield* rows.filter((row) => row.id < to && isOpen(row));
+        id = rows.length < count ? to : rows.at(-1)!.id + 1;
+        await this.#spend(Math.ceil((count * rowBytes) / LARGE_ROW_BYTES));
+      }
+    }
+  }
+
+  /** Waits for as long as the budget needs to pay for these rows. */
+  #spend(rows: number): Promise<void> {
+    const { engine, sleep } = this.#context;
+    engine.counters.scannedRows += rows;
+    return sleep((rows * 1000) / this.#options.rowsPerSecond);
+  }
+}
+
+const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));
+
+const repairsOf = ({ repairs }: ScannerRow): Repairs => JSON.parse(repairs) as Repairs;
+
+/** The progress of each slice that this server walks. A slice that was never walked has version 0. */
+function ownedSlices(engine: Engine): Promise<readonly ScannerRow[]> {
+  const unwalked = {
+    ...{ version: 0, afterTopic: '', startedAt: 0, lastStartedAt: null, lastFinishedAt: null },
+    ...{ repairs: JSON.stringify(NO_REPAIRS), lastRepairAt: null },
+  };
+  const read = (): readonly ScannerRow[] => {
+    const owned = slicesOf(engine).filter((key) => engine.owns('scanner', key));
+    engine.state.need('scanner', owned);
+    return owned.map((key) => engine.state.get('scanner', key) ?? { ...key, ...unwalked });
+  };
+  return engine.execute(read, () => false);
+}
+
+/** Sums up the stored progress of all slices, so every server gives the same answer. */
+export async function scannerStatus(engine: Engine): Promise<ScannerStatus> {
+  const slices = await engine.store.read('scanner', slicesOf(engine));
+  const walked = slices.filter((slice) => slice !== null);
+  const timesOf = (column: 'lastStartedAt' | 'lastFinishedAt' | 'lastRepairAt') =>
+    walked.flatMap((slice) => slice[column] ?? []);
+  const [starts, repairTimes] = [timesOf('lastStartedAt'), timesOf('lastRepairAt')];
+  const isComplete = starts.length === slices.length;
+  return {
+    lastPass: isComplete
+      ? { startedAt: Math.min(...starts), finishedAt: Math.max(...timesOf('lastFinishedAt')) }
+      : null,
+    repairs: sumOfRepairs(walked.map(repairsOf)),
+    lastRepairAt: repairTimes.length === 0 ? null : Math.max(...repairTimes),
+  };
+}

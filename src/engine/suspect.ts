@@ -1,0 +1,21 @@
+/** The messages between the two halves of the completion scanner: the walk sends suspects, and the owner answers with repairs. */
+import type { ScannerStatus } from '../api/types.ts';
+import type { KeyOf } from '../storage/tables.ts';
+
+/** An active log, with the findings of the walk. */
+export interface Suspect extends KeyOf<'checkpoint'> {
+  /** Open tasks whose lease, back-off or time to live is over. */
+  readonly stalledIds: readonly number[];
+  /** The task at the completion cursor is not open. */
+  readonly isCursorStuck: boolean;
+  readonly isUnindexed: boolean;
+}
+
+export type Repairs = ScannerStatus['repairs'];
+export const NO_REPAIRS: Repairs = { stalledTasks: 0, completionCursors: 0, indexEntries: 0, timers: 0, wakeUps: 0 };
+
+export function sumOfRepairs(parts: readonly Repairs[]): Repairs {
+  const sum = { ...NO_REPAIRS };
+  for (const part of parts) for (const kind of Object.keys(sum) as (keyof Repairs)[]) sum[kind] += part[kind];
+  return sum;
+}

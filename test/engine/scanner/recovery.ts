@@ -1,0 +1,104 @@
+/** Mutants that lose a timer, a wake-up or an index entry. The completion scanner must recover from each, on any store. */
+import { expect, onTestFinished, vi } from 'vitest';
+import type { Queue } from '../../../src/api/queue.ts';
+import { auditAt } from '../../../src/audit/run.ts';
+import { LeaseWaiters } from '../../../src/engine/scheduling/lease-waiters.ts';
+import { ReadyTopics } from '../../../src/engine/scheduling/ready-topics.ts';
+import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
+import { NO_REPAIRS, type Repairs } from '../../../src/engine/suspect.ts';
+import { openQueue } from '../../../src/index.ts';
+import type { Store } from '../../../src/storage/store.ts';
+
+const PATIENT = { timeout: 120_000, interval: 100 };
+const WAIT_MS = 60_000;
+
+export async function scanningQueue(store: string): Promise<Queue> {
+  const queue = await openQueue({ store, scanner: { intervalMs: 100, rowsPerSecond: 100_000 } });
+  onTestFinished(() => queue.stop());
+  return queue;
+}
+
+const expectRepairs = (queue: Queue, topic: string, repairs: Partial<Repairs>) =>
+  vi.waitFor(async () => {
+    const { scanner } = await queue.cursors(topic);
+    expect(scanner.repairs).toEqual({ ...NO_REPAIRS, ...repairs });
+    expect(scanner.lastPass!.startedAt).toBeGreaterThan(scanner.lastRepairAt!);
+  }, PATIENT);
+
+/** Makes a method do nothing for the topics below a prefix. @returns undoes the mutation */
+function skipFor<T extends object>(prefix: string, prototype: T, method: keyof T): () => void {
+  const original = prototype[method] as (...args: unknown[]) => void;
+  prototype[method] = function (this: T, topic: string | { readonly name: string }, ...rest: unknown[]) {
+    if (!(typeof topic === 'string' ? topic : topic.name).startsWith(prefix)) original.call(this, topic, ...rest);
+  } as T[keyof T];
+  const restore = (): void => {
+    prototype[method] = original as T[keyof T];
+  };
+  onTestFinished(restore);
+  return restore;
+}
+
+/** @param copies the number of topics for each fault. With several servers, the walk and the owner then differ for some */
+export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Promise<void> {
+  const topicsOf = (prefix: string): string[] => Array.from({ length: copies }, (_, index) => `${prefix}/${index}`);
+  const leaseEach = (prefix: string) =>
+    Promise.all(topicsOf(prefix).map((topic) => queue.lease({ topics: [topic], waitMs: WAIT_MS, leaseMs: 600_000 })));
+  const restores = [
+    skipFor('timer/', TimerQueue.prototype, 'set'),
+    skipFor('sleeper/', LeaseWaiters.prototype, 'offer'),
+    skipFor('unready/', ReadyTopics.prototype, 'add'),
+  ];
+  const sleepers = leaseEach('sleeper');
+  await vi.waitFor(() => expect(queue.status().waiting).toBe(copies), PATIENT);
+  // A call through the same owner and commit follows each waiting call, so all of them are in line before the tasks arrive.
+  for (const topic of topicsOf('sleeper')) await queue.configure(topic, { maxAttempts: 3 });
+  const enqueueEach = (prefix: string, task: object = {}) =>
+    Promise.all(topicsOf(prefix).map((topic) => queue.enqueue(topic, { payload: 1, ...task })));
+  await Promise.all([
+    enqueueEach('timer/lease').then(() => queue.lease({ topics: topicsOf('timer/lease'), max: copies, leaseMs: 500 })),
+    enqueueEach('timer/delay', { delayMs: 500 }),
+    enqueueEach('timer/expiry', { ttlMs: 500 }),
+    enqueueEach('sleeper'),
+    enqueueEach('unready'),
+  ]);
+  for (const restore of restores) restore();
+
+  const [woken, retried, promoted] = await Promise.all([sleepers, leaseEach('timer/lease'), leaseEach('timer/delay')]);
+  expect([woken, retried, promoted].map((calls) => calls.flat().length)).toEqual([copies, copies, copies]);
+  expect(retried.flat().map(({ attempt }) => attempt)).toEqual(Array(copies).fill(2));
+  await expectRepairs(queue, 'sleeper/0', { stalledTasks: copies, timers: 2 * copies, wakeUps: 2 * copies });
+  expect((await queue.topic('timer/expiry/*')).counts.ready).toBe(0);
+  expect((await leaseEach('unready')).flat()).toHaveLength(copies);
+}
+
+interface DamagedStore {
+  readonly address: string;
+  open(): Promise<Store>;
+  /** Runs `enqueue`, and leaves the index without the entry of the topic. */
+  loseIndexEntry(topic: string, enqueue: () => Promise<void>): Promise<void>;
+}
+
+export async function recoversIndexAndCursor({ address, open, loseIndexEntry }: DamagedStore): Promise<void> {
+  await loseIndexEntry('hidden', async () => {
+    const queue = await openQueue({ store: address });
+    await queue.enqueue('hidden', { payload: 'found' });
+    await queue.enqueue('stuck', { payload: 1 });
+    const [task] = await queue.lease({ topics: ['stuck'] });
+    await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+    await queue.stop();
+  });
+  const store = await open();
+  const [before] = await store.read('checkpoint', [{ topic: 'stuck', tier: 5 }]);
+  const after = { ...before!, completionCursor: 0, version: before!.version + 1 };
+  await store.commit([{ table: 'checkpoint', before: before!, after }], []);
+  await store.close();
+  expect((await auditAt({ store: address }, {})).rules).toMatchObject([{ rule: 'unlisted-log' }]);
+
+  const queue = await scanningQueue(address);
+  expect(await queue.lease({ waitMs: WAIT_MS, leaseMs: 600_000 })).toMatchObject([{ payload: 'found' }]);
+  await expectRepairs(queue, 'stuck', { indexEntries: 1, completionCursors: 1 });
+  expect((await queue.cursors('stuck')).priorities).toMatchObject([{ completionCursor: 1 }]);
+  expect(queue.status().repairs).toBe(2);
+  await queue.stop();
+  expect((await auditAt({ store: address }, {})).rules).toEqual([]);
+}

@@ -1,0 +1,60 @@
+import { expect, test, vi } from 'vitest';
+import { NO_REPAIRS } from '../../../src/engine/suspect.ts';
+import { Server } from '../support/server.ts';
+
+const SCANNER = { rowsPerSecond: 100, intervalMs: 60_000 };
+
+async function serverWith(topics: number): Promise<Server> {
+  const server = new Server();
+  const queue = await server.start({ scanner: SCANNER });
+  await Promise.all(Array.from({ length: topics }, (_, index) => queue.enqueue(`t/${index}`, { payload: index })));
+  return server;
+}
+
+test('a pass stays within its budget of rows, and the next pass waits for the interval', async () => {
+  const server = await serverWith(1_000);
+  const { queue } = server;
+  expect((await queue.cursors('t/0')).scanner).toEqual({ lastPass: null, repairs: NO_REPAIRS, lastRepairAt: null });
+  await server.pass(80_000);
+  const { lastPass, repairs } = (await queue.cursors('t/0')).scanner;
+  // Each active log costs its checkpoint and its index entry.
+  expect(queue.status().scannedRows).toBe(2_000);
+  expect(lastPass!.finishedAt - lastPass!.startedAt).toBe(20_000);
+  expect(repairs).toEqual(NO_REPAIRS);
+  await server.pass(40_000);
+  expect((await queue.cursors('t/0')).scanner.lastPass!.startedAt).toBe(lastPass!.finishedAt + SCANNER.intervalMs);
+});
+
+test('a pass goes on after a restart where it was', async () => {
+  const server = await serverWith(1_000);
+  await server.pass(20_000);
+  await server.queue.stop();
+  const queue = await server.start({ scanner: SCANNER });
+  await server.pass(60_000);
+  expect(queue.status().scannedRows).toBe(2 * (1_000 - 2 * 199));
+  expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
+});
+
+test('a store that fails delays the pass, and causes no repair', async () => {
+  const server = await serverWith(1);
+  const { queue, store } = server;
+  await queue.lease({ leaseMs: 1_000 });
+  store.isFailing = true;
+  await server.pass(120_000);
+  store.isFailing = false;
+  await server.pass(120_000);
+  expect((await queue.cursors('t/0')).scanner).toMatchObject({ lastPass: {}, repairs: NO_REPAIRS });
+  expect((await queue.topic('t/0')).counts.ready).toBe(1);
+});
+
+test('the scanner loads an active topic that a start has skipped', async () => {
+  const server = await serverWith(1);
+  await server.queue.stop();
+  const page = vi.spyOn(server.tables, 'page').mockReturnValue([]);
+  const queue = await server.start({ scanner: SCANNER });
+  page.mockRestore();
+  expect(await queue.lease()).toEqual([]);
+  await server.pass(20_000);
+  expect(await queue.lease()).toHaveLength(1);
+  expect(queue.status().repairs).toBe(1);
+});

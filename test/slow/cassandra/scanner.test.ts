@@ -1,0 +1,39 @@
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { ActiveLogs } from '../../../src/storage/cassandra/active-logs.ts';
+import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
+import { recoversIndexAndCursor, recoversTimersAndWakeUps, scanningQueue } from '../../engine/scanner/recovery.ts';
+import { testDatabase } from '../../support/cassandra/database.ts';
+
+const database = await testDatabase();
+
+function newKeyspace(): string {
+  const address = database!.newAddress('replication=1');
+  onTestFinished(() => database!.drop(address));
+  return address;
+}
+
+describe.skipIf(database === null)('the completion scanner on Cassandra', () => {
+  it('recovers lost timers and wake-ups, also of topics that another server owns', async () => {
+    const address = newKeyspace();
+    const servers = [await scanningQueue(address), await scanningQueue(address)];
+    const ownedShards = () => servers.map((server) => server.status().shards.owned);
+    await vi.waitFor(() => expect(ownedShards()).toEqual([16, 16]), { timeout: 60_000 });
+    await recoversTimersAndWakeUps(servers[0]!, 4);
+    expect(servers.every((server) => server.status().repairs > 0)).toBe(true);
+  });
+
+  it('restores an index entry, and moves a stuck cursor', async () => {
+    const address = newKeyspace();
+    await recoversIndexAndCursor({
+      address,
+      open: () => openCassandraStore({ address }),
+      async loseIndexEntry(topic, enqueue) {
+        const { write } = ActiveLogs.prototype;
+        ActiveLogs.prototype.write = async function (pointer) {
+          if (pointer.cells.topic !== topic) await write.call(this, pointer);
+        };
+        await enqueue().finally(() => Object.assign(ActiveLogs.prototype, { write }));
+      },
+    });
+  });
+});
