@@ -3,7 +3,7 @@
  * call. A refused settlement fails no call, so the client's `onError` reports it.
  */
 import type { Backend } from '../../src/client/backend.ts';
-import type { Trouble } from '../../src/client/index.ts';
+import type { ErrorContext } from '../../src/client/index.ts';
 import type { CountedError, Windows } from './windows.ts';
 
 /** Wraps a queue, and counts each call that fails. */
@@ -25,7 +25,7 @@ export function countFailures(queue: Backend, windows: Windows): Backend {
 }
 
 /** Returns an `onError` callback that counts the errors which the client reports. */
-export function countTrouble(windows: Windows): (error: unknown, trouble: Trouble) => void {
+export function countTrouble(windows: Windows): (error: unknown, trouble: ErrorContext) => void {
   return (error, { during }) => {
     if (during === 'lease') windows.error(error, 'pull_errors');
     else if (during === 'settle' || during === 'extend') windows.error(error, 'completion_errors');

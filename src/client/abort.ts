@@ -1,4 +1,7 @@
-/** Waits that can end early. AbortSignal.any is not used: Node 20 can garbage-collect a combined signal during a wait. */
+/**
+ * Waits that an AbortSignal ends early. They avoid AbortSignal.any, because Node 20 can garbage-collect a combined
+ * signal during a wait.
+ */
 
 /** Waits for a promise. @throws the signal's reason, if it is aborted first */
 export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
@@ -19,7 +22,9 @@ export function sleep(ms: number, signal: AbortSignal): Promise<void> {
   return untilAborted(over, signal).finally(() => clearTimeout(timer));
 }
 
-/** A controller that is also aborted by any of the signals. Call `unlink` when you no longer need it. */
+/**
+ * Creates a controller that aborts when any of the signals aborts. Call `unlink` afterwards to remove its listeners.
+ */
 export function abortedBy(...signals: readonly (AbortSignal | undefined)[]): {
   readonly controller: AbortController;
   readonly unlink: () => void;

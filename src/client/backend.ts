@@ -1,7 +1,7 @@
 import type { HttpQueue, QueueCalls } from './http-queue.ts';
 
 /**
- * The calls that a client needs. A queue that `openQueue` has opened in this process has them, and so does HttpQueue for a
- * server. When the signal of a lease is aborted, the lease must return the tasks that it has already got.
+ * The queue operations that a client needs. Both an embedded queue (`openQueue`) and HttpQueue implement them.
+ * An aborted `lease` call must still return the tasks that it has already leased.
  */
 export type Backend = Pick<QueueCalls, 'enqueue' | 'lease' | 'settle' | 'task'> & Partial<Pick<HttpQueue, 'presence'>>;

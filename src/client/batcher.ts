@@ -1,9 +1,9 @@
 import { type Context, context, ROOT_CONTEXT } from '@opentelemetry/api';
 import { BATCH_BYTES, BATCH_ENTRIES } from '../core/bounds.ts';
 import { callIn } from '../telemetry/spans.ts';
-import { isOfAll, isRefusal } from './errors.ts';
+import { isBatchWide, isRefusal } from './errors.ts';
 
-/** How long an item waits for others while another call is under way, in milliseconds. */
+/** The longest time that an item waits for a batch to fill while another call is in flight. */
 const LINGER_MS = 3;
 
 interface Waiting<I, O> {
@@ -15,30 +15,30 @@ interface Waiting<I, O> {
   readonly reject: (error: unknown) => void;
 }
 
-/** Calls at the same time. More of them would make a slow server slower. */
+/** The limit of concurrent calls. More would add load to a server that is already slow. */
 const CALLS = 4;
 
 /**
- * Combines items into calls. The first item goes out at the end of the current turn of the event loop, with all others of that
- * turn. While a call is running, new items wait until it is answered, until 3 ms have passed, or until there are enough for a
- * full call.
+ * A batcher combines single items into batch calls.
  *
- * If the server refuses a whole call, it has done nothing, and each item is sent again alone: one bad item must not affect the
- * others. There is one exception. Some reasons are the same for all items, such as a full topic (see `isOfAll`); those calls
- * are not repeated.
+ * An idle batcher sends at the end of the current event loop iteration. While a call is in flight, new items wait for
+ * its response, for 3 ms, or for a full batch.
+ *
+ * If the server rejects a whole batch, the batcher resends each item alone, so that one bad item does not fail the
+ * others. It skips that step if the error applies to every item, as `topic-full` does.
  */
 export class Batcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly O[]>;
   readonly #waiting: Waiting<I, O>[] = [];
   readonly #calls: number;
   #bytes = 0;
-  #underWay = 0;
+  #inFlight = 0;
   #timer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
   /**
-   * @param send makes the call, and returns an answer for each item in the same order
-   * @param keepsOrder whether the server must get the items in their order. Then only one call runs at a time
+   * @param send makes the call, and returns one result for each item, in the same order
+   * @param keepsOrder if true, only one call is in flight at a time, so the server receives the items in order
    */
   constructor(send: (items: readonly I[]) => Promise<readonly O[]>, keepsOrder = false) {
     this.#send = send;
@@ -46,7 +46,7 @@ export class Batcher<I, O> {
   }
 
   get isIdle(): boolean {
-    return this.#waiting.length === 0 && this.#underWay === 0;
+    return this.#waiting.length === 0 && this.#inFlight === 0;
   }
 
   /** @param bytes the approximate size of the item in a call */
@@ -54,14 +54,14 @@ export class Batcher<I, O> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ item, bytes, context: context.active(), resolve, reject });
       this.#bytes += bytes;
-      if (this.#underWay >= this.#calls) return;
+      if (this.#inFlight >= this.#calls) return;
       if (this.#waiting.length >= BATCH_ENTRIES || this.#bytes >= BATCH_BYTES) this.#flush();
-      else if (this.#underWay === 0) this.#soon ??= setImmediate(() => this.#flush());
+      else if (this.#inFlight === 0) this.#soon ??= setImmediate(() => this.#flush());
       else this.#timer ??= setTimeout(() => this.#flush(), LINGER_MS);
     });
   }
 
-  /** Whether an item can go into the call that begins with `first`. */
+  /** Whether `item` may join the batch that begins with `first`. */
   protected canJoin(_first: I, _item: I): boolean {
     return true;
   }
@@ -71,10 +71,10 @@ export class Batcher<I, O> {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#soon = null;
     this.#timer = null;
-    if (this.#underWay >= this.#calls || this.#waiting.length === 0) return;
-    this.#underWay++;
-    void this.#carry(this.#nextBatch()).finally(() => {
-      this.#underWay--;
+    if (this.#inFlight >= this.#calls || this.#waiting.length === 0) return;
+    this.#inFlight++;
+    void this.#sendBatch(this.#nextBatch()).finally(() => {
+      this.#inFlight--;
       this.#flush();
     });
     if (this.#waiting.length > 0) this.#timer ??= setTimeout(() => this.#flush(), LINGER_MS);
@@ -84,7 +84,7 @@ export class Batcher<I, O> {
     let count = 0;
     let bytes = 0;
     for (const waiting of this.#waiting) {
-      // An item that is larger than a full call goes alone.
+      // An item above the size limit gets a batch of its own.
       if (count >= BATCH_ENTRIES || (count > 0 && bytes + waiting.bytes > BATCH_BYTES)) break;
       if (!this.canJoin(this.#waiting[0]!.item, waiting.item)) break;
       count++;
@@ -94,16 +94,16 @@ export class Batcher<I, O> {
     return this.#waiting.splice(0, count);
   }
 
-  async #carry(batch: readonly Waiting<I, O>[]): Promise<void> {
+  async #sendBatch(batch: readonly Waiting<I, O>[]): Promise<void> {
     try {
-      // A call with several items belongs to none of their traces.
+      // A batch of several items has no single parent span.
       const of = batch.length === 1 ? batch[0]!.context : ROOT_CONTEXT;
       const answers = await callIn(of, () => this.#send(batch.map(({ item }) => item)));
       for (const [at, { resolve }] of batch.entries()) resolve(answers[at]!);
     } catch (error) {
-      if (batch.length === 1 || !isRefusal(error) || isOfAll(error)) for (const { reject } of batch) reject(error);
-      else if (this.#calls === 1) for (const one of batch) await this.#carry([one]);
-      else await Promise.all(batch.map((one) => this.#carry([one])));
+      if (batch.length === 1 || !isRefusal(error) || isBatchWide(error)) for (const { reject } of batch) reject(error);
+      else if (this.#calls === 1) for (const one of batch) await this.#sendBatch([one]);
+      else await Promise.all(batch.map((one) => this.#sendBatch([one])));
     }
   }
 }

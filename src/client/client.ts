@@ -4,7 +4,7 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import type { Backend } from './backend.ts';
 import { Connection } from './connection.ts';
-import type { ClientContext, Trouble } from './context.ts';
+import type { ClientContext, ErrorContext } from './context.ts';
 import type { Drainable, TwoPhase } from './drainable.ts';
 import { ClientClosedError, DrainInHandlerError, handled } from './errors.ts';
 import { isInHandlerOf } from './handler-context.ts';
@@ -12,9 +12,10 @@ import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 import { LongPollPool } from './long-poll-pool.ts';
 import { Publisher } from './publisher.ts';
-import { Subscriber, type SubscriberOptions } from './subscriber.ts';
+import { Subscriber } from './subscriber.ts';
+import type { SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
-import { type AnyTopics, TopicBook, type TopicName, type TopicSchemas } from './topics.ts';
+import { type AnyTopics, SchemaRegistry, type TopicName, type TopicSchemas } from './topic-schemas.ts';
 import { Warnings } from './warnings.ts';
 
 export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
@@ -35,7 +36,7 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
    *
    *     const client = new Client('http://127.0.0.1:8080', { retryMs: 2_000 });
    *
-   * This also applies to results and settlements, but not to leases: a subscriber always goes on trying.
+   * This also applies to results and settlements, but not to leases: a subscriber retries those for ever.
    */
   readonly retryMs?: number;
   /**
@@ -45,16 +46,16 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
    */
   readonly tls?: TlsSource;
   /**
-   * Is called with each failure in the background, also with each error that a handler throws. The client goes on by itself, so
-   * write the error to your log. Default: a warning of the process, at most once a minute for each distinct error.
+   * Receives each background failure, including each error that a handler throws. The client recovers by itself, so
+   * logging the error is enough. Default: a process warning, at most once a minute for each distinct error.
    */
-  readonly onError?: (error: unknown, trouble: Trouble) => void;
+  readonly onError?: (error: unknown, context: ErrorContext) => void;
 }
 
 const LONGEST_MS = 2 ** 31 - 1;
 const RESULT_WAIT_MS = 20_000;
-/** Connections for waits for results: a quarter of what a server accepts by default. */
-const RESULTS_AT_ONCE = 256;
+/** The limit of connections for `result()` calls: a quarter of a server's default limit. */
+const RESULT_CONNECTIONS = 256;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',
   'key',
@@ -70,11 +71,11 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
  *     const client = new Client('http://127.0.0.1:8080');
  *     const task = await client.publisher().publish('mail/welcome', { to: 'ada@example.org' });
  *
- * You need not await its promises: if one rejects and nobody listens, the process goes on.
+ * You need not await its promises: they never cause an unhandled rejection.
  */
 export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
   readonly #context: ClientContext;
-  readonly #letGo: () => void;
+  readonly #disconnect: () => void;
   readonly #parts = new Set<Drainable>();
   #isDraining = false;
   #isClosed = false;
@@ -98,13 +99,13 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
     this.#context = {
       backend: isRemote ? remote! : checkBackend(queue),
       connection,
-      topics: new TopicBook(options.topics ?? null),
-      resultTurns: new LongPollPool(isRemote ? RESULTS_AT_ONCE : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
+      topics: new SchemaRegistry(options.topics ?? null),
+      resultPolls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,
       retryMs,
       report,
     };
-    this.#letGo = () => {
+    this.#disconnect = () => {
       connection.close();
       remote?.close();
     };
@@ -149,7 +150,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
     this.#isClosed = true;
     this.#isDraining = true;
     for (const part of [...this.#parts]) part.close();
-    this.#letGo();
+    this.#disconnect();
   }
 
   async #drainAll(): Promise<void> {
@@ -173,10 +174,10 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
 
 function reporter(onError: ClientOptions['onError']): ClientContext['report'] {
   const warnings = new Warnings();
-  if (onError === undefined) return (error, trouble) => warnings.report(error, trouble);
-  return (error, trouble) => {
+  if (onError === undefined) return (error, context) => warnings.report(error, context);
+  return (error, context) => {
     // An async onError that rejects must not end the process.
-    const call = async (): Promise<void> => onError(error, trouble);
+    const call = async (): Promise<void> => onError(error, context);
     call().catch((failure: unknown) => warnings.show('onError failed', failure));
   };
 }

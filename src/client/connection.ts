@@ -1,37 +1,37 @@
 import { backoffMs } from '../core/backoff.ts';
 import { QueueError } from '../core/errors.ts';
 import { sleep, untilAborted } from './abort.ts';
-import { ConnectionError, isPassing } from './errors.ts';
+import { ConnectionError, isTransient } from './errors.ts';
 
-/** The first pause takes 100–200 ms. Each further one is twice as long, up to 2.5–5 s. */
+/** The first back-off takes 100–200 ms. It doubles with each failure, up to 2.5–5 s. */
 const PAUSES = { backoffMs: 200, maxBackoffMs: 5_000 } as const;
 
 const pauseMs = (failures: number): number => backoffMs(failures, PAUSES, Math.random());
 
-export interface Persistence {
+export interface RetryOptions {
   /** How long to retry the call, in milliseconds from its first failure. */
   readonly forMs: number;
-  /** Ends the call and its pauses. */
+  /** Aborts the call and its back-off. */
   readonly signal: AbortSignal;
-  /** Ends the pauses between attempts, but not a running attempt. Default: `signal`. */
-  readonly callOff?: AbortSignal;
+  /** Aborts the back-off, but not an attempt in flight. Default: `signal`. */
+  readonly backoffSignal?: AbortSignal;
   /** Whether the call can be repeated after this error. Default: always. */
   readonly isRepeatable?: (error: unknown) => boolean;
 }
 
 /**
- * Repeats calls that fail for a passing reason. While the queue cannot be reached, all calls pause together:
+ * A connection retries calls after transient errors. While the queue is unreachable, all calls share one back-off:
  *
- *     connected ──(a call cannot reach the queue)──▶ pause ──(the pause is over: all waiting calls try)──▶ …
- *         ▲                                                                                        │
- *         └──────────────────────(any call gets an answer: the next pause is short again)──────────┘
+ *      connected ──(a call cannot reach the queue)──▶ back-off ──(it ends: all waiting calls retry)──▶ …
+ *          ▲                                                                                          │
+ *          └────────────────────────(any call succeeds: the back-off is reset)────────────────────────┘
  *
- * If a connection breaks, all its running calls fail at once. They count as one failure: only a call that began after the last
- * pause makes the next one longer.
+ * A broken socket fails all calls in flight at once, and they count as one failure. Only a call that began after the
+ * last back-off makes the next one longer.
  */
 export class Connection {
-  /** Whether the queue can return after a shutdown. A server can; a queue in this process cannot. */
-  readonly #comesBack: boolean;
+  /** Whether the queue can restart after a shutdown. A server can; an embedded queue cannot. */
+  readonly #canRestart: boolean;
   readonly #onPause: (error: ConnectionError) => void;
   readonly #onLost = new Set<(error: ConnectionError) => void>();
   #failures = 0;
@@ -39,31 +39,32 @@ export class Connection {
   #pause: { readonly over: Promise<void>; readonly end: () => void } | null = null;
   #closed = false;
 
-  /** @param onPause is called when a pause begins */
-  constructor(comesBack: boolean, onPause: (error: ConnectionError) => void) {
-    this.#comesBack = comesBack;
+  /** @param onPause called when a back-off begins */
+  constructor(canRestart: boolean, onPause: (error: ConnectionError) => void) {
+    this.#canRestart = canRestart;
     this.#onPause = onPause;
   }
 
-  /** Calls back each time a call cannot reach the queue. @returns cancels that */
+  /** Calls back each time a call cannot reach the queue. @returns a function that removes the callback */
   onLost(callback: (error: ConnectionError) => void): () => void {
     this.#onLost.add(callback);
     return () => this.#onLost.delete(callback);
   }
 
-  /** @throws the refusal of the queue; the last error, once the time for retries is over; the signal's reason */
+  /** @throws a permanent error at once; the last transient error after `forMs`; the signal's reason */
   async call<T>(
     send: () => Promise<T>,
-    { forMs, signal, callOff = signal, isRepeatable = () => true }: Persistence,
+    { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // A call that begins during a pause is tried by then. From its first failure on, its time counts.
+    // The deadline first bounds the wait for a shared back-off. It starts anew at the call's first failure.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;
     let mayBeIdle = true;
     for (;;) {
-      while (this.#pause !== null && performance.now() < until) await restUntil(until, this.#pause.over, callOff);
-      callOff.throwIfAborted();
+      while (this.#pause !== null && performance.now() < until)
+        await waitForBackoff(until, this.#pause.over, backoffSignal);
+      backoffSignal.throwIfAborted();
       const round = this.#round;
       try {
         const answer = await untilAborted(send(), signal);
@@ -71,7 +72,7 @@ export class Connection {
         return answer;
       } catch (error) {
         signal.throwIfAborted();
-        if (!this.#isPassing(error) || !isRepeatable(error)) throw error;
+        if (!this.#isTransient(error) || !isRepeatable(error)) throw error;
         const isLost = error instanceof ConnectionError;
         if (isLost && error.wasIdle && mayBeIdle) {
           mayBeIdle = false;
@@ -82,22 +83,22 @@ export class Connection {
         hasFailed = true;
         if (now >= until) throw error;
         if (isLost) this.#lose(error, round);
-        else await sleep(Math.min(pauseMs(++refusals), until - now), callOff);
+        else await sleep(Math.min(pauseMs(++refusals), until - now), backoffSignal);
       }
     }
   }
 
-  #isPassing(error: unknown): boolean {
-    const isGone = !this.#comesBack && error instanceof QueueError && error.code === 'shutting-down';
-    return !isGone && isPassing(error);
+  #isTransient(error: unknown): boolean {
+    const isGone = !this.#canRestart && error instanceof QueueError && error.code === 'shutting-down';
+    return !isGone && isTransient(error);
   }
 
-  /** Makes a short pause, after a server has answered a wait too early. A server does that when it stops. */
-  rest(signal: AbortSignal): Promise<void> {
+  /** Pauses briefly after a long poll has returned early, as it does when a server shuts down. */
+  pauseBriefly(signal: AbortSignal): Promise<void> {
     return sleep(pauseMs(1), signal);
   }
 
-  /** Ends the current pause. There are no further ones. */
+  /** Ends the current back-off, and prevents further ones. */
   close(): void {
     this.#closed = true;
     this.#pause?.end();
@@ -121,10 +122,10 @@ export class Connection {
   }
 }
 
-/** Waits for the end of a pause, but no longer than the call has time: it is then tried for the last time. */
-async function restUntil(until: number, over: Promise<void>, signal: AbortSignal): Promise<void> {
+/** Waits until the back-off is over or the call's deadline is reached. */
+async function waitForBackoff(until: number, over: Promise<void>, signal: AbortSignal): Promise<void> {
   const left = until - performance.now();
-  // The longest pause is far shorter, and a timer holds no more.
+  // No back-off lasts a minute, so a distant deadline needs no timer. It could overflow `setTimeout`.
   if (left > 60_000) return untilAborted(over, signal);
   const rested = new AbortController();
   try {

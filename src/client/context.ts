@@ -1,14 +1,15 @@
 import type { Backend } from './backend.ts';
 import type { Connection } from './connection.ts';
 import type { LongPollPool } from './long-poll-pool.ts';
-import type { TopicBook } from './topics.ts';
+import type { SchemaRegistry } from './topic-schemas.ts';
 
-/** Where a failure in the background happened. */
-export interface Trouble {
+/** Describes where a background failure happened. */
+export interface ErrorContext {
   /**
    * - `connection`: the client cannot reach the queue. It reports this once for each attempt.
    * - `lease`, `extend`, `settle`: a subscriber failed to lease tasks, to extend a lease, or to settle a task.
    * - `handler`: a handler threw an error, so its task has failed.
+   * - `drain`: a drain has timed out.
    */
   readonly during: 'connection' | 'lease' | 'extend' | 'settle' | 'handler';
   readonly topic?: string;
@@ -20,9 +21,9 @@ export interface Trouble {
 export interface ClientContext {
   readonly backend: Backend;
   readonly connection: Connection;
-  readonly topics: TopicBook;
-  readonly resultTurns: LongPollPool;
+  readonly topics: SchemaRegistry;
+  readonly resultPolls: LongPollPool;
   readonly requestTimeoutMs: number;
   readonly retryMs: number;
-  report(error: unknown, trouble: Trouble): void;
+  report(error: unknown, context: ErrorContext): void;
 }

@@ -39,7 +39,7 @@ export abstract class Drainable implements TwoPhase {
   readonly #onClosed: () => void;
   readonly #closing = new AbortController();
   #phase: 'open' | 'draining' | 'closed' = 'open';
-  #inHand = 0;
+  #inFlight = 0;
   #drain: Drain | null = null;
 
   constructor(connection: Connection, onClosed: () => void) {
@@ -56,7 +56,7 @@ export abstract class Drainable implements TwoPhase {
   startDraining(): void {
     if (this.#phase !== 'open') return;
     this.#phase = 'draining';
-    this.stopTaking();
+    this.stopAccepting();
   }
 
   drain(): Promise<void> {
@@ -75,9 +75,9 @@ export abstract class Drainable implements TwoPhase {
   }
 
   /** Stops taking new work. Called once. */
-  protected abstract stopTaking(): void;
-  /** Releases work that has not begun. Called once, after `stopTaking`. */
-  protected abstract giveBack(): void;
+  protected abstract stopAccepting(): void;
+  /** Releases work that has not begun. Called once, after `stopAccepting`. */
+  protected abstract releaseUnstarted(): void;
 
   /** Aborted when this is closed. */
   protected get closing(): AbortSignal {
@@ -88,8 +88,8 @@ export abstract class Drainable implements TwoPhase {
     return this.#phase === 'closed';
   }
 
-  /** Whether `drain()` was called, and waits. */
-  protected get isEmptying(): boolean {
+  /** Whether a `drain()` is pending. */
+  protected get isDrainPending(): boolean {
     return this.#drain !== null && this.#phase === 'draining';
   }
 
@@ -99,19 +99,19 @@ export abstract class Drainable implements TwoPhase {
     if (this.#phase === 'draining') throw new ClientDrainingError();
   }
 
-  /** Begins a piece of work. A drain waits until `letGo` is called for it. */
-  protected hold(): void {
-    this.#inHand++;
+  /** Counts a piece of work in flight. A drain waits for the matching `endWork`. */
+  protected beginWork(): void {
+    this.#inFlight++;
   }
 
-  protected letGo(): void {
-    this.#inHand--;
+  protected endWork(): void {
+    this.#inFlight--;
     this.#endIfEmpty();
   }
 
-  /** Makes a running drain fail. */
+  /** Rejects a pending drain, and closes. */
   protected failDrain(error: unknown): void {
-    if (this.isEmptying) this.#end(error);
+    if (this.isDrainPending) this.#end(error);
   }
 
   #beginDrain(): Drain {
@@ -130,13 +130,13 @@ export abstract class Drainable implements TwoPhase {
     const forget = this.#connection.onLost((error) => this.failDrain(error));
     this.#closing.signal.addEventListener('abort', forget, { once: true });
     this.startDraining();
-    this.giveBack();
+    this.releaseUnstarted();
     this.#endIfEmpty();
     return drain;
   }
 
   #endIfEmpty(): void {
-    if (this.#inHand === 0 && this.isEmptying) this.#end();
+    if (this.#inFlight === 0 && this.isDrainPending) this.#end();
   }
 
   /** @param error why the work was not finished; absent if it was */

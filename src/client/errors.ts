@@ -3,7 +3,7 @@ import { DELAY_MS } from '../core/bounds.ts';
 import { type ErrorCode, isInstance, QueueError } from '../core/errors.ts';
 import { integer } from '../core/numbers.ts';
 
-/** Somebody called `startDraining()` or `drain()` before, so the client accepts no new work. */
+/** The client accepts no new work, because `startDraining()` or `drain()` was called. */
 export class ClientDrainingError extends Error {
   override readonly name = 'ClientDrainingError';
   constructor() {
@@ -31,7 +31,7 @@ export class DrainInHandlerError extends Error {
 export class ConnectionError extends Error {
   override readonly name = 'ConnectionError';
   readonly url: string;
-  /** Whether the server may have carried out the call all the same. */
+  /** Whether the request may have reached the server, and taken effect. */
   readonly mayHaveArrived: boolean;
   /** Whether the server closed an idle connection just when the call used it. A new connection may work. */
   readonly wasIdle: boolean;
@@ -52,7 +52,7 @@ export class ConnectionError extends Error {
   }
 }
 
-/** The task was not settled within `timeoutMs`. It goes on. */
+/** The task was not settled within `timeoutMs`. It stays in the queue. */
 export class ResultTimeoutError extends Error {
   override readonly name = 'ResultTimeoutError';
   constructor(topic: string, id: string, timeoutMs: number) {
@@ -66,7 +66,7 @@ export class TaskFailedError extends Error {
   readonly topic: string;
   readonly id: string;
   readonly state: TaskState;
-  /** Why, in the words of the worker or of the caller that cancelled the task. */
+  /** The reason that the worker gave, or the caller that cancelled the task. */
   readonly reason: string | null;
   readonly attempt: number;
 
@@ -97,13 +97,13 @@ export class RetryAfterError extends Error {
   }
 }
 
-/** Keeps a rejected promise from ending the process if nobody awaits it. */
+/** Prevents an unhandled rejection if the caller does not await the promise. */
 export function handled<T>(promise: Promise<T>): Promise<T> {
   promise.catch(() => {});
   return promise;
 }
 
-const PASSING: ReadonlySet<ErrorCode> = new Set([
+const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
   'busy',
   'not-owner',
   'outcome-unknown',
@@ -113,22 +113,22 @@ const PASSING: ReadonlySet<ErrorCode> = new Set([
   'store-unavailable',
 ]);
 
-/** Whether the same call can succeed in a moment. */
-export const isPassing = (error: unknown): boolean =>
-  isInstance(error, ConnectionError) || (isInstance(error, QueueError) && PASSING.has(error.code));
+/** Whether the error is temporary, so that a retry of the same call can succeed. */
+export const isTransient = (error: unknown): boolean =>
+  isInstance(error, ConnectionError) || (isInstance(error, QueueError) && TRANSIENT.has(error.code));
 
-/** Whether the queue has refused the call, and would refuse it again. */
+/** Whether the queue has rejected the call, and would reject a retry too. */
 export const isRefusal = (error: unknown): error is QueueError =>
-  isInstance(error, QueueError) && error.code !== 'internal' && !PASSING.has(error.code);
+  isInstance(error, QueueError) && error.code !== 'internal' && !TRANSIENT.has(error.code);
 
-const OF_ALL: ReadonlySet<ErrorCode> = new Set(['topic-full', 'store-full', 'unauthenticated', 'forbidden']);
+const BATCH_WIDE: ReadonlySet<ErrorCode> = new Set(['topic-full', 'store-full', 'unauthenticated', 'forbidden']);
 
-/** Whether the reason applies to all items of a call, so that sending them one by one would not help. */
-export const isOfAll = (error: QueueError): boolean => OF_ALL.has(error.code);
+/** Whether the error applies to every item of a batch, so that sending them one by one would not help. */
+export const isBatchWide = (error: QueueError): boolean => BATCH_WIDE.has(error.code);
 
 /** Whether the worker has lost its lease. */
 export const isLeaseLost = (code: string): boolean => code === 'lease-lost' || code === 'lease-invalid';
 
-/** The error of a refused item of a settlement. */
+/** Converts the result of a rejected settlement into an error. */
 export const refusalOf = ({ code, detail }: { readonly code: string; readonly detail: string }): QueueError =>
   new QueueError(code as ErrorCode, detail);

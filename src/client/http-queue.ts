@@ -86,7 +86,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   async lease({ signal, ...request }: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const route = ROUTES.lease;
     const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
-    const answer = await this.#transport.send({ ...route.encode([request]), timeoutMs, signal, onAbort: 'ask' });
+    const answer = await this.#transport.send({ ...route.encode([request]), timeoutMs, signal, onAbort: 'half-close' });
     return answer === null ? [] : (route.decode(this.#read(answer)) as Output<'lease'>).tasks;
   }
 

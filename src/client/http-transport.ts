@@ -16,11 +16,12 @@ export interface HttpCall {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
   /**
-   * What happens when the signal is aborted. `cut` cancels the call. `ask` closes only our half of the connection, which tells
-   * the server to stop waiting. An answer that the server has already sent still arrives, and the server knows if it has not
-   * sent one: no leased task is lost in between. Without an answer, the call returns null.
+   * What an abort of the signal does:
+   * - `destroy` destroys the request.
+   * - `half-close` half-closes the socket, which tells the server to end its long poll. A response that was already sent still
+   * arrives, so no leased task is lost. Without a response, the call returns null.
    */
-  readonly onAbort?: 'cut' | 'ask';
+  readonly onAbort?: 'destroy' | 'half-close';
 }
 
 export interface HttpAnswer {
@@ -30,8 +31,8 @@ export interface HttpAnswer {
 
 type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 
-/** How long the server has to answer or to close, after `ask`. */
-const ASKED_MS = 5_000;
+/** After a half-close, the server has this long to respond or to close the socket. */
+const HALF_CLOSE_MS = 5_000;
 
 /** Sends calls to one server, on persistent connections. */
 export class HttpTransport {
@@ -52,7 +53,7 @@ export class HttpTransport {
   constructor(address: string | URL, key: string | null, tls: TlsSource = {}) {
     const url = parseAddress(address);
     const isTls = url.protocol === 'https:';
-    // Without user and password, because errors show it.
+    // Omits the user and the password, because error messages show this URL.
     this.url = `${url.origin}${url.pathname}`.replace(/\/$/, '');
     this.#secure = isTls ? secureOptionsOf(tls) : () => ({});
     checkTls(this.#secure);
@@ -60,7 +61,7 @@ export class HttpTransport {
     this.#agent = isTls ? new https.Agent({ keepAlive: true }) : new http.Agent({ keepAlive: true });
     this.#authorization = key === null ? {} : { authorization: `Bearer ${key}` };
     this.#request = isTls ? https.request : http.request;
-    // No part of a call is sent before this event.
+    // Node sends no byte of a request before this socket event.
     this.#connected = isTls ? 'secureConnect' : 'connect';
     const host = url.hostname.replace(/^\[|\]$/g, '');
     this.#target = {
@@ -74,16 +75,24 @@ export class HttpTransport {
   }
 
   /** @throws ConnectionError; the signal's reason */
-  send(call: HttpCall & { readonly onAbort?: 'cut' }): Promise<HttpAnswer>;
+  send(call: HttpCall & { readonly onAbort?: 'destroy' }): Promise<HttpAnswer>;
   send(call: HttpCall): Promise<HttpAnswer | null>;
-  send({ method, path, headers = {}, body, timeoutMs, signal, onAbort = 'cut' }: HttpCall): Promise<HttpAnswer | null> {
+  send({
+    method,
+    path,
+    headers = {},
+    body,
+    timeoutMs,
+    signal,
+    onAbort = 'destroy',
+  }: HttpCall): Promise<HttpAnswer | null> {
     return new Promise((resolve, reject) => {
       if (signal?.aborted) {
-        if (onAbort === 'ask') resolve(null);
+        if (onAbort === 'half-close') resolve(null);
         else reject(signal.reason);
         return;
       }
-      let asked = false;
+      let isHalfClosed = false;
       const sent: Record<string, string | number> = {
         accept: 'application/json',
         ...(body === undefined
@@ -99,18 +108,18 @@ export class HttpTransport {
       };
       const fail = (error: Error): void => {
         end();
-        if (asked) resolve(null);
+        if (isHalfClosed) resolve(null);
         else if (signal?.aborted) reject(signal.reason);
         else reject(this.#failure(error, mayHaveArrived(), request.reusedSocket));
       };
       const abort = (): void => {
-        asked = onAbort === 'ask';
-        // The call was not sent yet, so there can be no answer.
-        if (!asked || request.socket === null || !mayHaveArrived()) request.destroy();
+        isHalfClosed = onAbort === 'half-close';
+        // A half-close is pointless if the request was not sent yet.
+        if (!isHalfClosed || request.socket === null || !mayHaveArrived()) request.destroy();
         else {
           request.socket.end();
           clearTimeout(timer);
-          timer = setTimeout(() => request.destroy(), ASKED_MS);
+          timer = setTimeout(() => request.destroy(), HALF_CLOSE_MS);
         }
       };
       let timer = setTimeout(() => request.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
@@ -148,7 +157,7 @@ export class HttpTransport {
     });
   }
 
-  /** Cuts all calls, and lets go of the connections. */
+  /** Aborts all calls, and closes the connections. */
   close(): void {
     this.#agent.destroy();
   }
@@ -194,8 +203,9 @@ export class HttpTransport {
 }
 
 /**
- * The TLS options of new connections. Open connections stay in use after certificates are renewed. The certificates are given as
- * a context: Node would otherwise compare their text for each call.
+ * Returns a function that gives the TLS options for new connections. Open connections survive a renewal of
+ * certificates.
+ * It caches a secure context, because Node would otherwise compare the PEM text for each request.
  */
 function secureOptionsOf(source: TlsSource): () => SecureOptions {
   let known: TlsCredentials | null = null;

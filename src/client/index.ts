@@ -3,7 +3,7 @@ export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../cor
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
 export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
-export type { Trouble } from './context.ts';
+export type { ErrorContext } from './context.ts';
 export type { TwoPhase } from './drainable.ts';
 export {
   ClientClosedError,
@@ -17,7 +17,8 @@ export {
 } from './errors.ts';
 export { keyFromEnvironment } from './key.ts';
 export type { Publisher, PublishOptions, ResultOptions, TaskHandle } from './publisher.ts';
-export type { Handler, RunOptions, Subscriber, SubscriberOptions } from './subscriber.ts';
+export type { Handler, RunOptions, Subscriber } from './subscriber.ts';
+export type { SubscriberOptions } from './subscriber-options.ts';
 export type { Task, TaskOf } from './task.ts';
 export {
   type AnyTopics,
@@ -25,4 +26,4 @@ export {
   type PayloadOf,
   type TopicName,
   type TopicSchemas,
-} from './topics.ts';
+} from './topic-schemas.ts';

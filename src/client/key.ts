@@ -15,7 +15,7 @@ export function keyFromEnvironment(env: Readonly<Record<string, string | undefin
   return path === '' ? null : checkKey(contentOf(path), 'EBBMARK_KEY_FILE');
 }
 
-/** Returns the key, without spaces around it. The error does not show an invalid key, which may still be a secret. */
+/** Validates and trims an API key. The error omits the value, because an invalid key may still be a secret. */
 export function checkKey(text: string, path: string): string {
   const key = typeof text === 'string' ? text.trim() : '';
   if (keyIdOf(key) !== null) return key;

@@ -1,51 +1,49 @@
-/** Runs so many things at the same time at the most; the others wait, in the order in which they came. */
+/** Limits how many functions run concurrently. Further callers wait in FIFO order. */
 export class Limiter {
-  readonly #most: number;
+  readonly #limit: number;
   readonly #waiting = new Set<() => void>();
   #running = 0;
 
-  constructor(most: number) {
-    this.#most = most;
+  constructor(limit: number) {
+    this.#limit = limit;
   }
 
-  /** How many run now. */
   get running(): number {
     return this.#running;
   }
 
-  /** How many wait for a place. */
   get waiting(): number {
     return this.#waiting.size;
   }
 
   /**
-   * @param signal ends the wait for a place, and not what runs
-   * @throws the signal's reason; what `work` throws
+   * @param signal aborts the wait for a slot, but not `work`
+   * @throws the signal's reason; any error of `work`
    */
   async run<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-    if (this.#running >= this.#most) await this.#place(signal);
+    if (this.#running >= this.#limit) await this.#acquire(signal);
     else this.#running++;
     try {
       return await work();
     } finally {
-      // Who waits takes over the place.
+      // Hands the slot to the next waiter.
       const [next] = this.#waiting;
       if (next === undefined) this.#running--;
       else next();
     }
   }
 
-  #place(signal: AbortSignal | undefined): Promise<void> {
+  #acquire(signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       if (signal?.aborted) {
         reject(signal.reason);
         return;
       }
       const leave = (): void => {
-        this.#waiting.delete(come);
+        this.#waiting.delete(grant);
         signal?.removeEventListener('abort', abort);
       };
-      const come = (): void => {
+      const grant = (): void => {
         leave();
         resolve();
       };
@@ -53,7 +51,7 @@ export class Limiter {
         leave();
         reject(signal!.reason);
       };
-      this.#waiting.add(come);
+      this.#waiting.add(grant);
       signal?.addEventListener('abort', abort, { once: true });
     });
   }

@@ -4,48 +4,48 @@ const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
 
 /**
- * Shares connections among waits for results. Each wait takes one, and a server has a limited number.
+ * Shares a limited number of connections among the `result()` calls of a client. Each poll occupies one connection.
  *
- * - Half of the connections are for long waits. While they are free, every wait is a long one.
- * - A quarter is for new waits beyond those: they ask once without waiting. So a result that is there is found at once,
- *   whatever the other waits are waiting for.
- * - A quarter is for short waits, in turn. The longer the line, the shorter the turns.
+ * - Half of the connections serve long polls. Every call uses one of these while any is free.
+ * - A quarter serves the first poll of further calls, which does not wait. So a finished task is found at once.
+ * - A quarter serves short polls, round-robin. They get shorter as more calls wait.
  */
 export class LongPollPool {
   readonly #longMs: number;
-  readonly #longMost: number;
+  readonly #longLimit: number;
   readonly #long: Limiter;
-  readonly #looks: Limiter;
+  readonly #firstPolls: Limiter;
   readonly #short: Limiter;
-  readonly #shortMost: number;
+  readonly #shortLimit: number;
 
   /**
-   * @param most connections in all, at least 4
-   * @param longMs how long a long wait may take
+   * @param limit the total number of connections, at least 4
+   * @param longMs the duration of a long poll
    */
-  constructor(most: number, longMs: number) {
+  constructor(limit: number, longMs: number) {
     this.#longMs = longMs;
-    this.#longMost = most / 2;
-    this.#shortMost = most / 4;
-    this.#long = new Limiter(this.#longMost);
-    this.#looks = new Limiter(this.#shortMost);
-    this.#short = new Limiter(this.#shortMost);
+    this.#longLimit = limit / 2;
+    this.#shortLimit = limit / 4;
+    this.#long = new Limiter(this.#longLimit);
+    this.#firstPolls = new Limiter(this.#shortLimit);
+    this.#short = new Limiter(this.#shortLimit);
   }
 
   /**
-   * @param isFirst whether this wait has not asked before
-   * @param wait called at its turn, with the milliseconds that it may take
-   * @throws the signal's reason, if it is aborted before the turn comes
+   * Runs one poll as soon as a connection is free.
+   * @param isFirst whether this is the caller's first poll
+   * @param wait makes the poll, which may last `ms` milliseconds
+   * @throws the signal's reason, if it is aborted before a connection is free
    */
   take<T>(signal: AbortSignal, isFirst: boolean, wait: (ms: number) => Promise<T>): Promise<T> {
-    if (this.#long.running < this.#longMost) return this.#long.run(() => wait(this.#longMs), signal);
-    if (isFirst) return this.#looks.run(() => wait(0), signal);
+    if (this.#long.running < this.#longLimit) return this.#long.run(() => wait(this.#longMs), signal);
+    if (isFirst) return this.#firstPolls.run(() => wait(0), signal);
     return this.#short.run(() => wait(this.#shortMs()), signal);
   }
 
-  /** Short enough that each wait in line has its turn within about a second, but not so short that the server is flooded. */
+  /** The duration of a short poll: each waiting call polls about once a second, but a poll lasts at least 100 ms. */
   #shortMs(): number {
-    const turns = (this.#short.waiting + 1) / this.#shortMost;
+    const turns = (this.#short.waiting + 1) / this.#shortLimit;
     return Math.round(Math.max(SHORTEST_MS, LONGEST_SHORT_MS / Math.max(1, turns)));
   }
 }

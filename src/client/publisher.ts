@@ -13,14 +13,14 @@ import { Batcher } from './batcher.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable } from './drainable.ts';
 import { ClientClosedError, ConnectionError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
-import type { AnyTopics, PayloadOf, TopicName, TopicSchemas } from './topics.ts';
+import type { AnyTopics, PayloadOf, TopicName, TopicSchemas } from './topic-schemas.ts';
 
 export type PublishOptions = Omit<TaskInput, 'payload'>;
 
 export interface ResultOptions {
-  /** How long to wait, in milliseconds. The task goes on afterwards. Default: for ever. */
+  /** How long to wait, in milliseconds. A time-out does not cancel the task. Default: no limit. */
   readonly timeoutMs?: number;
-  /** Ends the wait when it is aborted. The task goes on. */
+  /** Aborts the wait, but does not cancel the task. */
   readonly signal?: AbortSignal;
 }
 
@@ -28,13 +28,13 @@ export interface ResultOptions {
 export interface TaskHandle {
   readonly topic: string;
   readonly id: string;
-  /** Whether the topic already had a task with the same `messageId`. This is then the old task. */
+  /** Whether the topic already had a task with the same `messageId`. The handle then refers to that task. */
   readonly deduplicated: boolean;
-  /** Only if the topic already had the task. Whether that is done, dead, expired or cancelled. */
+  /** Set only for a duplicate: whether the existing task is done, dead, expired or cancelled. */
   readonly settled?: boolean;
   /**
-   * Only with `onDuplicate: 'replace'`, and if the topic already had the task. False: the old payload stays, because a
-   * worker has the task or it is settled.
+   * Set only for a duplicate with `onDuplicate: 'replace'`. False: the task keeps its old payload, because it is leased
+   * or settled.
    */
   readonly replaced?: boolean;
   /**
@@ -60,9 +60,9 @@ const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 /** Adds tasks to topics, and waits for their results. */
 export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
   readonly #context: ClientContext;
-  /** By topic. Each keeps the order of its tasks, because the topic may be ordered. */
+  /** One batcher for each topic. It preserves the order of publishes, because the topic may be ordered. */
   readonly #batchers = new Map<string, TaskBatcher>();
-  /** Resolves when the schemas have checked all payloads so far. */
+  /** Resolves when all payloads published so far are validated. */
   #checked: Promise<void> = Promise.resolve();
 
   constructor(context: ClientContext, onClosed: () => void) {
@@ -94,15 +94,15 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     payload: PayloadOf<T, N>,
     options: PublishOptions = {},
   ): Promise<TaskHandle> {
-    // The caller may use its buffer again at once. `slice` makes a copy of the same class.
+    // Copies bytes, because the caller may reuse its buffer at once.
     const own = payload instanceof Uint8Array ? Uint8Array.prototype.slice.call(payload) : payload;
-    return handled(this.#told(topic, own, options));
+    return handled(this.#traced(topic, own, options));
   }
 
-  protected override stopTaking(): void {}
-  protected override giveBack(): void {}
+  protected override stopAccepting(): void {}
+  protected override releaseUnstarted(): void {}
 
-  #told(topic: string, payload: unknown, options: PublishOptions): Promise<TaskHandle> {
+  #traced(topic: string, payload: unknown, options: PublishOptions): Promise<TaskHandle> {
     const by = tracer();
     if (by === null) return this.#publish(topic, payload, options);
     return sending(
@@ -115,7 +115,7 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
 
   async #publish(topic: string, payload: unknown, options: PublishOptions): Promise<TaskHandle> {
     this.checkOpen();
-    this.hold();
+    this.beginWork();
     try {
       const { topics } = this.#context;
       checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
@@ -137,11 +137,13 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
         ...(replaced === undefined ? {} : { replaced }),
       };
     } finally {
-      this.letGo();
+      this.endWork();
     }
   }
 
-  /** Waits for the check of a payload, and for all earlier ones: an asynchronous schema must not reorder tasks. */
+  /**
+   * Waits for the validation of this payload and all earlier ones, so that an asynchronous schema cannot reorder tasks.
+   */
   async #inOrder(check: unknown): Promise<void> {
     this.#checked = Promise.allSettled([this.#checked, check]).then(() => {});
     await this.#checked;
@@ -153,7 +155,7 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     if (batcher === undefined) {
       batcher = new TaskBatcher((tasks) => this.#enqueue(topic, tasks), true);
       this.#batchers.set(topic, batcher);
-      // A publisher can use millions of topics.
+      // Evicts idle batchers, because a publisher can use millions of topics.
       if (this.#batchers.size % 256 === 0) {
         for (const [name, other] of this.#batchers) {
           if (other !== batcher && other.isIdle) this.#batchers.delete(name);
@@ -168,7 +170,7 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     return connection.call(() => backend.enqueue(topic, tasks), {
       forMs: retryMs,
       signal: this.closing,
-      isRepeatable: (error) => isRepeatable(tasks[0]!) || !mayHaveBeenDone(error),
+      isRepeatable: (error) => isRepeatable(tasks[0]!) || !mayHaveSucceeded(error),
     });
   }
 
@@ -177,7 +179,7 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     const { timeoutMs, signal } = options;
     if (timeoutMs !== undefined) integer(timeoutMs, '/timeoutMs', 0, LONGEST_TIMEOUT_MS);
     if (this.isClosed) throw new ClientClosedError();
-    this.hold();
+    this.beginWork();
     const { controller, unlink } = abortedBy(this.closing, signal);
     const late = (): void => controller.abort(new ResultTimeoutError(topic, id, timeoutMs!));
     const timer = timeoutMs === undefined ? undefined : setTimeout(late, timeoutMs);
@@ -186,26 +188,29 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     } finally {
       clearTimeout(timer);
       unlink();
-      this.letGo();
+      this.endWork();
     }
   }
 
   async #settled(topic: string, id: string, signal: AbortSignal): Promise<TaskInfo> {
-    const { backend, connection, resultTurns, retryMs } = this.#context;
+    const { backend, connection, resultPolls, retryMs } = this.#context;
     for (let isFirst = true; ; isFirst = false) {
-      const { task, isEarly } = await resultTurns.take(signal, isFirst, async (waitMs) => {
+      const { task, isEarly } = await resultPolls.take(signal, isFirst, async (waitMs) => {
         const askedAt = performance.now();
         const ask = () => backend.task(topic, id, { waitMs, signal });
         const task = await connection.call(ask, { forMs: retryMs, signal });
         return { task, isEarly: performance.now() - askedAt < waitMs / 2 };
       });
       if (task.settledAt !== null) return task;
-      if (isEarly) await connection.rest(signal);
+      if (isEarly) await connection.pauseBriefly(signal);
     }
   }
 }
 
-/** Collects the tasks of one topic. Tasks without a message id get a random key and a number, so that a store keeps them together. */
+/**
+ * Batches the tasks of one topic. It gives each task without a message id a generated one, which makes retries safe.
+ * Generated ids share a random key and end with a counter, so the store keeps them close together.
+ */
 class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
   #key = '';
   #count = 0;
@@ -232,7 +237,7 @@ class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
 
 const isRepeatable = ({ onDuplicate }: TaskInput): boolean => onDuplicate !== 'again';
 
-const mayHaveBeenDone = (error: unknown): boolean =>
+const mayHaveSucceeded = (error: unknown): boolean =>
   error instanceof ConnectionError
     ? error.mayHaveArrived
     : error instanceof QueueError && error.code === 'outcome-unknown';

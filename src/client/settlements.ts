@@ -6,7 +6,7 @@ import type { Connection } from './connection.ts';
 
 type Items = { readonly [K in keyof SettleRequest]-?: NonNullable<SettleRequest[K]>[number] };
 type Kind = keyof Items;
-/** One item of a settlement, with the name of its list. */
+/** One item of a settle request, tagged with its kind. */
 type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K] } }[Kind];
 
 export type Nack = Omit<Items['nack'], 'leaseId'>;
@@ -14,22 +14,19 @@ export type Nack = Omit<Items['nack'], 'leaseId'>;
 /** The approximate size of an item in a call, without its result or reason. */
 const ITEM_BYTES = 100;
 
-/**
- * Sends the settlements of a subscriber, several in one call. It is safe to repeat a settlement: the queue gives the same answer
- * again.
- */
+/** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */
 export class Settlements {
   readonly #backend: Backend;
   readonly #connection: Connection;
   readonly #closing: AbortSignal;
   readonly #retryMs: number;
   readonly #extendForMs: number;
-  readonly #endings = new Batcher<Entry, SettleItem>((entries) => this.#send(entries));
+  readonly #settlements = new Batcher<Entry, SettleItem>((entries) => this.#send(entries));
   readonly #extensions = new Batcher<Items['extend'], SettleItem>((extend) => this.#extend(extend));
 
   /**
    * @param retryMs how long to retry settlements
-   * @param extendForMs how long to retry extensions. A lease must not be extended after its end, when nobody uses it any more.
+   * @param extendForMs how long to retry extensions. This is shorter, because the worker abandons a lease at its end.
    */
   constructor(
     {
@@ -49,28 +46,28 @@ export class Settlements {
 
   /** @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
   ack(leaseId: string, result: TaskPayload | undefined): Promise<SettleItem> {
-    if (result === undefined) return this.#endings.add({ kind: 'ack', item: { leaseId } }, ITEM_BYTES);
+    if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId } }, ITEM_BYTES);
     const { value, length } = contentOf(result, '/result');
-    return this.#endings.add({ kind: 'ack', item: { leaseId, result: value } }, ITEM_BYTES + length);
+    return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value } }, ITEM_BYTES + length);
   }
 
   /** @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
   nack(leaseId: string, nack: Nack): Promise<SettleItem> {
-    const [change, length] = ownChange(nack);
+    const [change, length] = copyChange(nack);
     const item = { leaseId, ...nack, ...change };
-    return this.#endings.add({ kind: 'nack', item }, ITEM_BYTES + (nack.reason?.length ?? 0) + length);
+    return this.#settlements.add({ kind: 'nack', item }, ITEM_BYTES + (nack.reason?.length ?? 0) + length);
   }
 
   /** @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
   release(leaseId: string, asked: TaskChange): Promise<SettleItem> {
-    const [change, length] = ownChange(asked);
-    return this.#endings.add({ kind: 'release', item: { leaseId, ...change } }, ITEM_BYTES + length);
+    const [change, length] = copyChange(asked);
+    return this.#settlements.add({ kind: 'release', item: { leaseId, ...change } }, ITEM_BYTES + length);
   }
 
   /** @throws QueueError `invalid-input` if the position is neither a JSON value nor bytes */
   progress(leaseId: string, position: TaskPayload): Promise<SettleItem> {
     const { value, length } = contentOf(position, '/position');
-    return this.#endings.add({ kind: 'progress', item: { leaseId, position: value } }, ITEM_BYTES + length);
+    return this.#settlements.add({ kind: 'progress', item: { leaseId, position: value } }, ITEM_BYTES + length);
   }
 
   extend(leaseId: string, leaseMs: number): Promise<SettleItem> {
@@ -96,7 +93,7 @@ export class Settlements {
   }
 }
 
-/** Adds an item to its list. @returns its index there */
+/** Adds an item to the request's list for its kind. @returns its index in that list */
 function put<K extends Kind>(
   request: { readonly [L in Kind]: Items[L][] },
   { kind, item }: { readonly kind: K; readonly item: Items[K] },
@@ -104,15 +101,18 @@ function put<K extends Kind>(
   return request[kind].push(item) - 1;
 }
 
-/** @returns the change with a payload of its own, and the length of that */
-function ownChange({ priority, payload }: TaskChange): readonly [TaskChange, number] {
+/** @returns a copy of the change, and the encoded length of its payload */
+function copyChange({ priority, payload }: TaskChange): readonly [TaskChange, number] {
   const change = priority === undefined ? {} : { priority };
   if (payload === undefined) return [change, 0];
   const { value, length } = contentOf(payload, '/payload');
   return [{ ...change, payload: value }, length];
 }
 
-/** Bytes are copied: the caller may use the same buffer for the next task before this one is sent. */
+/**
+ * Returns a value with its encoded length. Copies bytes, because the caller may reuse its buffer before the batch is
+ * sent.
+ */
 function contentOf(value: TaskPayload, path: string): { readonly value: TaskPayload; readonly length: number } {
   if (!(value instanceof Uint8Array)) return { value, length: jsonText(value, path).length };
   return { value: new Uint8Array(value), length: Math.ceil(value.length / 3) * 4 };

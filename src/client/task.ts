@@ -5,9 +5,9 @@ import { isInstance, QueueError, textOfError } from '../core/errors.ts';
 import { isFromKey } from '../core/message.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
 import { handled, isLeaseLost, isRefusal, RetryAfterError, refusalOf, UnrecoverableError } from './errors.ts';
-import { HeldLease, type LeaseKeeper, type LeaseOwner } from './held-lease.ts';
+import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';
 import type { Nack, Settlements } from './settlements.ts';
-import type { DefinitionOf, NameOf, TopicBook, TopicSchemas } from './topics.ts';
+import type { DefinitionOf, NameOf, SchemaRegistry, TopicSchemas } from './topic-schemas.ts';
 
 /** A task that a worker has leased. The client extends the lease until the task is settled. */
 export interface Task<P = unknown, N extends string = string> {
@@ -20,7 +20,7 @@ export interface Task<P = unknown, N extends string = string> {
   readonly priority: number;
   /** 1 for the first attempt. */
   readonly attempt: number;
-  /** What an earlier attempt saved with `saveProgress`. Null: nothing. */
+  /** The position that an earlier attempt saved with `saveProgress`, or null. */
   readonly progress: TaskPayload;
   /** When the task was enqueued, in milliseconds since 1970, on the clock of the queue. */
   readonly enqueuedAt: number;
@@ -63,23 +63,24 @@ export interface Task<P = unknown, N extends string = string> {
   saveProgress(position: TaskPayload): Promise<void>;
 }
 
-/** The tasks of some topics: a union type, which `topic` tells apart. */
+/** The type of the tasks of some topics: a union, discriminated by `topic`. */
 export type TaskOf<T extends TopicSchemas, N extends string> = N extends string
   ? Task<StandardSchemaV1.InferOutput<T[DefinitionOf<T, N>]>, NameOf<N>>
   : never;
 
-/** The subscriber of a task. */
-export interface Recipient {
+/** The parts of a subscriber that a delivery uses. */
+export interface DeliveryHost {
   readonly settlements: Settlements;
   readonly leases: LeaseKeeper;
-  /** An extension of the lease has failed. */
   extensionFailed(error: unknown, delivery: Delivery): void;
-  /** Called once, when the task is settled or its lease is lost. @param error why it could not be settled */
+  /** Called once, when the task is settled or its lease is lost. @param error set if the settlement failed */
   ended(delivery: Delivery, error?: unknown): void;
 }
 
-/** A leased task, until it is settled or its lease is lost. */
-export class Delivery implements Task, LeaseOwner {
+/**
+ * A delivery is one attempt at a task. It implements `Task`, and lasts until the task is settled or the lease is lost.
+ */
+export class Delivery implements Task, LeaseListener {
   readonly topic: string;
   readonly id: string;
   readonly messageId: string | null;
@@ -88,13 +89,13 @@ export class Delivery implements Task, LeaseOwner {
   readonly attempt: number;
   readonly progress: TaskPayload;
   readonly enqueuedAt: number;
-  readonly #lease: HeldLease;
-  readonly #recipient: Recipient;
+  readonly #lease: ActiveLease;
+  readonly #host: DeliveryHost;
   #payload: unknown;
   #isSettled = false;
   #hasEnded = false;
 
-  constructor(leased: LeasedTask, recipient: Recipient) {
+  constructor(leased: LeasedTask, host: DeliveryHost) {
     const { leaseId, leaseUntil, messageId } = leased;
     this.topic = leased.topic;
     this.id = leased.id;
@@ -105,8 +106,8 @@ export class Delivery implements Task, LeaseOwner {
     this.progress = leased.progress;
     this.enqueuedAt = leased.enqueuedAt;
     this.#payload = leased.payload;
-    this.#recipient = recipient;
-    this.#lease = new HeldLease(recipient.leases, this, leaseId, leaseUntil);
+    this.#host = host;
+    this.#lease = new ActiveLease(host.leases, this, leaseId, leaseUntil);
   }
 
   get payload(): unknown {
@@ -128,36 +129,36 @@ export class Delivery implements Task, LeaseOwner {
   }
 
   /** Parses the payload with the schema of its topic. @throws QueueError `invalid-input` if it does not fit */
-  async parse(topics: TopicBook): Promise<void> {
+  async parse(topics: SchemaRegistry): Promise<void> {
     this.#payload = await topics.parse(this.topic, this.#payload);
   }
 
   extensionFailed(error: unknown): void {
-    this.#recipient.extensionFailed(error, this);
+    this.#host.extensionFailed(error, this);
   }
 
   leaseLost(): void {
     this.#end();
   }
 
-  /** Cancels the work. The task returns when its lease ends. */
+  /** Aborts the task's signal without settling it. The task returns to the queue when its lease expires. */
   abandon(reason: unknown): void {
     this.#lease.abort(reason);
     this.#end();
   }
 
   success(result?: TaskPayload): Promise<void> {
-    return handled(this.#settle('ack', () => this.#recipient.settlements.ack(this.#lease.leaseId, result)));
+    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result)));
   }
 
   fail(reason: unknown, change: TaskChange = {}): Promise<void> {
-    // Cut here: a text of many megabytes would be refused as a request, and the task would stay leased.
-    const nack = { reason: textOfError(reason).slice(0, REASON_BYTES), ...whatNext(reason), ...change };
-    return handled(this.#settle('nack', () => this.#recipient.settlements.nack(this.#lease.leaseId, nack)));
+    // Truncates the reason: the server would reject an oversized request, and the task would stay leased.
+    const nack = { reason: textOfError(reason).slice(0, REASON_BYTES), ...retryPolicyOf(reason), ...change };
+    return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
   }
 
   release(change: TaskChange = {}): Promise<void> {
-    return handled(this.#settle('release', () => this.#recipient.settlements.release(this.#lease.leaseId, change)));
+    return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, change)));
   }
 
   saveProgress(position: TaskPayload): Promise<void> {
@@ -167,15 +168,15 @@ export class Delivery implements Task, LeaseOwner {
   #end(error?: unknown): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
-    this.#recipient.ended(this, error);
+    this.#host.ended(this, error);
   }
 
   async #save(position: TaskPayload): Promise<void> {
-    const answer = await this.#recipient.settlements.progress(this.#lease.leaseId, position);
+    const answer = await this.#host.settlements.progress(this.#lease.leaseId, position);
     if (!answer.ok) throw refusalOf(answer);
   }
 
-  #told(name: SettleName, send: () => Promise<SettleItem>): Promise<SettleItem> {
+  #traced(name: SettleName, send: () => Promise<SettleItem>): Promise<SettleItem> {
     const by = tracer();
     if (by === null) return send();
     const about = { name, topics: [this.topic], count: null, tasks: [this] };
@@ -188,7 +189,7 @@ export class Delivery implements Task, LeaseOwner {
     this.#lease.drop();
     let refusal: QueueError;
     try {
-      const answer = await this.#told(name, send);
+      const answer = await this.#traced(name, send);
       if (answer.ok) {
         this.#end();
         return;
@@ -210,7 +211,7 @@ export class Delivery implements Task, LeaseOwner {
   }
 }
 
-function whatNext(reason: unknown): Nack {
+function retryPolicyOf(reason: unknown): Nack {
   if (isInstance(reason, UnrecoverableError)) return { dead: true };
   return isInstance(reason, RetryAfterError) ? { delayMs: reason.ms } : {};
 }

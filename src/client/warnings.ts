@@ -1,13 +1,13 @@
 import { isInstance, textOfError } from '../core/errors.ts';
-import type { Trouble } from './context.ts';
+import type { ErrorContext } from './context.ts';
 import { RetryAfterError } from './errors.ts';
 
 const WINDOW_MS = 60_000;
-/** Warnings a window has room for: a handler that fails on every task must not flood the log. */
-const MOST = 20;
+/** The limit of warnings in one window. A handler that fails on every task must not flood the log. */
+const MAX_WARNINGS = 20;
 
-/** What failed, as the first words of a warning. */
-const SUBJECTS: Readonly<Record<Trouble['during'], string>> = {
+/** The first words of a warning, by the kind of failure. */
+const SUBJECTS: Readonly<Record<ErrorContext['during'], string>> = {
   connection: 'cannot reach the queue',
   lease: 'failed to lease tasks',
   extend: 'failed to extend a lease',
@@ -16,22 +16,22 @@ const SUBJECTS: Readonly<Record<Trouble['during'], string>> = {
 };
 
 /**
- * Shows errors as warnings of the process, for clients without an `onError`.
- * Each distinct error appears once a minute, and at most twenty do.
+ * Emits errors as process warnings, for clients without `onError`. It emits each distinct error once a minute, and at
+ * most 20 errors a minute.
  */
 export class Warnings {
   readonly #shown = new Set<string>();
   #since = Number.NEGATIVE_INFINITY;
 
-  report(error: unknown, { during, topic, id }: Trouble): void {
-    // The handler has not failed: it has put the task off.
+  report(error: unknown, { during, topic, id }: ErrorContext): void {
+    // A RetryAfterError postpones the task on purpose.
     if (isInstance(error, RetryAfterError)) return;
-    // Behind the ~ stands the message id, which may be a URL with a token in it.
+    // Drops the message id after the ~, because it may be a URL with a token.
     const task = id === undefined ? '' : ` (task ${id.split('~', 1)[0]} of ${topic})`;
     this.show(SUBJECTS[during], error, task);
   }
 
-  /** @param where the task, or nothing: it does not make an error a distinct one */
+  /** @param where names the task. Errors that differ only in this text count as the same */
   show(subject: string, error: unknown, where = ''): void {
     const now = performance.now();
     if (now - this.#since >= WINDOW_MS) {
@@ -40,7 +40,7 @@ export class Warnings {
     }
     const text = textOfError(error);
     const key = `${subject}: ${text}`;
-    if (this.#shown.has(key) || this.#shown.size >= MOST) return;
+    if (this.#shown.has(key) || this.#shown.size >= MAX_WARNINGS) return;
     this.#shown.add(key);
     process.emitWarning(`${subject}${where}: ${text}`, {
       type: 'EbbmarkClientWarning',
@@ -49,7 +49,7 @@ export class Warnings {
   }
 }
 
-/** The stack without the message, which a warning shows already. */
+/** Returns the stack frames without the message, which the warning already shows. */
 function framesOf(error: unknown): string {
   try {
     const frames = (error as Error).stack!.split('\n').filter((line) => /^\s+at /.test(line));

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import type { SettleItem, SettleRequest } from '../api/queue.ts';
 import type { Backend } from '../client/backend.ts';
 import { Connection } from '../client/connection.ts';
-import { type ReachOptions, reach } from '../client/reach.ts';
+import { type BackendOptions, openBackend } from '../client/open-backend.ts';
 import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
 import type { Message, QueuePort } from './ports.ts';
@@ -23,11 +23,11 @@ const SPARE_MS = 30_000;
 export function topic(
   queue: string | URL | Backend,
   topics: string | readonly string[],
-  options: ReachOptions = {},
+  options: BackendOptions = {},
 ): QueuePort {
   const names = typeof topics === 'string' ? [topics] : topics;
   if (names.length === 0) throw invalid('topics', topics, 'at least one topic', '["uploads/*"]');
-  const { backend, close } = reach(queue, ['lease', 'settle'], options);
+  const { backend, close } = openBackend(queue, ['lease', 'settle'], options);
   return new TopicQueue(backend, names, close);
 }
 

@@ -1,14 +1,14 @@
 import type { JsonValue, TaskPayload } from '../api/queue.ts';
 import type { Backend } from '../client/backend.ts';
 import { Connection } from '../client/connection.ts';
-import { type ReachOptions, reach } from '../client/reach.ts';
+import { type BackendOptions, openBackend } from '../client/open-backend.ts';
 import type { Task } from '../client/task.ts';
 import { jsonText } from '../core/json.ts';
 import type { OutboxDatabase } from './database.ts';
 import { Relay } from './relay.ts';
 import { type OutboxOptions, taskText } from './task.ts';
 
-export interface RelayOptions extends ReachOptions {
+export interface RelayOptions extends BackendOptions {
   /** Stops the relay after the tasks that it is enqueuing. */
   readonly signal?: AbortSignal;
   /** Called with errors after which the relay continues. Default: a warning of the process. */
@@ -57,7 +57,7 @@ export class Outbox<T, W = unknown> {
    */
   async relay(queue: string | URL | Backend, options: RelayOptions = {}): Promise<void> {
     const { signal = new AbortController().signal, onError = warn } = options;
-    const { backend, close } = reach(queue, ['enqueue'], options);
+    const { backend, close } = openBackend(queue, ['enqueue'], options);
     const connection = new Connection(close !== null, onError);
     try {
       await new Relay(this.#database, backend, connection, signal, onError).run();

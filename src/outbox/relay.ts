@@ -153,7 +153,7 @@ export class Relay {
     const tasks = items.map(({ task }) => task);
     // A running call is not cancelled. Its tasks may be in the queue already, and then their rows must be deleted.
     // After LEAD_MS, another relay may have enqueued them.
-    const persistence = { forMs: LEAD_MS, signal: NEVER, callOff: this.#signal };
+    const persistence = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
     try {
       return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), persistence);
     } catch (error) {

@@ -4,7 +4,7 @@ import http from 'node:http';
 import type net from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
-import { Client, type ClientOptions, ConnectionError, type Trouble } from '../../src/client/index.ts';
+import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
 import { eventually, startServer, type TestServer } from '../http/support/server.ts';
 import { type Passage, startProxy } from './support/proxy.ts';
@@ -14,13 +14,13 @@ interface BreakableWorld {
   readonly server: TestServer;
   readonly proxy: Passage;
   readonly client: Client;
-  readonly told: readonly (Trouble & { readonly error: unknown })[];
+  readonly told: readonly (ErrorContext & { readonly error: unknown })[];
 }
 
 async function startBreakable(options: ClientOptions = {}): Promise<BreakableWorld> {
   const server = await startServer();
   const proxy = await startProxy(server.port);
-  const told: (Trouble & { readonly error: unknown })[] = [];
+  const told: (ErrorContext & { readonly error: unknown })[] = [];
   const client = new Client(proxy.url, { onError: (error, trouble) => told.push({ ...trouble, error }), ...options });
   onTestFinished(async () => {
     client.close();
@@ -149,7 +149,7 @@ it('pauses are 100–200 ms at first, double, and begin anew after a success', a
 });
 
 it('calls that fail together make one pause', async () => {
-  const told: Trouble[] = [];
+  const told: ErrorContext[] = [];
   const client = new Client('http://127.0.0.1:1', { retryMs: 1_000, onError: (_error, trouble) => told.push(trouble) });
   onTestFinished(() => client.close());
   const publisher = client.publisher();

@@ -5,13 +5,13 @@ import {
   type Backend,
   Client,
   type ClientOptions,
+  type ErrorContext,
   type TopicSchemas,
-  type Trouble,
 } from '../../../src/client/index.ts';
 import { openQueue, type Queue, type TaskInfo } from '../../../src/index.ts';
 import { eventually, startServer } from '../../http/support/server.ts';
 
-export type Told = Trouble & { readonly error: unknown };
+export type Told = ErrorContext & { readonly error: unknown };
 
 export interface ClientWorld {
   readonly queue: Queue;

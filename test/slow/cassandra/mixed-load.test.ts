@@ -7,7 +7,7 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { LeasedTask, TaskInput, TaskPayload, TaskState } from '../../../src/api/queue.ts';
 import { auditAt } from '../../../src/audit/run.ts';
-import { isPassing } from '../../../src/client/errors.ts';
+import { isTransient } from '../../../src/client/errors.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { firedFor, seconds } from '../../support/firings.ts';
@@ -69,7 +69,7 @@ class Load {
       try {
         return await act(this.#servers[this.#turn++ % this.#servers.length]!.queue);
       } catch (error) {
-        if (!isPassing(error) || Date.now() > deadline) throw error;
+        if (!isTransient(error) || Date.now() > deadline) throw error;
       }
     }
   }

@@ -15,7 +15,7 @@ export type NameOf<K extends string> = K extends `${infer Prefix}*` ? `${Prefix}
 /** All topics that are defined. */
 export type TopicName<T extends TopicSchemas> = { [K in keyof T & string]: NameOf<K> }[keyof T & string];
 
-/** The definition of a topic: its own, or that of its prefix. */
+/** The key of the schema that applies to a topic: the topic's name, or a prefix. */
 export type DefinitionOf<T extends TopicSchemas, N extends string> = N extends keyof T
   ? N
   : {
@@ -47,12 +47,12 @@ export function defineTopics<const T extends TopicSchemas>(schemas: T): T {
   return schemas;
 }
 
-/** Finds the schema of a topic. */
-export class TopicBook {
+/** Finds the schema of a topic, and validates payloads with it. */
+export class SchemaRegistry {
   readonly #exact = new Map<string, StandardSchemaV1>();
   /** The longest prefix first. */
   readonly #prefixes: (readonly [string, StandardSchemaV1])[] = [];
-  /** Whether any topic can have any payload. */
+  /** True if the client has no schemas, and so accepts any topic and payload. */
   readonly isOpen: boolean;
 
   constructor(schemas: TopicSchemas | null) {

@@ -4,34 +4,34 @@ import type { Backend } from './backend.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 
-export interface ReachOptions {
+export interface BackendOptions {
   /** The API key, if the server asks for one. The default is the key in EBBMARK_KEY or EBBMARK_KEY_FILE. */
   readonly key?: string;
-  /** For an address of https, as for a client. */
+  /** Certificates for an https address; see `ClientOptions.tls`. */
   readonly tls?: TlsSource;
 }
 
-export interface Reached {
+export interface OpenBackend {
   readonly backend: Backend;
-  /** Closes the connections to a server. Null: the queue is in this process, and its owner closes it. */
+  /** Closes the connections to the server. Null for an embedded queue, which the caller stops itself. */
   readonly close: (() => void) | null;
 }
 
 const REQUEST_MS = 10_000;
 
 /**
- * @param queue a server's address, or a queue that was opened in this process
- * @param calls what will be called
+ * Returns the backend for an address or an embedded queue.
+ * @param calls the operations that an embedded queue must have
  * @throws QueueError `invalid-input`
  */
-export function reach(
+export function openBackend(
   queue: string | URL | Backend,
   calls: readonly (keyof Backend)[],
-  { key, tls }: ReachOptions,
-): Reached {
+  { key, tls }: BackendOptions,
+): OpenBackend {
   if (typeof queue === 'string' || queue instanceof URL) {
-    const keyToShow = key === undefined ? keyFromEnvironment() : checkKey(key, '/key');
-    const remote = new HttpQueue(queue, { requestTimeoutMs: REQUEST_MS, key: keyToShow, tls });
+    const apiKey = key === undefined ? keyFromEnvironment() : checkKey(key, '/key');
+    const remote = new HttpQueue(queue, { requestTimeoutMs: REQUEST_MS, key: apiKey, tls });
     return { backend: remote, close: () => remote.close() };
   }
   if (calls.some((call) => typeof queue?.[call] !== 'function')) {

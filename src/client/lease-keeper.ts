@@ -10,10 +10,13 @@ export interface KeeperOptions {
   readonly extend: (leaseId: string) => Promise<SettleItem>;
 }
 
-/** The leases of a subscriber. One timer is for all of them: most tasks are settled long before their lease has to be extended. */
+/**
+ * Extends the leases of one subscriber. They share one timer, because most tasks are settled before their first
+ * extension.
+ */
 export class LeaseKeeper {
   readonly options: KeeperOptions;
-  readonly #kept = new Set<HeldLease>();
+  readonly #kept = new Set<ActiveLease>();
   #timer: NodeJS.Timeout | undefined;
   #firesAt = Number.POSITIVE_INFINITY;
 
@@ -21,13 +24,13 @@ export class LeaseKeeper {
     this.options = options;
   }
 
-  /** Looks at the lease when it is due. */
-  keep(lease: HeldLease): void {
+  /** Schedules a call of `lease.onDue` at `lease.dueAt`. */
+  keep(lease: ActiveLease): void {
     this.#kept.add(lease);
     if (lease.dueAt < this.#firesAt) this.#arm(lease.dueAt);
   }
 
-  drop(lease: HeldLease): void {
+  drop(lease: ActiveLease): void {
     if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(Number.POSITIVE_INFINITY);
   }
 
@@ -35,50 +38,50 @@ export class LeaseKeeper {
     clearTimeout(this.#timer);
     this.#firesAt = at;
     if (at < Number.POSITIVE_INFINITY)
-      this.#timer = setTimeout(() => this.#look(), Math.max(0, at - performance.now()));
+      this.#timer = setTimeout(() => this.#onTimer(), Math.max(0, at - performance.now()));
   }
 
-  #look(): void {
+  #onTimer(): void {
     const now = performance.now();
-    for (const lease of this.#kept) if (lease.dueAt <= now) lease.look(now);
+    for (const lease of this.#kept) if (lease.dueAt <= now) lease.onDue(now);
     let next = Number.POSITIVE_INFINITY;
     for (const { dueAt } of this.#kept) next = Math.min(next, dueAt);
     this.#arm(next);
   }
 }
 
-export interface LeaseOwner {
-  /** An extension has failed. */
+export interface LeaseListener {
   extensionFailed(error: unknown): void;
-  /** The lease is lost. */
   leaseLost(): void;
 }
 
 /**
- * A lease that is extended while a worker needs it.
+ * A lease that the client extends until its task is settled.
  *
- * The clocks of the worker and the queue may differ. So the worker measures the lease on its own monotonic clock: it begins when
- * the answer arrives, and lasts for the lease time. Each extension moves the end by as much as it moved on the clock of the
- * queue, because `maxRunMs` can make an extension shorter. The result is wrong only by the travel time of the first answer. The
- * queue refuses settlements after the true end in any case.
+ * The clocks of the worker and the queue may differ, so the worker times the lease on its own monotonic clock. The
+ * lease starts when the response arrives. An extension moves the local end as far as the queue moved its own end, which
+ * `maxRunMs` can limit.
+ *
+ * The local end is late by the latency of the first response. That is safe: the queue rejects settlements after the
+ * true end.
  */
-export class HeldLease {
+export class ActiveLease {
   readonly #keeper: LeaseKeeper;
-  readonly #owner: LeaseOwner;
+  readonly #listener: LeaseListener;
   readonly leaseId: string;
   /** When the lease ends, on the clock of the queue. */
   #leaseUntil: number;
   #endsAt: number;
   #extendAt = 0;
   #isKept = false;
-  /** Why the work was cancelled. */
+  /** The abort reason. Null: not aborted. */
   #reason: { readonly error: unknown } | null = null;
-  /** Only if somebody has asked for the signal: to make one takes longer than all else here. */
+  /** Created on first use, because an AbortController costs more than the rest of this object. */
   #controller: AbortController | null = null;
 
-  constructor(keeper: LeaseKeeper, owner: LeaseOwner, leaseId: string, leaseUntil: number) {
+  constructor(keeper: LeaseKeeper, listener: LeaseListener, leaseId: string, leaseUntil: number) {
     this.#keeper = keeper;
-    this.#owner = owner;
+    this.#listener = listener;
     this.leaseId = leaseId;
     this.#leaseUntil = leaseUntil;
     this.#endsAt = performance.now() + keeper.options.leaseMs;
@@ -98,12 +101,12 @@ export class HeldLease {
     return this.#reason !== null;
   }
 
-  /** When to look at the lease again, on the monotonic clock. */
+  /** The time of the next extension or of the expiry, on the monotonic clock. */
   get dueAt(): number {
     return Math.min(this.#extendAt, this.#endsAt);
   }
 
-  /** Starts to extend the lease, or goes on. */
+  /** Starts or resumes extending the lease. */
   keep(): void {
     if (this.#isKept || this.isAborted) return;
     this.#isKept = true;
@@ -116,15 +119,15 @@ export class HeldLease {
     this.#keeper.drop(this);
   }
 
-  /** Cancels the work. */
+  /** Stops extending the lease, and aborts its signal. */
   abort(error: unknown): void {
     this.drop();
     this.#reason ??= { error };
     this.#controller?.abort(error);
   }
 
-  /** Extends the lease, or ends it, if it is time for that. */
-  look(now: number): void {
+  /** Marks the lease as lost if it has expired. Otherwise extends it, if an extension is due. */
+  onDue(now: number): void {
     if (now >= this.#endsAt) this.#lose('it ran out before the client could extend it');
     else if (now >= this.#extendAt) {
       this.#extendAt = Number.POSITIVE_INFINITY;
@@ -144,8 +147,8 @@ export class HeldLease {
     try {
       answer = await extend(this.leaseId);
     } catch (error) {
-      // There is no time left for another attempt. The lease ends by itself.
-      if (this.#isKept) this.#owner.extensionFailed(error);
+      // The connection has used up its retries, so the lease will expire.
+      if (this.#isKept) this.#listener.extensionFailed(error);
       return;
     }
     if (!this.#isKept) return;
@@ -156,13 +159,13 @@ export class HeldLease {
       this.#leaseUntil = leaseUntil;
       this.#arm(wasCut ? Number.POSITIVE_INFINITY : this.#endsAt - leadMs);
     } else if (isLeaseLost(answer.code)) this.#lose(answer.detail);
-    // The lease still lasts until its old end.
-    else if (answer.code === 'run-limit') this.#owner.extensionFailed(refusalOf(answer));
+    // At the topic's `maxRunMs`, the lease stays valid until its current end.
+    else if (answer.code === 'run-limit') this.#listener.extensionFailed(refusalOf(answer));
     else this.#arm(performance.now() + leadMs / 4);
   }
 
   #lose(why: string): void {
     this.abort(new QueueError('lease-lost', `The worker has lost its lease: ${why}`));
-    this.#owner.leaseLost();
+    this.#listener.leaseLost();
   }
 }

@@ -1,11 +1,11 @@
-/** A task that is leased ahead should wait no longer for its handler, in milliseconds. */
+/** The longest time that a prefetched task should wait for a handler. */
 const AHEAD_MS = 100;
 
 /**
- * How many tasks handlers finish within 100 ms. So many can be leased ahead, and none of them waits longer than that. Handlers
- * that take longer do not count: another worker may be free sooner.
+ * Estimates how many tasks to prefetch: as many as the handlers finish in 100 ms.
+ * Slower handlers do not count, because another worker could start the task sooner.
  */
-export class Pace {
+export class PrefetchEstimator {
   #since = Number.NEGATIVE_INFINITY;
   #count = 0;
   #countBefore = 0;
@@ -13,16 +13,16 @@ export class Pace {
   /** @param begunAt when the handler began, by `performance.now()` */
   finished(begunAt: number): void {
     const now = performance.now();
-    this.#turn(now);
+    this.#advanceWindow(now);
     if (now - begunAt < AHEAD_MS) this.#count++;
   }
 
   get ahead(): number {
-    this.#turn(performance.now());
+    this.#advanceWindow(performance.now());
     return Math.max(this.#count, this.#countBefore);
   }
 
-  #turn(now: number): void {
+  #advanceWindow(now: number): void {
     if (now - this.#since < AHEAD_MS) return;
     this.#countBefore = now - this.#since < 2 * AHEAD_MS ? this.#count : 0;
     this.#count = 0;

@@ -1,0 +1,246 @@
+/**
+ * The fetcher leases tasks for one subscriber, and hands them to takers. A *taker* is a caller that waits for a task: a
+ * free slot of `run`, or a pending `next()` of an iterator.
+ *
+ * One lease call is in flight at a time. It asks for one task for each taker, plus the prefetch. Prefetched tasks wait
+ * in a buffer, where their leases are extended too.
+ */
+import { setMaxListeners } from 'node:events';
+import { ROOT_CONTEXT } from '@opentelemetry/api';
+import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
+import { LEASE_TASKS } from '../core/bounds.ts';
+import { QueueError } from '../core/errors.ts';
+import { callIn } from '../telemetry/spans.ts';
+import type { ClientContext } from './context.ts';
+import { isRefusal } from './errors.ts';
+import { PrefetchEstimator } from './prefetch-estimator.ts';
+import type { SubscriberSettings } from './subscriber-options.ts';
+import type { Delivery } from './task.ts';
+
+/** An empty lease call that returns faster than this is always followed by a pause. */
+const MIN_POLL_MS = 100;
+/** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
+const STALE_MS = 500;
+
+export interface Taker {
+  readonly resolve: (delivery: Delivery | null) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** The parts of a subscriber that its fetcher uses. */
+export interface FetcherHost {
+  /** Aborted when the subscriber closes. */
+  readonly closing: AbortSignal;
+  /** Whether a run or an iterator is active, and no drain is waiting. */
+  wantsTasks(): boolean;
+  /** Called around each lease call, so that a drain waits for the response. */
+  beginWork(): void;
+  endWork(): void;
+  deliver(task: LeasedTask): Delivery;
+  release(delivery: Delivery): void;
+  onLeaseError(error: unknown): void;
+}
+
+type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs'>;
+
+export class Fetcher {
+  readonly estimator = new PrefetchEstimator();
+  readonly #context: ClientContext;
+  readonly #settings: SubscriberSettings;
+  readonly #host: FetcherHost;
+  /** Prefetched tasks, with the time of their arrival. */
+  readonly #buffer = new Map<Delivery, number>();
+  /** Tasks that takers have received, and not settled yet. */
+  readonly #taken = new Set<Delivery>();
+  readonly #takers = new Set<Taker>();
+  readonly #stopped = new AbortController();
+  #isLeasing = false;
+  /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
+  #hasMore = false;
+  #staleTimer: NodeJS.Timeout | null = null;
+  #soon: NodeJS.Immediate | null = null;
+
+  constructor(context: ClientContext, settings: SubscriberSettings, host: FetcherHost) {
+    this.#context = context;
+    this.#settings = settings;
+    this.#host = host;
+    setMaxListeners(0, this.#stopped.signal);
+  }
+
+  get takenCount(): number {
+    return this.#taken.size;
+  }
+
+  /** Takes the oldest prefetched task. @returns null if the buffer is empty */
+  takeBuffered(): Delivery | null {
+    // CPU-bound handlers can starve the stale timer, so check here too.
+    this.#releaseIfStale();
+    const [delivery] = this.#buffer.keys();
+    if (delivery === undefined) return null;
+    this.#buffer.delete(delivery);
+    this.#taken.add(delivery);
+    this.#leaseSoon();
+    return delivery;
+  }
+
+  /**
+   * Waits for a task from the next lease call.
+   * @param pending holds the taker while it waits, so that the caller can `cancel` it
+   * @returns null once the fetcher has stopped
+   */
+  takeNext(pending: Set<Taker> | null): Promise<Delivery | null> {
+    return new Promise<Delivery | null>((resolve, reject) => {
+      const taker: Taker = {
+        resolve: (delivery) => {
+          pending?.delete(taker);
+          resolve(delivery);
+        },
+        reject: (error) => {
+          pending?.delete(taker);
+          reject(error);
+        },
+      };
+      pending?.add(taker);
+      this.#takers.add(taker);
+      this.#leaseSoon();
+      this.#cancelTakersIfStopped();
+    });
+  }
+
+  /** Resolves the takers with null. */
+  cancel(takers: ReadonlySet<Taker>): void {
+    for (const taker of takers) {
+      this.#takers.delete(taker);
+      taker.resolve(null);
+    }
+  }
+
+  /** Stops tracking a task that was settled or has lost its lease. */
+  remove(delivery: Delivery): void {
+    this.#buffer.delete(delivery);
+    this.#taken.delete(delivery);
+  }
+
+  releaseBuffer(): void {
+    for (const delivery of this.#buffer.keys()) {
+      this.#buffer.delete(delivery);
+      this.#host.release(delivery);
+    }
+  }
+
+  /** Ends the long poll, and leases no more. If the poll still returns tasks, waiting takers get them. */
+  stop(): void {
+    this.#stopped.abort();
+    this.#cancelTakersIfStopped();
+  }
+
+  /** Abandons all tasks and cancels all takers. The tasks return to the queue when their leases expire. */
+  abort(reason: unknown): void {
+    for (const delivery of [...this.#buffer.keys(), ...this.#taken]) delivery.abandon(reason);
+    this.cancel(this.#takers);
+  }
+
+  #cancelTakersIfStopped(): void {
+    if (this.#host.closing.aborted || (this.#stopped.signal.aborted && !this.#isLeasing)) this.cancel(this.#takers);
+  }
+
+  /** Leases at the end of this event loop iteration, so that one call serves all of its takers. */
+  #leaseSoon(): void {
+    this.#soon ??= setImmediate(() => {
+      this.#soon = null;
+      if (this.#stopped.signal.aborted || !this.#host.wantsTasks() || this.#isLeasing) return;
+      const demand = this.#demand();
+      if (demand !== null) void this.#lease(demand);
+    });
+  }
+
+  /** @returns how many tasks to lease now, or null for none */
+  #demand(): Demand | null {
+    const { prefetch } = this.#settings;
+    const takers = this.#takers.size;
+    const target = prefetch ?? Math.min(this.estimator.ahead, LEASE_TASKS);
+    const room = Math.max(0, target - this.#buffer.size);
+    const max = Math.min(takers + room, LEASE_TASKS);
+    if (prefetch !== null) return max > 0 ? { max } : null;
+    if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
+    // A pure prefetch must not long-poll. It would block the next call for a free slot, which may get more topics.
+    return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
+  }
+
+  /** Makes one lease call, and dispatches its tasks. Never rejects. */
+  async #lease(demand: Demand): Promise<void> {
+    this.#host.beginWork();
+    this.#isLeasing = true;
+    const { connection } = this.#context;
+    const backoffSignal = this.#stopped.signal;
+    try {
+      const askedAt = performance.now();
+      // The root context keeps the call out of the trace of the task that has just ended.
+      const tasks = await connection.call(() => callIn(ROOT_CONTEXT, () => this.#send(demand)), {
+        forMs: Number.POSITIVE_INFINITY,
+        signal: this.#host.closing,
+        backoffSignal,
+      });
+      this.#hasMore = tasks.length === demand.max;
+      for (const task of tasks) this.#dispatch(this.#host.deliver(task));
+      this.#armStaleTimer();
+      const isEarly = performance.now() - askedAt < Math.max(this.#settings.request.waitMs / 2, MIN_POLL_MS);
+      if (tasks.length === 0 && isEarly && demand.waitMs !== 0) await connection.pauseBriefly(backoffSignal);
+    } catch (error) {
+      if (!backoffSignal.aborted) await this.#onError(error);
+    } finally {
+      this.#isLeasing = false;
+      this.#host.endWork();
+      this.#cancelTakersIfStopped();
+      this.#leaseSoon();
+    }
+  }
+
+  async #send(demand: Demand): Promise<readonly LeasedTask[]> {
+    const { backend } = this.#context;
+    const tasks = await backend.lease({ ...this.#settings.request, ...demand, signal: this.#stopped.signal });
+    if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
+    // The subscriber closed during the call. If this release fails, the tasks return when their leases expire.
+    await backend.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
+    return [];
+  }
+
+  /** Rejects all takers after a permanent error. After any other error, pauses before the next call. */
+  async #onError(error: unknown): Promise<void> {
+    this.#host.onLeaseError(error);
+    if (isRefusal(error) || !(error instanceof QueueError) || error.code === 'shutting-down') {
+      for (const taker of this.#takers) taker.reject(error);
+      this.#takers.clear();
+    } else await this.#context.connection.pauseBriefly(this.#stopped.signal).catch(() => {});
+  }
+
+  #dispatch(delivery: Delivery): void {
+    const [taker] = this.#takers;
+    if (taker !== undefined) {
+      this.#takers.delete(taker);
+      this.#taken.add(delivery);
+      taker.resolve(delivery);
+    } else if (this.#host.wantsTasks()) this.#buffer.set(delivery, performance.now());
+    else this.#host.release(delivery);
+  }
+
+  /** When the oldest prefetched task becomes stale. With an explicit `prefetch`, tasks never do. */
+  get #staleAt(): number {
+    const [arrivedAt] = this.#settings.prefetch === null ? this.#buffer.values() : [];
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS;
+  }
+
+  #releaseIfStale(): void {
+    if (this.#staleAt <= performance.now()) this.releaseBuffer();
+  }
+
+  #armStaleTimer(): void {
+    if (this.#staleTimer !== null || this.#staleAt === Number.POSITIVE_INFINITY) return;
+    const onTimer = (): void => {
+      this.#staleTimer = null;
+      this.#releaseIfStale();
+      this.#armStaleTimer();
+    };
+    this.#staleTimer = setTimeout(onTimer, Math.max(1, this.#staleAt - performance.now())).unref();
+  }
+}
