@@ -7,18 +7,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { openQueue } from 'ebbmark';
 import { Client } from 'ebbmark/client';
 
-/** After this time, the system kills the process anyway (Kubernetes: terminationGracePeriodSeconds). */
+/** Below the system's grace period (Kubernetes: terminationGracePeriodSeconds). Unfinished tasks return when their leases expire. */
 const GRACE_MS = 20_000;
 
 const target = process.argv[2] ?? (await openQueue({ store: 'sqlite::memory:' }));
-const client = new Client(target);
+const client = new Client(target, { drainTimeoutMs: GRACE_MS });
 const publisher = client.publisher();
 const worker = client.subscriber('steps');
 
 async function stop(): Promise<void> {
   console.log('stopping');
-  // Tasks that are not finished by then come back when their leases end.
-  const deadline = setTimeout(() => client.close(), GRACE_MS);
   try {
     // The worker stops first. Its handlers may still publish, and a draining publisher would refuse that.
     await worker.drain();
@@ -28,7 +26,6 @@ async function stop(): Promise<void> {
     console.log(`stopped with an error: ${(error as Error).message}`);
     process.exitCode = 1;
   } finally {
-    clearTimeout(deadline);
     if (typeof target !== 'string') await target.stop();
   }
 }

@@ -13,7 +13,7 @@ spec:
       labels:
         app: mail-worker
     spec:
-      # On SIGTERM, the worker finishes the tasks in hand. Set this to more than your slowest handler takes.
+      # On SIGTERM, the worker finishes its running tasks. Keep this as long as the client's drainTimeoutMs.
       terminationGracePeriodSeconds: 120
       containers:
         - name: worker

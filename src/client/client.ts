@@ -6,8 +6,7 @@ import type { Backend } from './backend.ts';
 import { Connection } from './connection.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
 import type { Drainable, TwoPhase } from './drainable.ts';
-import { ClientClosedError, DrainInHandlerError, handled } from './errors.ts';
-import { isInHandlerOf } from './handler-context.ts';
+import { ClientClosedError, handled } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 import { LongPollPool } from './long-poll-pool.ts';
@@ -39,6 +38,8 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
    * This also applies to results and settlements, but not to leases: a subscriber retries those for ever.
    */
   readonly retryMs?: number;
+  /** How long `drain()` waits for running work before it closes anyway, in milliseconds. Default: 120,000. */
+  readonly drainTimeoutMs?: number;
   /**
    * Certificates for an https address: the CA that signs the certificate of the server (default: those that Node trusts), and the
    * client certificate, if the server requires one. To renew certificates, give a function: the client calls it for each
@@ -61,6 +62,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'key',
   'requestTimeoutMs',
   'retryMs',
+  'drainTimeoutMs',
   'tls',
   'onError',
 ]);
@@ -89,6 +91,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
     checkFields(options, '', "a client's options", OPTIONS, '{"retryMs": 60000}');
     const requestTimeoutMs = optionalInteger(options.requestTimeoutMs, '/requestTimeoutMs', 1, LONGEST_MS) ?? 10_000;
     const retryMs = optionalInteger(options.retryMs, '/retryMs', 0, LONGEST_MS) ?? 60_000;
+    const drainTimeoutMs = optionalInteger(options.drainTimeoutMs, '/drainTimeoutMs', 0, LONGEST_MS) ?? 120_000;
     const report = reporter(options.onError);
     const isRemote = typeof queue === 'string' || queue instanceof URL;
     const key = options.key === undefined ? undefined : checkKey(options.key, '/key');
@@ -103,6 +106,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
       resultPolls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,
       retryMs,
+      drainTimeoutMs,
       report,
     };
     this.#disconnect = () => {
@@ -142,7 +146,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
 
   drain(): Promise<void> {
     this.#drain ??= handled(this.#drainAll());
-    return isInHandlerOf(this.#parts) ? handled(Promise.reject(new DrainInHandlerError())) : this.#drain;
+    return this.#drain;
   }
 
   close(): void {
@@ -157,7 +161,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
     if (this.#isClosed) throw new ClientClosedError();
     this.startDraining();
     try {
-      await Promise.all([...this.#parts].map((part) => part.finish()));
+      await Promise.all([...this.#parts].map((part) => part.drain()));
     } finally {
       this.close();
     }

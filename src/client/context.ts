@@ -11,7 +11,7 @@ export interface ErrorContext {
    * - `handler`: a handler threw an error, so its task has failed.
    * - `drain`: a drain has timed out.
    */
-  readonly during: 'connection' | 'lease' | 'extend' | 'settle' | 'handler';
+  readonly during: 'connection' | 'lease' | 'extend' | 'settle' | 'handler' | 'drain';
   readonly topic?: string;
   /** The id of the task. */
   readonly id?: string;
@@ -25,5 +25,6 @@ export interface ClientContext {
   readonly resultPolls: LongPollPool;
   readonly requestTimeoutMs: number;
   readonly retryMs: number;
+  readonly drainTimeoutMs: number;
   report(error: unknown, context: ErrorContext): void;
 }

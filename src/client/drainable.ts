@@ -1,7 +1,6 @@
 import { setMaxListeners } from 'node:events';
-import type { Connection } from './connection.ts';
-import { ClientClosedError, ClientDrainingError, DrainInHandlerError, handled } from './errors.ts';
-import { isInHandlerOf } from './handler-context.ts';
+import type { ClientContext } from './context.ts';
+import { ClientClosedError, ClientDrainingError, DrainTimeoutError, handled } from './errors.ts';
 
 /** A client, publisher or subscriber. Each can finish its work before it closes, or close at once. */
 export interface TwoPhase {
@@ -15,7 +14,9 @@ export interface TwoPhase {
    * Tasks that no handler has begun are released, and other workers get them at once. Further calls return the same promise. It
    * rejects if the connection is lost, or if `close()` is called first.
    *
-   * @throws DrainInHandlerError if a handler awaits it, because the drain waits for that handler. Draining has begun all the same.
+   * A handler must not await it, because the drain waits for that handler.
+   *
+   * @throws DrainTimeoutError if work is still running after `drainTimeoutMs`. The drain then closes as `close()` does.
    */
   drain(): Promise<void>;
   /** Closes at once. Running calls reject with `ClientClosedError`, and leased tasks return when their leases end. */
@@ -32,18 +33,18 @@ interface Drain {
  * The common part of publishers and subscribers:
  *
  *     open ──startDraining()──▶ draining ──(drain() was called, and no work is left)─────▶ closed
- *       └─────────────────────────┴──close(), or a connection lost while drain() waits─────▶ closed
+ *       └─────────────────────────┴──close(), or drain() times out or is disconnected─────▶ closed
  */
 export abstract class Drainable implements TwoPhase {
-  readonly #connection: Connection;
+  readonly #context: ClientContext;
   readonly #onClosed: () => void;
   readonly #closing = new AbortController();
   #phase: 'open' | 'draining' | 'closed' = 'open';
   #inFlight = 0;
   #drain: Drain | null = null;
 
-  constructor(connection: Connection, onClosed: () => void) {
-    this.#connection = connection;
+  constructor(context: ClientContext, onClosed: () => void) {
+    this.#context = context;
     // Each running call adds a listener.
     setMaxListeners(0, this.#closing.signal);
     this.#onClosed = onClosed;
@@ -60,12 +61,6 @@ export abstract class Drainable implements TwoPhase {
   }
 
   drain(): Promise<void> {
-    const over = this.finish();
-    return isInHandlerOf([this]) ? handled(Promise.reject(new DrainInHandlerError())) : over;
-  }
-
-  /** Drains, also when a handler asks. */
-  finish(): Promise<void> {
     this.#drain ??= this.#beginDrain();
     return this.#drain.over;
   }
@@ -127,8 +122,18 @@ export abstract class Drainable implements TwoPhase {
       return drain;
     }
     this.#drain = drain;
-    const forget = this.#connection.onLost((error) => this.failDrain(error));
-    this.#closing.signal.addEventListener('abort', forget, { once: true });
+    const { connection, drainTimeoutMs, report } = this.#context;
+    const unsubscribe = connection.onLost((error) => this.failDrain(error));
+    // The time-out breaks deadlocks that the client cannot detect, such as a handler that awaits this drain.
+    const timer = setTimeout(() => {
+      const error = new DrainTimeoutError(drainTimeoutMs);
+      report(error, { during: 'drain' });
+      this.failDrain(error);
+    }, drainTimeoutMs);
+    this.#closing.signal.addEventListener('abort', () => {
+      unsubscribe();
+      clearTimeout(timer);
+    });
     this.startDraining();
     this.releaseUnstarted();
     this.#endIfEmpty();

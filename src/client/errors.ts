@@ -19,11 +19,15 @@ export class ClientClosedError extends Error {
   }
 }
 
-/** A handler awaited `drain()`, which waits for the handler. */
-export class DrainInHandlerError extends Error {
-  override readonly name = 'DrainInHandlerError';
-  constructor() {
-    super('drain() waits for this handler, so the handler must not await it; draining has begun');
+/** `drain()` did not finish within `drainTimeoutMs`, so the client was closed. */
+export class DrainTimeoutError extends Error {
+  override readonly name = 'DrainTimeoutError';
+
+  constructor(timeoutMs: number) {
+    super(
+      `Work was still running after ${timeoutMs} ms; unfinished tasks return when their leases expire. ` +
+        'Raise drainTimeoutMs if handlers need longer, and check that no handler waits for drain() or for another task',
+    );
   }
 }
 

@@ -9,7 +9,7 @@ export {
   ClientClosedError,
   ClientDrainingError,
   ConnectionError,
-  DrainInHandlerError,
+  DrainTimeoutError,
   ResultTimeoutError,
   RetryAfterError,
   TaskFailedError,

@@ -66,7 +66,7 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
   #checked: Promise<void> = Promise.resolve();
 
   constructor(context: ClientContext, onClosed: () => void) {
-    super(context.connection, onClosed);
+    super(context, onClosed);
     this.#context = context;
   }
 

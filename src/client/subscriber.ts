@@ -9,7 +9,6 @@ import type { ClientContext, ErrorContext } from './context.ts';
 import { Drainable } from './drainable.ts';
 import { handled, isRefusal, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
-import { asHandlerOf } from './handler-context.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { Presence } from './presence.ts';
 import { Settlements } from './settlements.ts';
@@ -49,7 +48,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
 
   /** @throws QueueError `invalid-input`, `topic-invalid` */
   constructor(context: ClientContext, topics: readonly string[], options: SubscriberOptions, onClosed: () => void) {
-    super(context.connection, onClosed);
+    super(context, onClosed);
     if (topics.length === 0) throw invalid('/topics', topics, 'at least one topic', '["mail/welcome", "crawl/*"]');
     for (const topic of topics) context.topics.check(topic);
     const settings = subscriberSettings(topics, options);
@@ -110,7 +109,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       throw invalid('/handler', handler, 'a function', 'async (task) => send(task.payload)');
     }
     integer(concurrency, '/concurrency', 1, LEASE_TASKS);
-    return handled(this.#run(asHandlerOf(this, handler), concurrency));
+    return handled(this.#run(handler, concurrency));
   }
 
   /**

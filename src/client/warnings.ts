@@ -13,6 +13,7 @@ const SUBJECTS: Readonly<Record<ErrorContext['during'], string>> = {
   extend: 'failed to extend a lease',
   settle: 'failed to settle a task',
   handler: 'a handler failed',
+  drain: 'failed to drain',
 };
 
 /**

@@ -5,7 +5,7 @@ import {
   ClientClosedError,
   ClientDrainingError,
   ConnectionError,
-  DrainInHandlerError,
+  DrainTimeoutError,
   type Task,
 } from '../../src/client/index.ts';
 import { eventually, startServer } from '../http/support/server.ts';
@@ -153,24 +153,13 @@ onBoth('drain', (start) => {
     await expect(leaving.publish('mail', 1)).rejects.toThrow(ClientClosedError);
   });
 
-  it('awaited inside a handler is refused, and has begun', async () => {
-    const { connect } = await start();
+  it('that a handler starts without awaiting it finishes after that handler', async () => {
+    const { connect, queue } = await start();
     const client = connect();
-    const publisher = client.publisher();
-    const subscriber = client.subscriber('mail');
-    const refusals = gate<unknown[]>();
-    void subscriber.run(async () => {
-      const own = subscriber.drain().catch((error: unknown) => error);
-      const whole = client.drain().catch((error: unknown) => error);
-      // Nested, as a library would.
-      const nested = new Promise((resolve) => setImmediate(resolve)).then(() => client.drain());
-      refusals.open([await own, await whole, await nested.catch((error: unknown) => error), publisher.draining]);
-    });
-    await publisher.publish('mail', 1);
-    const [own, whole, nested, draining] = await refusals.opened;
-    for (const refusal of [own, whole, nested]) expect(refusal).toBeInstanceOf(DrainInHandlerError);
-    expect(draining).toBe(true);
+    const { id } = await client.publisher().publish('mail', 1);
+    await client.subscriber('mail').run(() => void client.drain());
     await client.drain();
+    expect(await queue.task('mail', id)).toMatchObject({ state: 'done', attempt: 1 });
   });
 
   it('of another subscriber, or of a publisher, may be awaited inside a handler', async () => {
@@ -201,6 +190,60 @@ onBoth('drain', (start) => {
     over.open();
     expect(await drained.opened).toBeUndefined();
     await run;
+  });
+});
+
+onBoth('a deadlocked drain times out, and keeps the task,', (start) => {
+  async function startDeadlock() {
+    const { connect, queue, told } = await start();
+    const client = connect({ drainTimeoutMs: 50 });
+    const publisher = client.publisher();
+    const { id } = await publisher.publish('mail', 1);
+    const expectTimeout = async (): Promise<void> => {
+      await expect(client.drain()).rejects.toThrow(DrainTimeoutError);
+      expect(told).toContainEqual({ during: 'drain', error: expect.any(DrainTimeoutError) });
+      expect(await queue.task('mail', id)).toMatchObject({ state: 'leased' });
+    };
+    return { client, publisher, expectTimeout };
+  }
+
+  it('if a handler awaits it, also through a shared promise', async () => {
+    const { client, expectTimeout } = await startDeadlock();
+    const stop = gate();
+    const stopped = stop.opened.then(() => client.drain());
+    stopped.catch(() => {});
+    await client.subscriber('mail').run(async () => {
+      stop.open();
+      await stopped;
+    });
+    await expectTimeout();
+  });
+
+  it('if the body of an iteration awaits it before it settles its task', async () => {
+    const { client, expectTimeout } = await startDeadlock();
+    for await (const task of client.subscriber('mail')) {
+      await expectTimeout();
+      expect(task.signal.aborted).toBe(true);
+    }
+  });
+
+  it('if a handler waits for the result of a task that only its own subscriber could run', async () => {
+    const { client, publisher, expectTimeout } = await startDeadlock();
+    const waiting = gate();
+    const run = client.subscriber('mail').run(async () => {
+      const child = await publisher.publish('mail', 2);
+      waiting.open();
+      await child.result();
+    });
+    await waiting.opened;
+    await expectTimeout();
+    await run;
+  });
+
+  it('if a handler never returns', async () => {
+    const { client, expectTimeout } = await startDeadlock();
+    await client.subscriber('mail').run(() => new Promise(() => void client.drain()));
+    await expectTimeout();
   });
 });
 
