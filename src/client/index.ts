@@ -10,11 +10,13 @@ export {
   ClientDrainingError,
   ConnectionError,
   DrainTimeoutError,
+  isTransient,
   ResultTimeoutError,
   RetryAfterError,
   TaskFailedError,
   UnrecoverableError,
 } from './errors.ts';
+export { HttpQueue } from './http-queue.ts';
 export { keyFromEnvironment } from './key.ts';
 export type { Publisher, PublishOptions, ResultOptions, TaskHandle } from './publisher.ts';
 export type { Handler, RunOptions, Subscriber } from './subscriber.ts';

@@ -1,7 +1,7 @@
 /** The request manager for Crawlee, with the release that npm has, on a real server. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFile } from 'node:fs/promises';
+import { cp } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ const CRAWLEE = ['crawlee@3.18.1', '@crawlee/core@3.18.1', '@types/node@20'];
 let project: Project;
 
 beforeAll(async () => {
-  project = await install(null, [...CRAWLEE, '--install-links', join(root, 'clients/crawlee')]);
+  project = await install(null, CRAWLEE, ['clients/crawlee']);
 });
 afterAll(() => project?.remove());
 
@@ -174,16 +174,22 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
   ]);
 });
 
-test('its types are right', async () => {
-  await project.write('manager.mjs', await readFile(join(root, 'clients/crawlee/index.js'), 'utf8'));
+test("the source and the packed types compile against Crawlee's real types", async () => {
+  const filter = (path: string): boolean => !path.endsWith('.d.ts');
+  await cp(join(root, 'clients/crawlee/src'), join(project.path, 'source'), { recursive: true, filter });
+  await project.write('source/package.json', '{ "type": "module" }');
   await project.write(
-    'use.ts',
+    'use.mts',
     `import type { IRequestManager } from '@crawlee/core';
-     import { EbbmarkRequestManager } from './manager.mjs';
+     import { EbbmarkRequestManager } from 'ebbmark-crawlee';
      export const manager: IRequestManager = new EbbmarkRequestManager({ name: 'books' });`,
   );
-  const options = ['--strict', '--allowJs', '--checkJs', '--noEmit', '--skipLibCheck', '--target', 'es2022'];
-  await run(process.execPath, [TSC, ...options, '--module', 'nodenext', '--types', 'node', 'use.ts'], {
-    cwd: project.path,
-  }).catch((error: { readonly stdout: string }) => expect.fail(error.stdout));
+  const options = ['--strict', '--allowImportingTsExtensions', '--noEmit', '--skipLibCheck', '--target', 'es2022'];
+  await run(
+    process.execPath,
+    [TSC, ...options, '--module', 'nodenext', '--types', 'node', 'use.mts', 'source/index.ts'],
+    {
+      cwd: project.path,
+    },
+  ).catch((error: { readonly stdout: string }) => expect.fail(error.stdout));
 });

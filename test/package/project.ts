@@ -23,8 +23,13 @@ export interface Project {
 /**
  * @param files are copied into the project first
  * @param packages are installed beside Ebbmark
+ * @param folders further packages of this repository, which are packed and installed too
  */
-export async function install(files: string | null = null, packages: readonly string[] = []): Promise<Project> {
+export async function install(
+  files: string | null = null,
+  packages: readonly string[] = [],
+  folders: readonly string[] = [],
+): Promise<Project> {
   const path = await mkdtemp(join(tmpdir(), 'ebbmark-package-'));
   const write = async (name: string, text: string): Promise<string> => {
     const target = join(path, name);
@@ -34,11 +39,13 @@ export async function install(files: string | null = null, packages: readonly st
   };
   if (files === null) await write('package.json', JSON.stringify({ name: 'project', version: '1.0.0', private: true }));
   else await cp(files, path, { recursive: true });
-  const packed = await run('npm', ['pack', '--silent', '--pack-destination', path], { cwd: root });
-  const tarball = packed.stdout.trim().split('\n').at(-1)!;
+  const pack = async (cwd: string): Promise<string> =>
+    (await run('npm', ['pack', '--silent', '--pack-destination', path], { cwd })).stdout.trim().split('\n').at(-1)!;
+  const tarball = await pack(root);
+  const others = await Promise.all(folders.map(async (folder) => `./${await pack(join(root, folder))}`));
   // What has to be compiled was compiled for this machine already.
   const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
-  const { stderr } = await run('npm', ['install', `./${tarball}`, ...packages, ...options], { cwd: path });
+  const { stderr } = await run('npm', ['install', `./${tarball}`, ...others, ...packages, ...options], { cwd: path });
   await copyCompiled('better-sqlite3', path);
   return {
     path,

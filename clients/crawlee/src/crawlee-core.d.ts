@@ -1,0 +1,19 @@
+/**
+ * The part of Crawlee's types that the adapter uses. Declaring it here keeps Crawlee's dependencies out of this repository.
+ * test/package/crawlee.test.ts compiles the adapter against the real package.
+ */
+declare module '@crawlee/core' {
+  export interface RequestOptions {
+    url: string;
+  }
+
+  export class Request {
+    constructor(options: RequestOptions);
+    id?: string;
+    url: string;
+    uniqueKey: string;
+    handledAt?: string;
+  }
+
+  export type Source = (Partial<RequestOptions> & { requestsFromUrl?: string }) | Request;
+}

@@ -1,0 +1,1 @@
+export { EbbmarkRequestManager, type RequestManagerOptions } from './request-manager.ts';

@@ -1,0 +1,251 @@
+import type { Request, Source } from '@crawlee/core';
+import { HttpQueue, keyFromEnvironment } from 'ebbmark/client';
+import { Forefront, NORMAL_PRIORITY } from './forefront.ts';
+import { Leases, MAX_BATCH } from './leases.ts';
+import { fromPayload, infoOf, messageIdOf, type OperationInfo, toPayload, topicOf, toRequest } from './requests.ts';
+import { retry } from './retry.ts';
+
+export interface RequestManagerOptions {
+  /** The name of the queue. Crawlers with the same name share it. */
+  readonly name: string;
+  /** The address of the server. Default: EBBMARK_URL, or http://127.0.0.1:8080. */
+  readonly url?: string;
+  /** The API key. Default: the value of EBBMARK_KEY, or the content of the file that EBBMARK_KEY_FILE names. */
+  readonly key?: string;
+  /** The pause between two requests to a site, in milliseconds. If it is set, a site gets one request at a time. */
+  readonly delayMs?: number;
+  /** The limit of concurrent requests to a site, if there is no delay. Default: no limit. */
+  readonly concurrency?: number | null;
+  /**
+   * Other crawlers get the requests of a dead crawler after this many milliseconds. Default: 60,000. No handler may block
+   * the event loop for longer.
+   */
+  readonly leaseMs?: number;
+}
+
+interface AddOptions {
+  readonly forefront?: boolean;
+}
+
+interface BatchOptions extends AddOptions {
+  readonly batchSize?: number;
+  readonly maxNewRequests?: number;
+}
+
+/** A request manager for Crawlee 3 and 4. It keeps the requests in Ebbmark, in one topic for each host. */
+export class EbbmarkRequestManager {
+  readonly name: string;
+  readonly id: string;
+  /** Crawlee sets these two fields. The adapter ignores them, because it extends leases while handlers run. */
+  requestLockSecs = 0;
+  internalTimeoutMillis = 0;
+
+  readonly #queue: HttpQueue;
+  readonly #prefix: string;
+  readonly #delayMs: number;
+  readonly #concurrency: number | null;
+  readonly #leases: Leases;
+  readonly #forefront = new Forefront();
+  /** The server's last counts, plus the requests that this crawler has added and handled since. */
+  #counts = { handled: 0, pending: 0 };
+  #configured: Promise<unknown> | null = null;
+
+  constructor({ name, url, key, delayMs = 0, concurrency = null, leaseMs = 60_000 }: RequestManagerOptions) {
+    if (typeof name !== 'string' || name === '' || name.includes('*')) {
+      throw new TypeError(`name: ${JSON.stringify(name)} is not a name without *; for example: "books-1"`);
+    }
+    this.name = name;
+    this.id = name;
+    const address = url ?? process.env.EBBMARK_URL ?? 'http://127.0.0.1:8080';
+    this.#queue = new HttpQueue(address, { key: key ?? keyFromEnvironment() });
+    this.#prefix = `${name}/*`;
+    this.#delayMs = delayMs;
+    this.#concurrency = concurrency;
+    this.#leases = new Leases(this.#queue, this.#prefix, leaseMs);
+  }
+
+  async addRequest(source: Source, { forefront = false }: AddOptions = {}): Promise<OperationInfo> {
+    const [info] = await this.#add([toRequest(source)], forefront);
+    return info!;
+  }
+
+  /** Resolves when all requests are stored. */
+  async addRequestsBatched(
+    sources: Iterable<Source | string> | AsyncIterable<Source | string>,
+    { forefront = false, batchSize = MAX_BATCH, maxNewRequests = Infinity }: BatchOptions = {},
+  ) {
+    const addedRequests: OperationInfo[] = [];
+    const requestsOverLimit: Source[] = [];
+    const batch: Request[] = [];
+    let remaining = maxNewRequests;
+    const flush = async (): Promise<void> => {
+      const infos = await this.#add(batch.splice(0), forefront);
+      remaining -= infos.filter((info) => !info.wasAlreadyPresent).length;
+      addedRequests.push(...infos);
+    };
+    for await (const given of sources) {
+      const source = typeof given === 'string' ? { url: given } : given;
+      if (remaining <= 0) requestsOverLimit.push(source);
+      else if (batch.push(toRequest(source)) >= Math.min(batchSize, MAX_BATCH, remaining)) await flush();
+    }
+    if (batch.length > 0) await flush();
+    return { addedRequests, requestsOverLimit, waitForAllRequestsToBeAdded: Promise.resolve<OperationInfo[]>([]) };
+  }
+
+  /** `R` lets Crawlee choose the type of the request's `userData`. */
+  async fetchNextRequest<R extends Request = Request>(): Promise<R | null> {
+    await this.#leases.poll();
+    const task = this.#leases.take();
+    if (task === undefined) return null;
+    this.#forefront.onLeased(task.topic, task.priority);
+    const request = fromPayload(task.payload);
+    request.id = task.id;
+    this.#leases.active.set(request.uniqueKey, task);
+    return request as R;
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<Request> {
+    for (let request = await this.fetchNextRequest(); request !== null; request = await this.fetchNextRequest()) {
+      yield request;
+    }
+  }
+
+  /** @returns null if this crawler does not have the request's lease */
+  async markRequestHandled(request: Request): Promise<OperationInfo | null> {
+    const task = this.#leases.active.get(request.uniqueKey);
+    if (task === undefined) return null;
+    const isAcked = await this.#leases.settle({ ack: [{ leaseId: task.leaseId }] });
+    this.#leases.active.delete(request.uniqueKey);
+    if (!isAcked) return null;
+    this.#counts = { handled: this.#counts.handled + 1, pending: Math.max(0, this.#counts.pending - 1) };
+    request.handledAt ??= new Date().toISOString();
+    return infoOf(request, { requestId: task.id, wasAlreadyPresent: true, wasAlreadyHandled: true });
+  }
+
+  /** Returns a request to the queue. @returns null if this crawler does not have the request's lease */
+  async reclaimRequest(request: Request, { forefront = false }: AddOptions = {}): Promise<OperationInfo | null> {
+    const task = this.#leases.active.get(request.uniqueKey);
+    if (task === undefined) return null;
+    const { leaseId } = task;
+    const priority = forefront ? this.#forefront.nextPriority(task.topic) : task.priority;
+    // Crawlee counts retries inside the request. If the server rejects the new payload, a nack counts the attempt instead.
+    const isReturned =
+      (await this.#leases.settle({ release: [{ leaseId, payload: toPayload(request), priority }] })) ||
+      (await this.#leases.settle({ nack: [{ leaseId, delayMs: 0 }] }));
+    this.#leases.active.delete(request.uniqueKey);
+    return isReturned ? infoOf(request, { requestId: task.id, wasAlreadyPresent: true, forefront }) : null;
+  }
+
+  async isEmpty(): Promise<boolean> {
+    return !(await this.#leases.poll());
+  }
+
+  /** False while any crawler works on a request of this queue, because it may find more pages. */
+  async isFinished(): Promise<boolean> {
+    if (this.#leases.active.size > 0) return false;
+    const first = await this.#readCounts();
+    if (first.pending > 0) return false;
+    // A cluster's counts are not one snapshot. They can miss a new request, but then its parent raises `handled`.
+    const second = await this.#readCounts();
+    return second.pending === 0 && second.handled === first.handled;
+  }
+
+  /** The number of requests that all crawlers together have handled. */
+  async handledCount(): Promise<number> {
+    return (await this.#readCounts()).handled;
+  }
+
+  getTotalCount(): number {
+    return this.#counts.handled + this.#counts.pending;
+  }
+
+  getPendingCount(): number {
+    return this.#counts.pending;
+  }
+
+  /** Cancels all waiting requests, and deletes all message ids, so that each page can be added again. */
+  async purge(): Promise<void> {
+    await this.#leases.releaseAll();
+    this.#forefront.clear();
+    this.#counts = { handled: 0, pending: 0 };
+    await retry(() => this.#queue.purge(this.#prefix, { forget: true }));
+  }
+
+  drop(): Promise<void> {
+    return this.purge();
+  }
+
+  /** Crawlee 4's name for `markRequestHandled`. */
+  markRequestAsHandled(request: Request): Promise<OperationInfo | null> {
+    return this.markRequestHandled(request);
+  }
+
+  /** Crawlee 4's name for `handledCount`. */
+  getHandledCount(): Promise<number> {
+    return this.handledCount();
+  }
+
+  /** Pauses a site for all crawlers. Crawlee 4 calls this after the status 429 or 503. */
+  async recordDomainDelay(url: string, retryAfterMs = 60_000): Promise<void> {
+    const blockedUntil = Date.now() + retryAfterMs;
+    await retry(() => this.#queue.configure(topicOf(this.name, url), { blockedUntil }));
+  }
+
+  /** Applies the Crawl-delay of a site's robots.txt. Crawlee 4 calls this. */
+  async setCrawlDelay(url: string, seconds: number): Promise<void> {
+    const cooldownMs = Math.max(this.#delayMs, Math.round(seconds * 1000));
+    if (cooldownMs > 0)
+      await retry(() => this.#queue.configure(topicOf(this.name, url), { maxInFlight: 1, cooldownMs }));
+  }
+
+  /** Crawlee 4 calls this. It has nothing to check, because a paused site does not delay other sites. */
+  assertNoStalledDomains(): void {}
+
+  async #add(requests: readonly Request[], forefront: boolean): Promise<OperationInfo[]> {
+    await this.#configure();
+    const byTopic = new Map<string, Request[]>();
+    for (const request of requests) {
+      const topic = topicOf(this.name, request.url);
+      byTopic.set(topic, [...(byTopic.get(topic) ?? []), request]);
+    }
+    const infos = new Map<Request, OperationInfo>();
+    const enqueue = async ([topic, group]: [string, Request[]]): Promise<void> => {
+      const priority = forefront ? this.#forefront.nextPriority(topic) : NORMAL_PRIORITY;
+      // `replace` also moves a request that is already waiting to the front.
+      const onDuplicate = forefront ? 'replace' : 'keep';
+      const tasks = group.map(
+        (request) => ({ payload: toPayload(request), messageId: messageIdOf(request), priority, onDuplicate }) as const,
+      );
+      for (const [index, result] of (await retry(() => this.#queue.enqueue(topic, tasks))).entries()) {
+        const request = group[index]!;
+        if (result.id === null) throw new Error(`failed to add ${request.url}: ${result.detail}`);
+        if (!result.deduplicated) this.#counts.pending++;
+        const duplicate = { wasAlreadyPresent: result.deduplicated, wasAlreadyHandled: result.settled ?? false };
+        infos.set(request, infoOf(request, { requestId: result.id, ...duplicate, forefront }));
+      }
+    };
+    await Promise.all([...byTopic].map(enqueue));
+    return requests.map((request) => infos.get(request)!);
+  }
+
+  /** Sets the limits on the queue's prefix, once. They apply to all sites, including future ones. */
+  #configure(): Promise<unknown> {
+    const settings = {
+      maxInFlight: this.#delayMs > 0 ? 1 : this.#concurrency,
+      cooldownMs: this.#delayMs || null,
+      // Keeps message ids for ever, so that no page is crawled twice.
+      dedupWindowMs: null,
+    };
+    this.#configured ??= retry(() => this.#queue.configure(this.#prefix, settings)).catch((error: unknown) => {
+      this.#configured = null;
+      throw error;
+    });
+    return this.#configured;
+  }
+
+  async #readCounts(): Promise<{ readonly handled: number; readonly pending: number }> {
+    const { counts, done } = await retry(() => this.#queue.topic(this.#prefix));
+    this.#counts = { handled: done ?? 0, pending: counts.ready + counts.delayed + counts.leased };
+    return { ...this.#counts };
+  }
+}

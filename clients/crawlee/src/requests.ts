@@ -1,0 +1,43 @@
+/** Maps Crawlee's requests to tasks: a request's host selects the topic, and its unique key is the message id. */
+import { createHash } from 'node:crypto';
+import { Request, type RequestOptions, type Source } from '@crawlee/core';
+import type { TaskPayload } from 'ebbmark/client';
+
+const MAX_TOPIC_BYTES = 255;
+const MAX_MESSAGE_ID_BYTES = 1_500;
+
+/** The result that Crawlee expects from adding, handling or reclaiming a request. */
+export interface OperationInfo {
+  requestId: string;
+  uniqueKey: string;
+  wasAlreadyPresent: boolean;
+  wasAlreadyHandled: boolean;
+  forefront: boolean;
+}
+
+export function infoOf({ uniqueKey }: Request, info: Partial<OperationInfo> & { requestId: string }): OperationInfo {
+  return { uniqueKey, wasAlreadyPresent: false, wasAlreadyHandled: false, forefront: false, ...info };
+}
+
+export function toRequest(source: Source): Request {
+  if (source instanceof Request) return source;
+  if ('requestsFromUrl' in source) {
+    throw new TypeError('requestsFromUrl is not supported; download the list, and add its addresses');
+  }
+  return new Request(source as RequestOptions);
+}
+
+export const toPayload = (request: Request): TaskPayload => JSON.parse(JSON.stringify(request));
+
+export const fromPayload = (payload: unknown): Request => new Request(payload as RequestOptions);
+
+export function topicOf(queueName: string, url: string): string {
+  const { hostname } = new URL(url);
+  const topic = `${queueName}/${hostname || '-'}`;
+  return Buffer.byteLength(topic) <= MAX_TOPIC_BYTES ? topic : `${queueName}/${sha256(hostname)}`;
+}
+
+export const messageIdOf = ({ uniqueKey }: Request): string =>
+  Buffer.byteLength(uniqueKey) <= MAX_MESSAGE_ID_BYTES ? uniqueKey : sha256(uniqueKey);
+
+const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex');
