@@ -1,11 +1,11 @@
+import type { ActiveInput } from './active-input.ts';
 import { type Context, pauseMs, sleep } from './context.ts';
 import { type InputState, type Move, type Owner, type Standing, WriteError } from './ports.ts';
 import { committing } from './tracing.ts';
-import type { Work } from './work.ts';
 
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
-  readonly work: Work;
+  readonly work: ActiveInput;
   readonly records: readonly R[];
   readonly bytes: number;
   readonly to: string | null;
@@ -16,7 +16,7 @@ export interface Batch<R> {
 /** The result of a batch. */
 export type Committed =
   | { readonly is: 'committed' }
-  /** It was not committed, because another worker has moved the input. */
+  /** The batch was not committed, because another worker has advanced the input. */
   | { readonly is: 'overtaken'; readonly standing: Standing }
   /** `write` throws for this batch. The other batches are not affected. */
   | { readonly is: 'refused'; readonly error: WriteError }
@@ -28,11 +28,13 @@ interface Waiting<R> extends Batch<R> {
 }
 
 /**
- * Commits batches of many inputs in one transaction. Batches that arrive during a commit wait for the next one.
+ * The committer writes the batches of many inputs in one transaction. Batches that arrive during a commit wait for the
+ * next one.
+ * The *guard* is the sink's check that an input's owner and position are unchanged (see `SinkPort.commit`).
  *
- *     commit ──▶ all passed the guard ──▶ done
- *        ├─────▶ some did not, or the result is unknown ──▶ look them up, and commit those that have not changed again
- *        └─────▶ `write` threw ──▶ commit each half separately, until the batch at fault is alone
+ *      commit ──▶ all batches passed the guard ──▶ done
+ *         ├─────▶ some did not, or the outcome is unknown ──▶ look up their inputs, and retry the unchanged ones
+ *         └─────▶ `write` threw ──▶ bisect, until the batch at fault is alone
  */
 export class Committer<R, T> {
   readonly #context: Context<R, T>;
@@ -57,13 +59,13 @@ export class Committer<R, T> {
     const committed = new Promise<Committed>((answer) => this.#waiting.push({ ...batch, answer }));
     if (!this.#isRunning) {
       this.#isRunning = true;
-      // The commit begins after this turn of the event loop, so it includes all batches of this turn.
+      // Defers the commit, so that it includes all batches of this event loop iteration.
       this.#context.environment.timer(0, () => void this.#run());
     }
     return committed;
   }
 
-  /** Waits until the batches in memory are small enough to read more. */
+  /** Backpressure for readers: waits while the uncommitted batches use too much memory. */
   async room(): Promise<void> {
     while (this.#bytes > BATCHES_IN_MEMORY * this.#context.batch.bytes) {
       await new Promise<void>((resolve) => this.#onRoom.push(resolve));
@@ -74,7 +76,7 @@ export class Committer<R, T> {
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
       await this.#commit(group);
       for (const { bytes } of group) this.#bytes -= bytes;
-      for (const tell of this.#onRoom.splice(0)) tell();
+      for (const wake of this.#onRoom.splice(0)) wake();
     }
     this.#isRunning = false;
   }
@@ -86,7 +88,7 @@ export class Committer<R, T> {
     for (const waiting of this.#waiting) {
       records += waiting.records.length;
       bytes += waiting.bytes;
-      if (count > 0 && (records > batch.records || bytes > batch.bytes || count >= MOVES)) break;
+      if (count > 0 && (records > batch.records || bytes > batch.bytes || count >= MAX_MOVES)) break;
       count++;
     }
     return this.#waiting.splice(0, count);
@@ -100,13 +102,13 @@ export class Committer<R, T> {
         passed = await this.#transact(left);
         failures = 0;
       } catch (error) {
-        this.#context.measures.count('failedCommits');
-        if (error instanceof WriteError) return this.#divide(left, error);
+        this.#context.metrics.count('failedCommits');
+        if (error instanceof WriteError) return this.#bisect(left, error);
         if (this.#givingUp.aborted) {
           for (const { answer } of left) answer({ is: 'given up' });
           return;
         }
-        this.#warn(error, 'failed to commit; looking up what is stored, then trying again');
+        this.#warn(error, 'failed to commit; will look up the inputs and retry');
         await this.#pause(++failures);
       }
       const missed: Waiting<R>[] = [];
@@ -119,7 +121,7 @@ export class Committer<R, T> {
   }
 
   async #transact(group: readonly Waiting<R>[]): Promise<ReadonlySet<string>> {
-    const { sink, write, measures, environment, name } = this.#context;
+    const { sink, write, metrics, environment, name } = this.#context;
     const startedAt = environment.monotonic();
     const moves = group.map(moveOf);
     const passed = await committing(name, group, () =>
@@ -128,12 +130,12 @@ export class Committer<R, T> {
         return records.length > 0 ? write(records, transaction) : undefined;
       }),
     );
-    measures.committed((environment.monotonic() - startedAt) / 1000);
-    for (const { work, records } of group) if (passed.has(work.key)) measures.count('records', records.length);
+    metrics.committed((environment.monotonic() - startedAt) / 1000);
+    for (const { work, records } of group) if (passed.has(work.key)) metrics.count('records', records.length);
     return passed;
   }
 
-  async #divide(group: readonly Waiting<R>[], error: WriteError): Promise<void> {
+  async #bisect(group: readonly Waiting<R>[], error: WriteError): Promise<void> {
     if (group.length === 1) return group[0]!.answer({ is: 'refused', error });
     const middle = group.length >> 1;
     await this.#commit(group.slice(0, middle));
@@ -141,9 +143,8 @@ export class Committer<R, T> {
   }
 
   /**
-   * Looks up inputs whose batches did not pass, or may not have passed.
-   *
-   * @param isRefused whether the guard refused them
+   * Looks up the inputs of batches that failed the guard, or whose outcome is unknown.
+   * @param isRefused true if they failed the guard
    * @returns the batches to commit again
    */
   async #reopen(group: readonly Waiting<R>[], isRefused: boolean): Promise<readonly Waiting<R>[]> {
@@ -154,7 +155,7 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return true;
-        // Another worker may have finished it so long ago that the database has forgotten it. Only the queue can tell.
+        // Another worker may have finished the input, and its row may be pruned. A redelivery will tell.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
       else if (work.standing.is === 'mine' && standing.position === work.standing.position) return true;
@@ -164,13 +165,13 @@ export class Committer<R, T> {
     });
   }
 
-  /** Looks up inputs. Tries until the database answers. @returns null if the worker gives up */
+  /** Looks up inputs, and retries until the database answers. @returns null if the worker gives up */
   async open(keys: readonly string[], revive = false): Promise<ReadonlyMap<string, Standing> | null> {
     for (let failures = 1; ; failures++) {
       try {
         return await this.ask(keys, revive);
       } catch (error) {
-        this.#warn(error, 'failed to look up inputs; trying again');
+        this.#warn(error, 'failed to look up inputs; will retry');
         if (this.#givingUp.aborted) return null;
         await this.#pause(failures);
       }
@@ -194,10 +195,10 @@ export class Committer<R, T> {
   }
 }
 
-/** Readers pause when the waiting batches are as large as this many full ones. */
+/** Readers pause when the waiting batches reach this multiple of the batch size. */
 const BATCHES_IN_MEMORY = 4;
-/** The most inputs in one commit, even if they have no records. */
-const MOVES = 1_000;
+/** The limit of inputs in one commit, including inputs without records. */
+const MAX_MOVES = 1_000;
 
 const moveOf = ({ work, to, state, error, records }: Batch<unknown>): Move => ({
   key: work.key,

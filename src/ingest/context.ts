@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { backoffMs } from '../core/backoff.ts';
 import type { QueueLogger } from '../open.ts';
-import type { Measures } from './measures.ts';
+import type { PipelineMetrics } from './metrics.ts';
 import type { Keep, Owner, Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
 
 /** Time and randomness. Tests and the simulator provide their own. */
@@ -45,7 +45,7 @@ export interface Settings {
   readonly keep: Keep;
   readonly log: QueueLogger;
   readonly environment: IngestEnvironment;
-  readonly measures: Measures;
+  readonly metrics: PipelineMetrics;
 }
 
 /** The settings, and the parts that depend on the kind of records and on the database. */
@@ -67,7 +67,7 @@ const PAUSES = { backoffMs: 250, maxBackoffMs: 30_000 } as const;
 export const pauseMs = (failures: number, { random }: IngestEnvironment): number =>
   backoffMs(failures, PAUSES, random());
 
-/** Waits. Ends early, and without an error, when the signal is aborted. */
+/** Waits for `ms`. Resolves early if the signal is aborted. */
 export function sleep({ timer }: IngestEnvironment, ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) return resolve();

@@ -1,30 +1,30 @@
+import type { InputOutcome, Requester } from './active-input.ts';
 import type { Settings } from './context.ts';
 import type { Message } from './ports.ts';
-import type { Ending, Requester } from './work.ts';
 
 /**
- * A message that this worker has received. It ends when all its inputs have ended:
+ * A delivery is a message that this worker has received. It ends when all its inputs have ended:
  *
- *     held ──▶ acknowledged   all inputs are done or dead, or there were none
- *       ├────▶ released       an input is still open. The queue delivers the message again after a while
- *       └────▶ left           a part of the message is malformed. Its deadline passes, and the queue counts an attempt
+ *      received ──▶ acknowledged   all inputs are done or dead, or there were none
+ *          ├──────▶ released       an input is unfinished. The queue delivers the message again after a delay
+ *          └──────▶ left           a part of the message is malformed. Its deadline passes, which counts as an attempt
  */
 export class Delivery implements Requester {
   readonly message: Message;
   /** The queue refused to extend the deadline, so another worker may have the message now. */
   isGone = false;
-  /** The deadline, by this server's monotonic clock. After it, the queue delivers the message again. */
+  /** The deadline, on this process's monotonic clock. After it, the queue delivers the message again. */
   until: number;
-  /** Inputs that have not ended. One more counts while the inputs of the message are still unknown. */
+  /** The number of unfinished inputs. It starts at 1, so the delivery cannot end before its inputs are known. */
   #left = 1;
   #isMalformed = false;
   #afterMs: number | null = null;
-  readonly #onOver: (delivery: Delivery, how: How) => void;
+  readonly #onEnded: (delivery: Delivery, how: Disposition) => void;
 
-  constructor(message: Message, until: number, onOver: (delivery: Delivery, how: How) => void) {
+  constructor(message: Message, until: number, onOver: (delivery: Delivery, how: Disposition) => void) {
     this.message = message;
     this.until = until;
-    this.#onOver = onOver;
+    this.#onEnded = onOver;
   }
 
   get metadata(): Readonly<Record<string, string>> {
@@ -36,30 +36,31 @@ export class Delivery implements Requester {
     this.#isMalformed = isMalformed;
   }
 
-  ended(ending: Ending): void {
-    if (ending.is === 'open') this.#afterMs = Math.max(this.#afterMs ?? 0, ending.afterMs);
+  ended(outcome: InputOutcome): void {
+    if (outcome.is === 'open') this.#afterMs = Math.max(this.#afterMs ?? 0, outcome.afterMs);
     if (--this.#left > 0) return;
-    this.#onOver(
+    this.#onEnded(
       this,
       this.#afterMs !== null ? { releaseAfterMs: this.#afterMs } : this.#isMalformed ? 'leave' : 'acknowledge',
     );
   }
 }
 
-type How = 'acknowledge' | 'leave' | { readonly releaseAfterMs: number };
+type Disposition = 'acknowledge' | 'leave' | { readonly releaseAfterMs: number };
 
 /** Release times are rounded up to full seconds, because each distinct time needs its own call. */
 const RELEASE_STEP_MS = 1_000;
 
 /**
- * The messages that a worker holds, and their deadlines.
+ * Tracks a worker's deliveries, and extends their deadlines.
  *
- * A message stays hidden for two commit timeouts. So if a worker dies, the queue delivers its messages again when their inputs are
- * free. The worker extends a message when less than 1.5 commit timeouts are left. So there is always enough time for a commit.
+ * A message stays hidden for two commit time-outs. So the queue redelivers a dead worker's messages just when their
+ * inputs become free. The worker extends a deadline when fewer than 1.5 commit time-outs remain, which always leaves
+ * time for a commit.
  */
 export class Deliveries {
   readonly #context: Settings;
-  readonly #held = new Set<Delivery>();
+  readonly #active = new Set<Delivery>();
   readonly #hiddenMs: number;
   #acknowledging: Delivery[] = [];
   #releasing = new Map<number, Delivery[]>();
@@ -71,17 +72,17 @@ export class Deliveries {
   }
 
   get size(): number {
-    return this.#held.size;
+    return this.#active.size;
   }
 
-  async receive(most: number, signal: AbortSignal): Promise<readonly Delivery[]> {
-    const { queue, environment, measures } = this.#context;
+  async receive(max: number, signal: AbortSignal): Promise<readonly Delivery[]> {
+    const { queue, environment, metrics } = this.#context;
     const until = environment.monotonic() + this.#hiddenMs;
-    const messages = await queue.receive(most, this.#hiddenMs, signal);
-    measures.count('received', messages.length);
+    const messages = await queue.receive(max, this.#hiddenMs, signal);
+    metrics.count('received', messages.length);
     return messages.map((message) => {
-      const delivery = new Delivery(message, until, this.#over);
-      this.#held.add(delivery);
+      const delivery = new Delivery(message, until, this.#onEnded);
+      this.#active.add(delivery);
       return delivery;
     });
   }
@@ -90,7 +91,7 @@ export class Deliveries {
   async extend(): Promise<void> {
     const { queue, environment, commitTimeoutMs, log, name } = this.#context;
     const now = environment.monotonic();
-    const due = [...this.#held].filter(({ isGone, until }) => !isGone && until - now < 1.5 * commitTimeoutMs);
+    const due = [...this.#active].filter(({ isGone, until }) => !isGone && until - now < 1.5 * commitTimeoutMs);
     if (due.length === 0) return;
     try {
       const refused = new Set(await queue.modifyDeadlines(due.map(receiptOf), this.#hiddenMs));
@@ -99,24 +100,24 @@ export class Deliveries {
         else delivery.until = now + this.#hiddenMs;
       }
     } catch (error) {
-      log.warn({ err: error, pipeline: name }, 'failed to extend the deadlines of messages; trying again');
+      log.warn({ err: error, pipeline: name }, 'failed to extend the deadlines of messages; will retry');
     }
   }
 
-  /** Waits until the queue knows about all messages that have ended. */
+  /** Waits until all pending acknowledgements and releases are sent. */
   async flushed(): Promise<void> {
     while (this.#flushing !== null) await this.#flushing;
   }
 
-  readonly #over = (delivery: Delivery, how: How): void => {
-    this.#held.delete(delivery);
+  readonly #onEnded = (delivery: Delivery, how: Disposition): void => {
+    this.#active.delete(delivery);
     if (how === 'leave' || (how !== 'acknowledge' && delivery.isGone)) return;
     if (how === 'acknowledge') this.#acknowledging.push(delivery);
     else {
       const afterMs = Math.ceil(how.releaseAfterMs / RELEASE_STEP_MS) * RELEASE_STEP_MS;
       this.#releasing.set(afterMs, [...(this.#releasing.get(afterMs) ?? []), delivery]);
     }
-    // Messages that end in the same turn of the event loop share a call.
+    // Messages that end in the same event loop iteration share a call.
     this.#flushing ??= Promise.resolve().then(() => this.#flush());
   };
 
@@ -132,25 +133,25 @@ export class Deliveries {
     this.#flushing = null;
   }
 
-  /** If an acknowledgement is lost, the message comes again. Then its inputs are found to be done. */
+  /** A lost acknowledgement is harmless: the message is redelivered, and the database shows its inputs as done. */
   async #acknowledge(deliveries: readonly Delivery[]): Promise<void> {
     if (deliveries.length === 0) return;
-    const { queue, measures, log, name } = this.#context;
+    const { queue, metrics, log, name } = this.#context;
     try {
       const refused = await queue.acknowledge(deliveries.map(receiptOf));
-      measures.count('acknowledged', deliveries.length - refused.length);
+      metrics.count('acknowledged', deliveries.length - refused.length);
     } catch (error) {
       log.warn({ err: error, pipeline: name }, 'failed to acknowledge messages; the queue will deliver them again');
     }
   }
 
   async #release(deliveries: readonly Delivery[], afterMs: number): Promise<void> {
-    const { queue, measures, log, name } = this.#context;
+    const { queue, metrics, log, name } = this.#context;
     try {
       await queue.release(deliveries.map(receiptOf), afterMs);
-      measures.count('released', deliveries.length);
+      metrics.count('released', deliveries.length);
     } catch (error) {
-      log.warn({ err: error, pipeline: name }, 'failed to give messages back; the queue will deliver them again');
+      log.warn({ err: error, pipeline: name }, 'failed to release messages; the queue will deliver them again');
     }
   }
 }

@@ -3,12 +3,12 @@ import { Deliveries, type Delivery } from './deliveries.ts';
 import type { Contents } from './ports.ts';
 import type { Worker } from './worker.ts';
 
-/** The most log lines about malformed messages in a minute. */
+/** The limit of log lines about malformed messages in one minute. */
 const MALFORMED_LINES = 10;
 
 type Reading = Pick<Worker<never, never>, 'take' | 'changed' | 'busy' | 'at'>;
 
-/** Receives messages, finds their inputs, and passes these to a worker. */
+/** The intake receives messages, extracts their inputs, and passes them to a worker. */
 export class Intake {
   readonly #context: Settings;
   readonly #worker: Reading;
@@ -25,8 +25,8 @@ export class Intake {
   async run(stopping: AbortSignal): Promise<void> {
     const { environment, log, name, prefetch } = this.#context;
     for (let failures = 0; !stopping.aborted; ) {
-      // Large calls are cheaper. Also, a message that waits here could be with a free worker.
-      const room = Math.min(prefetch - this.#worker.busy, MOST_IN_HAND * prefetch - this.#deliveries.size);
+      // Waits for room for a quarter of the prefetch, because large calls are cheaper than small ones.
+      const room = Math.min(prefetch - this.#worker.busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
       if (room < prefetch / 4) {
         await this.#worker.changed();
         continue;
@@ -38,7 +38,7 @@ export class Intake {
         if (deliveries.length > 0) await this.#take(deliveries, since);
       } catch (error) {
         if (stopping.aborted) return;
-        log.warn({ err: error, pipeline: name }, 'failed to receive messages; trying again');
+        log.warn({ err: error, pipeline: name }, 'failed to receive messages; will retry');
         await sleep(environment, pauseMs(++failures, environment), stopping);
       }
     }
@@ -49,7 +49,7 @@ export class Intake {
     return this.#deliveries.extend();
   }
 
-  /** Waits until the queue knows about all messages that have ended. */
+  /** Waits until all pending acknowledgements and releases are sent. */
   flushed(): Promise<void> {
     return this.#deliveries.flushed();
   }
@@ -63,16 +63,16 @@ export class Intake {
       }),
     );
     await this.#worker.take(found.flat(), since);
-    // Each delivery counts one more until its inputs are known. They are now.
+    // Removes the initial count that kept each delivery open until its inputs were known.
     for (const delivery of deliveries) delivery.ended({ is: 'done' });
   }
 
   async #contentsOf({ message }: Delivery): Promise<Contents> {
-    const { preprocess, measures } = this.#context;
+    const { preprocess, metrics } = this.#context;
     let contents: Contents;
     try {
       contents = await preprocess(message);
-      // One invalid answer must not delay the other messages.
+      // An invalid result marks this message as malformed, so that it cannot fail the others.
       if (!contents?.inputs?.every(({ identity }) => Array.isArray(identity))) {
         throw new TypeError('the function of `messages` gave no { inputs: [{ identity, name, source }] }');
       }
@@ -80,20 +80,20 @@ export class Intake {
       contents = { inputs: [], malformed: error instanceof Error ? error.message : String(error) };
     }
     if (contents.malformed !== undefined) {
-      measures.count('malformed');
-      this.#tell(message.id, contents.malformed);
-    } else if (contents.inputs.length === 0) measures.count('discarded');
+      metrics.count('malformed');
+      this.#logMalformed(message.id, contents.malformed);
+    } else if (contents.inputs.length === 0) metrics.count('discarded');
     return contents;
   }
 
-  #tell(id: string, reason: string): void {
+  #logMalformed(id: string, reason: string): void {
     const { environment, log, name } = this.#context;
     const now = environment.monotonic();
     if (now - this.#lines.since >= 60_000) this.#lines = { count: 0, since: now };
     if (++this.#lines.count > MALFORMED_LINES) return;
-    log.warn({ pipeline: name, message: id, reason }, 'failed to understand a message; leaving it to the dead letters');
+    log.warn({ pipeline: name, message: id, reason }, 'failed to parse a message; leaving it to the dead letters');
   }
 }
 
-/** Failed inputs wait in memory. They block new messages only when there are this many times `prefetch`. */
-const MOST_IN_HAND = 10;
+/** Intake pauses at this multiple of `prefetch`, which includes messages whose inputs wait for a retry. */
+const MAX_DELIVERIES_FACTOR = 10;

@@ -3,14 +3,14 @@ import { checkFields } from '../core/fields.ts';
 import { integer } from '../core/numbers.ts';
 import type { QueueLogger } from '../open.ts';
 import { type Context, type IngestEnvironment, type Limits, systemEnvironment } from './context.ts';
-import { Measures } from './measures.ts';
 import { inline } from './messages/inline.ts';
 import { rawUri } from './messages/raw-uri.ts';
 import { s3Notification } from './messages/s3-notification.ts';
+import { PipelineMetrics } from './metrics.ts';
 import type { Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
 import { payloads } from './readers/payloads.ts';
 
-/** The named values of the option `messages`. */
+/** The built-in values of the option `messages`. */
 const PREPROCESSORS = { inline, 'raw-uri': rawUri, 's3-notification': s3Notification } as const;
 
 export interface PipelineOptions<R, T, Q> {
@@ -33,8 +33,8 @@ export interface PipelineOptions<R, T, Q> {
    */
   write(records: readonly R[], transaction: T): unknown;
   /**
-   * The longest time for a commit, in milliseconds. Default: 60,000. If the database has not heard of a worker for
-   * twice this time, other workers take over its inputs. Use the same value in all processes of a pipeline.
+   * The time limit of a commit, in milliseconds. Default: 60,000. After twice this time without a heartbeat from a
+   * worker, other workers take over its inputs. Use the same value in all processes of a pipeline.
    */
   readonly commitTimeoutMs?: number;
   /** The limits of one call of `write`. Default: 1,000 records, 5 MiB, and the records of 250 ms. */
@@ -42,18 +42,17 @@ export interface PipelineOptions<R, T, Q> {
   /** How many inputs are read at the same time. Default: 16. */
   readonly concurrency?: number;
   /**
-   * The most messages that a worker holds. Default: 2,000 for `inline` messages, and four times `concurrency` for
-   * others.
+   * The limit of messages in progress. Default: 2,000 for `inline` messages, and four times `concurrency` for others.
    */
   readonly prefetch?: number;
-  /** How long a failing input is retried before it is set aside, in milliseconds. Default: 600,000. */
+  /** How long to retry a failing input before it is marked as dead, in milliseconds. Default: 600,000. */
   readonly retryMs?: number;
   /**
-   * How long a finished input is remembered, in milliseconds. Default: 14 days. If its message comes again after that,
-   * it counts as a new input.
+   * How long the database keeps the row of a finished input, in milliseconds. Default: 14 days. A message that arrives
+   * after that counts as a new input.
    */
   readonly keepMs?: number;
-  /** How many finished inputs are remembered. Default: all. */
+  /** How many rows of finished inputs the database keeps. Default: all. */
   readonly keepInputs?: number;
   /** Logs problems, for example a pino logger. Default: warnings of the process. */
   readonly log?: QueueLogger;
@@ -163,13 +162,12 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     },
     log,
     environment,
-    measures: new Measures(name),
+    metrics: new PipelineMetrics(name),
   };
 }
 
 /**
- * A finished input is remembered for at least this many commit timeouts. If an acknowledgement is lost, the message
- * comes again after two.
+ * The minimum retention of a finished input, in commit time-outs. A lost acknowledgement causes a redelivery after two.
  */
 const KEPT_TIMEOUTS = 10;
 

@@ -1,12 +1,12 @@
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer } from '../core/numbers.ts';
+import type { Requester } from './active-input.ts';
 import { type Context, sleep } from './context.ts';
 import { Intake } from './intake.ts';
-import type { IngestCounts } from './measures.ts';
+import type { IngestCounts } from './metrics.ts';
 import { contextOf, type PipelineOptions } from './options.ts';
 import { INPUT_STATES, type InputInfo, type InputState, type Listed, type Reader } from './ports.ts';
-import type { Requester } from './work.ts';
 import { Worker } from './worker.ts';
 
 export interface RunOptions {
@@ -17,7 +17,7 @@ export interface RunOptions {
 export interface InputsRequest {
   /** Only inputs in this state. Default: all. */
   readonly state?: InputState;
-  /** The `after` of the page before. */
+  /** The `after` of the previous page. */
   readonly after?: string;
   /** Default: 100. At most 1,000. */
   readonly limit?: number;
@@ -29,11 +29,11 @@ export interface InputPage {
   readonly after?: string;
 }
 
-/** The results of `redrive` and `backfill`. */
+/** The counts of inputs that `redrive` or `backfill` has seen, by outcome. */
 export interface Ingested {
   /** Finished, now or earlier. */
   readonly done: number;
-  /** Set aside, now or earlier. */
+  /** Marked as dead, now or earlier. */
   readonly dead: number;
   /** Left to another worker, or not finished before the pipeline was drained. */
   readonly open: number;
@@ -76,13 +76,13 @@ export class Pipeline<R, T, Q = never> {
 
   /** Counts since this pipeline was created in this process. */
   get counts(): IngestCounts {
-    return { ...this.#context.measures.counts };
+    return { ...this.#context.metrics.counts };
   }
 
   /**
-   * Ingests until the pipeline is drained. If the queue or the database fails, it waits and goes on by itself.
+   * Ingests until the pipeline is drained. It retries after failures of the queue or the database.
    *
-   * @returns resolves when all messages are committed or given back. Rejects if the tables cannot be created
+   * @returns resolves when all messages are committed or released. Rejects if the tables cannot be created
    * @throws QueueError `invalid-input` if the pipeline is running or has run before
    */
   async run({ signal }: RunOptions = {}): Promise<void> {
@@ -92,7 +92,7 @@ export class Pipeline<R, T, Q = never> {
     try {
       await this.#work(async (worker, stopping, job) => {
         const intake = new Intake(this.#context, worker);
-        job.tend = () => intake.extend();
+        job.heartbeat = () => intake.extend();
         const pruning = this.#prune(stopping);
         await intake.run(stopping);
         await worker.idle();
@@ -106,8 +106,8 @@ export class Pipeline<R, T, Q = never> {
   }
 
   /**
-   * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or given back. If a large input is
-   * half read, its records so far are committed, and another worker continues it.
+   * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or released. A partly read input
+   * is committed up to its current position, and another worker continues it.
    */
   async drain(): Promise<void> {
     const jobs = [...this.#jobs];
@@ -129,8 +129,8 @@ export class Pipeline<R, T, Q = never> {
   }
 
   /**
-   * Continues inputs that were set aside, or whose worker has died. Each continues at its last position. This process reads them,
-   * even if the pipeline does not run.
+   * Resumes dead inputs, and inputs whose worker has died, at their last position. This process reads them, even if
+   * `run` is not active.
    *
    * @param ids ids from `inputs`. Default: all unfinished inputs
    */
@@ -148,8 +148,7 @@ export class Pipeline<R, T, Q = never> {
     if (reader?.list === undefined) {
       throw invalid('read', 'this reader', 'one that can list inputs', 's3Objects({ client, format: ndjson() })');
     }
-    // A plain address does not tell the version of an object. So the listing and the messages would name different
-    // inputs.
+    // A raw URI has no object version, so the listing and the messages would give one object two identities.
     if (this.#messages === 'raw-uri') {
       throw invalid('messages', 'raw-uri', 'a form whose inputs can be listed', '"s3-notification"');
     }
@@ -181,7 +180,7 @@ export class Pipeline<R, T, Q = never> {
   }
 
   async *#unfinished(wanted: ReadonlySet<string> | null): AsyncGenerator<readonly Listed[]> {
-    // This order matters: inputs that are taken over become `reading`, and would be listed again.
+    // Lists `reading` first: inputs that this call takes over become `reading`, and would be listed twice.
     for (const state of ['reading', 'waiting', 'dead'] as const) {
       for (let after: string | undefined, isMore = true; isMore; ) {
         const page = await this.#context.sink.list(this.#context.name, { state, after, limit: PAGE });
@@ -192,7 +191,7 @@ export class Pipeline<R, T, Q = never> {
     }
   }
 
-  /** Runs a job with its own worker. The database hears of the worker until the job has ended. */
+  /** Runs a job with a worker of its own, and sends that worker's heartbeats until the job ends. */
   async #work(run: (worker: Worker<R, T>, stopping: AbortSignal, job: Job) => Promise<void>, signal?: AbortSignal) {
     const { environment, commitTimeoutMs } = this.#context;
     const worker = new Worker(this.#context);
@@ -201,23 +200,23 @@ export class Pipeline<R, T, Q = never> {
       stopping.abort();
       worker.stop();
     };
-    const job: Job = { stop, over: Promise.resolve(), tend: async () => {} };
-    /** Each runs in its own loop. If the database does not answer, the queue must not wait for it. */
-    const tend = async (what: () => Promise<void>): Promise<void> => {
+    const job: Job = { stop, over: Promise.resolve(), heartbeat: async () => {} };
+    /** Each heartbeat has its own loop, so that a slow database cannot delay the extension of messages. */
+    const repeat = async (what: () => Promise<void>): Promise<void> => {
       while (!over.signal.aborted) {
         await sleep(environment, commitTimeoutMs / 4, over.signal);
-        // If it fails, the next call is still in time.
+        // One failed heartbeat is harmless, because the next one still comes before the deadline.
         await what().catch(() => {});
       }
     };
     if (signal?.aborted) stop();
     signal?.addEventListener('abort', stop, { once: true });
     this.#jobs.add(job);
-    const tending = [tend(() => worker.touch()), tend(() => job.tend())];
+    const heartbeats = [repeat(() => worker.heartbeat()), repeat(() => job.heartbeat())];
     job.over = (async () => {
       try {
         await this.#prepare();
-        // The first answer has the time of the database.
+        // An empty lookup fetches the database's current time.
         await worker.take([], 0);
         await run(worker, stopping.signal, job);
       } catch (error) {
@@ -226,7 +225,7 @@ export class Pipeline<R, T, Q = never> {
       } finally {
         over.abort();
         signal?.removeEventListener('abort', stop);
-        await Promise.all(tending);
+        await Promise.all(heartbeats);
         this.#jobs.delete(job);
       }
     })();
@@ -246,12 +245,12 @@ export class Pipeline<R, T, Q = never> {
   async #prune(stopping: AbortSignal): Promise<void> {
     const { environment, sink, name, keep, log } = this.#context;
     while (!stopping.aborted) {
-      // A random time, so that the processes of a pipeline take turns.
+      // The jitter keeps the processes of a pipeline from pruning at the same time.
       await sleep(environment, PRUNE_MS * (0.5 + environment.random()), stopping);
       try {
         while (!stopping.aborted && (await sink.prune(name, keep, PRUNE_INPUTS)) === PRUNE_INPUTS);
       } catch (error) {
-        log.warn({ err: error, pipeline: name }, 'failed to forget old inputs; trying again');
+        log.warn({ err: error, pipeline: name }, 'failed to prune old inputs; will retry');
       }
     }
   }
@@ -262,5 +261,5 @@ interface Job {
   readonly stop: () => void;
   over: Promise<void>;
   /** Called four times in each commit timeout. */
-  tend: () => Promise<void>;
+  heartbeat: () => Promise<void>;
 }

@@ -34,9 +34,10 @@ export interface QueuePort {
   /**
    * Waits up to 20 s for messages.
    *
-   * @param max the most messages, from 1 to 1,000. The answer may have fewer
+   * @param max the limit of messages, from 1 to 1,000. The call may return fewer
    * @param deadlineMs how long the messages stay hidden
-   * @param signal aborted when the pipeline needs no more messages. The call should then return soon, with the messages it has
+   * @param signal aborted when the pipeline needs no more messages. The call should then return soon, with the messages
+   * it has
    */
   receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]>;
   /**
@@ -50,11 +51,11 @@ export interface QueuePort {
    */
   acknowledge(receipts: readonly string[]): Promise<readonly string[]>;
   /**
-   * Gives messages back. The queue delivers them again after `afterMs` at the earliest. If the queue allows it, this
-   * does not count as a failed attempt.
+   * Returns messages to the queue, for redelivery after `afterMs` at the earliest. If the queue supports it, this does
+   * not count as a failed attempt.
    */
   release(receipts: readonly string[], afterMs: number): Promise<void>;
-  /** Closes connections that the port has opened, and gives back all messages. Called once, as the last call. */
+  /** Releases all messages, and closes the connections that the port has opened. Called once, as the last call. */
   close?(): Promise<void>;
 }
 
@@ -67,7 +68,7 @@ export interface Input {
   readonly identity: readonly string[];
   /** A name for people, such as an address or a path. */
   readonly name: string;
-  /** The data that the reader needs to find the input, even a month later. */
+  /** The data that the reader needs to open the input. It is stored, so it must stay valid for a later redrive. */
   readonly source: JsonValue;
 }
 
@@ -84,8 +85,8 @@ export interface Contents {
   /** Why a valid message, or a part of it, names no input. For example a test event, or a deleted object. */
   readonly discarded?: string;
   /**
-   * Why the message, or a part of it, makes no sense. Its other inputs are read nevertheless. The message is never
-   * acknowledged, so the queue moves it to its dead letters.
+   * Why the message, or a part of it, is invalid. The pipeline still reads its other inputs. It never acknowledges the
+   * message, so the queue moves it to its dead letters.
    */
   readonly malformed?: string;
 }
@@ -108,20 +109,20 @@ export interface Step<R> {
 /** An input from a reader's list. */
 export interface Listed extends Input {
   /**
-   * When the input was created, in milliseconds since 1970. The database forgets old inputs. An input that is older
-   * than a forgotten one may already be stored, so it is skipped.
+   * When the input was created, in milliseconds since 1970. The pipeline skips inputs that are older than the last
+   * pruned one, because they may already be stored.
    */
   readonly createdAt?: number;
 }
 
 export interface Reader<R, Q = never> {
   /**
-   * Reads an input, beginning at a position. `null` is the start. The input is done when the iteration ends. For speed, yield arrays
-   * of steps, such as one for each chunk of 64 KiB. The pipeline asks for the next array only when it has room, so memory
-   * stays bounded.
+   * Reads an input, beginning at a position. `null` is the start. The input is done when the iteration ends. For speed,
+   * yield arrays of steps, such as one for each chunk of 64 KiB. The pipeline asks for the next array only when it has
+   * room, so memory stays bounded.
    *
-   * If the reader throws an UnrecoverableError, the input is set aside at its last position. After any other error, the pipeline
-   * retries for some minutes, from the last committed position.
+   * An UnrecoverableError marks the input as dead at its last position. After any other error, the pipeline retries for
+   * `retryMs`, from the last committed position.
    *
    * @param signal aborted when the pipeline needs no more records
    */
@@ -131,23 +132,21 @@ export interface Reader<R, Q = never> {
 }
 
 /**
- * - `reading`: a part of it is committed, and a worker reads the rest.
- * - `waiting`: a part of it is committed, and no worker has it. The next worker that gets its message continues.
- * - `done`: all of it is committed.
- * - `dead`: it was set aside with its error. It continues only after a redrive.
+ * - `reading`: the input is partly committed, and a worker reads the rest.
+ * - `waiting`: the input is partly committed, and has no owner. The next worker that gets its message continues.
+ * - `done`: the input is fully committed.
+ * - `dead`: the input has failed for good. Only a redrive continues it.
  */
 export const INPUT_STATES = ['reading', 'waiting', 'done', 'dead'] as const;
 export type InputState = (typeof INPUT_STATES)[number];
 
-/** A worker: one start of a pipeline in one process. */
+/** The identity of a worker, which is one start of a pipeline in one process. */
 export interface Owner {
   /** The name of the pipeline. Each pipeline has its own inputs. */
   readonly pipeline: string;
   /** Random and new at each start. So a restarted pipeline does not own its former inputs. */
   readonly token: string;
-  /**
-   * The longest time for a commit. If the database has not heard of an owner for twice this time, the owner is stale.
-   */
+  /** The time limit of a commit. An owner is stale after twice this time without a heartbeat. */
   readonly commitTimeoutMs: number;
 }
 
@@ -161,7 +160,7 @@ export type Readable =
 /** The state of an input from the view of a worker. */
 export type Standing =
   | Readable
-  /** Another worker owns it. It is free in `staleInMs`, unless the database hears of that worker before. */
+  /** Another worker owns the input. It becomes free in `staleInMs`, unless that worker sends a heartbeat. */
   | { readonly is: 'taken'; readonly staleInMs: number }
   | { readonly is: 'done' }
   | { readonly is: 'dead' };
@@ -180,8 +179,8 @@ export interface Move {
   readonly input: Input;
   readonly from: Readable;
   /**
-   * A time, by the clock of the database, at which the queue still had the message. It protects against an input that
-   * was finished and forgotten since then, because it would look new.
+   * A time, on the database's clock, at which the queue still had the message. The guard uses it to detect an input
+   * that only looks new because its row was pruned since then.
    */
   readonly since: number;
   /** The position after the last record of the commit. */
@@ -229,13 +228,13 @@ export interface SinkPort<T> {
    */
   open(owner: Owner, keys: readonly string[], revive: boolean): Promise<Opened>;
   /**
-   * Moves the positions of inputs and writes their records, in one transaction.
+   * Advances the positions of inputs and writes their records, in one transaction.
    *
    * The guard comes first. It decides which moves pass:
    *
-   * - A known input passes if the worker still owns it, and its position is the same.
-   * - A new input passes if the database still does not know it. The database also must not have forgotten an input that ended later
-   *   than two commit timeouts before `since`.
+   * - A known input passes if the worker still owns it, and its position is unchanged.
+   * - A new input passes if it still has no row. Also, each pruned input must have ended more than two commit time-outs
+   * before `since`.
    *
    * Then `write` is called for the moves that passed, if there are any.
    *
@@ -243,10 +242,10 @@ export interface SinkPort<T> {
    */
   commit(owner: Owner, moves: readonly Move[], write: WriteMoves<T>): Promise<ReadonlySet<string>>;
   /**
-   * Deletes finished inputs: those that ended more than `keepMs` ago, and the oldest ones beyond `keepInputs`. The latter only if
-   * they ended more than `leastMs` ago.
+   * Deletes the rows of inputs that finished more than `keepMs` ago. It also deletes the oldest rows beyond
+   * `keepInputs`, if they are older than `leastMs`.
    *
-   * @param limit the most inputs to delete
+   * @param limit the limit of rows to delete
    * @returns how many were deleted
    */
   prune(pipeline: string, keep: Keep, limit: number): Promise<number>;
@@ -254,7 +253,7 @@ export interface SinkPort<T> {
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
 }
 
-/** How long finished inputs are remembered. */
+/** The retention of finished inputs; see `SinkPort.prune`. */
 export interface Keep {
   readonly keepMs: number;
   readonly keepInputs: number;
@@ -268,7 +267,7 @@ export interface ListInputs {
   readonly limit: number;
 }
 
-/** The user's `write` threw. The transaction was rolled back, and the database works. */
+/** The user's `write` threw, and the transaction was rolled back. The database itself is healthy. */
 export class WriteError extends Error {
   override readonly name = 'WriteError';
   constructor(cause: unknown) {

@@ -1,15 +1,15 @@
 import { context, type Link, SpanKind, trace } from '@opentelemetry/api';
 import { setError, tracer } from '../telemetry/spans.ts';
 import { creationContextOf } from '../telemetry/trace-context.ts';
-import type { Work } from './work.ts';
+import type { ActiveInput } from './active-input.ts';
 
-/** The most links of a span, by default of the SDK. */
+/** The OpenTelemetry SDK's default limit of links on one span. */
 const LINKS = 128;
 
 /** Makes a span for a commit. It links to the spans that created the messages. `write` runs inside it. */
 export async function committing<A>(
   pipeline: string,
-  group: readonly { readonly work: Work; readonly records: readonly unknown[] }[],
+  group: readonly { readonly work: ActiveInput; readonly records: readonly unknown[] }[],
   commit: () => Promise<A>,
 ): Promise<A> {
   const by = tracer();
@@ -33,7 +33,7 @@ export async function committing<A>(
   }
 }
 
-const linksOf = ({ work }: { readonly work: Work }): Link[] =>
+const linksOf = ({ work }: { readonly work: ActiveInput }): Link[] =>
   [...work.requesters].flatMap(({ metadata }) => {
     const creation = creationContextOf(metadata);
     return creation === null ? [] : [{ context: creation }];

@@ -1,44 +1,44 @@
 import { setMaxListeners } from 'node:events';
 import { UnrecoverableError } from '../client/errors.ts';
+import type { ActiveInput, InputOutcome, Requester } from './active-input.ts';
+import { BatchReader, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
 import { type Context, ownerOf, pauseMs, sleep } from './context.ts';
 import { type Input, type InputState, keyOf, type Owner, type Standing } from './ports.ts';
-import { type Filled, Steps } from './steps.ts';
-import type { Ending, Requester, Work } from './work.ts';
 
 /** How long a stopping worker tries to reach a database that does not answer. */
-const LAST_TRIES_MS = 10_000;
+const GIVE_UP_MS = 10_000;
 const ERROR_CHARACTERS = 2_000;
 const NEVER = new AbortController().signal;
-/** Created once, because a new error with its stack for each input would be slow. */
-const UNWANTED = new Error('no more of this input is wanted');
+/** The abort reason for readers. It is shared, because creating an error for each input is slow. */
+const READ_CANCELLED = new Error('no more of this input is wanted');
 
 /** An input, and the message or call that asked for it. */
 export interface InputRequest {
   readonly input: Input;
   readonly requester: Requester;
-  /** Replaces the `now` of the call for this input, if an earlier time is needed. */
+  /** Overrides the `now` of `Worker.take` for this input. */
   readonly since?: number | undefined;
 }
 
 /**
- * Reads inputs and commits their records. Each start of a pipeline has a new worker.
+ * A worker reads inputs and commits their records. Each start of a pipeline has a new worker.
  *
- * `take` looks up the state of many inputs in one call. Those that the worker may read wait for one of `concurrency` readers. A
- * reader fills a batch, passes it to the committer, and continues after the commit. At the end of an input it need not wait.
+ * `take` looks up the state of many inputs in one call. Readable inputs wait for one of `concurrency` readers. A reader
+ * fills a batch, passes it to the committer, and waits for the commit. It does not wait for an input's last commit.
  */
 export class Worker<R, T> {
   readonly #context: Context<R, T>;
   readonly #owner: Owner;
   readonly #committer: Committer<R, T>;
-  readonly #works = new Map<string, Work>();
-  readonly #ready: Work[] = [];
+  readonly #inputs = new Map<string, ActiveInput>();
+  readonly #ready: ActiveInput[] = [];
   readonly #stopping = new AbortController();
   readonly #givingUp = new AbortController();
   #readers = 0;
   #pausing = 0;
   #onChange: (() => void)[] = [];
-  #cancelLastTries = (): void => {};
+  #cancelGiveUp = (): void => {};
 
   constructor(context: Context<R, T>) {
     this.#context = context;
@@ -50,15 +50,17 @@ export class Worker<R, T> {
 
   /** The number of inputs that the worker has taken. */
   get size(): number {
-    return this.#works.size;
+    return this.#inputs.size;
   }
 
-  /** The number of inputs without those that have failed and wait for a retry. */
+  /** The number of inputs, excluding those that wait for a retry. */
   get busy(): number {
-    return this.#works.size - this.#pausing;
+    return this.#inputs.size - this.#pausing;
   }
 
-  /** The latest time that the database reported. Messages that arrive after it were still in the queue then. */
+  /**
+   * The latest time that the database reported. A message that is received later was still in the queue at that time.
+   */
   get at(): number {
     return this.#committer.at;
   }
@@ -69,49 +71,49 @@ export class Worker<R, T> {
    * @param revive also takes dead inputs
    */
   async take(asked: readonly InputRequest[], now: number, revive = false): Promise<void> {
-    const opening: Work[] = [];
+    const opening: ActiveInput[] = [];
     for (const { input, requester, since = now } of asked) {
       const key = keyOf(input);
-      const known = this.#works.get(key);
+      const known = this.#inputs.get(key);
       if (known !== undefined) {
         known.since = Math.max(known.since, since);
         if (known.requesters.has(requester)) requester.ended({ is: 'done' });
         else known.requesters.add(requester);
         continue;
       }
-      const work: Work = {
+      const work: ActiveInput = {
         key,
         input,
         requesters: new Set([requester]),
         since,
         standing: { is: 'new' },
-        mostRecords: this.#context.batch.records,
+        maxRecords: this.#context.batch.records,
         failingSince: null,
         failures: 0,
       };
-      this.#works.set(key, work);
+      this.#inputs.set(key, work);
       opening.push(work);
     }
     const standings = await this.#committer.open(
       opening.map(({ key }) => key),
       revive,
     );
-    for (const work of opening) this.#arrange(work, standings?.get(work.key) ?? null);
+    for (const work of opening) this.#dispatch(work, standings?.get(work.key) ?? null);
   }
 
-  /** Tells the database that this worker is alive, and reads the time. Call it four times in each commit timeout. */
-  async touch(): Promise<void> {
-    const keys = [...this.#works.values()].filter(({ standing }) => standing.is === 'mine').map(({ key }) => key);
+  /** Renews the worker's inputs, and reads the database's time. Call it four times in each commit time-out. */
+  async heartbeat(): Promise<void> {
+    const keys = [...this.#inputs.values()].filter(({ standing }) => standing.is === 'mine').map(({ key }) => key);
     await this.#committer.ask(keys);
   }
 
-  /** Stops taking inputs. Inputs that are being read are committed up to the last record, and then given up. */
+  /** Stops taking inputs. Inputs in progress are committed up to their current position, and then released. */
   stop(): void {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
-    this.#cancelLastTries = this.#context.environment.timer(LAST_TRIES_MS, () => this.#givingUp.abort());
+    this.#cancelGiveUp = this.#context.environment.timer(GIVE_UP_MS, () => this.#givingUp.abort());
     this.#read();
-    this.#tell();
+    this.#notify();
   }
 
   /** Resolves when there may be room for another input, or when the worker stops. */
@@ -121,16 +123,16 @@ export class Worker<R, T> {
 
   /** Resolves when the worker has no inputs left. */
   async idle(): Promise<void> {
-    while (this.#works.size > 0) await this.changed();
-    this.#cancelLastTries();
+    while (this.#inputs.size > 0) await this.changed();
+    this.#cancelGiveUp();
   }
 
-  #tell(): void {
-    for (const tell of this.#onChange.splice(0)) tell();
+  #notify(): void {
+    for (const wake of this.#onChange.splice(0)) wake();
   }
 
-  /** Continues with an input according to its state. Null: the state is unknown, because the worker is stopping. */
-  #arrange(work: Work, standing: Standing | null): void {
+  /** Queues or ends an input, depending on its state. `standing` is null if the worker gave up on the lookup. */
+  #dispatch(work: ActiveInput, standing: Standing | null): void {
     if (standing === null) this.#end(work, { is: 'open', afterMs: 0 });
     else if (standing.is === 'taken') this.#end(work, { is: 'open', afterMs: standing.staleInMs });
     else if (standing.is === 'new' || standing.is === 'mine') {
@@ -140,49 +142,49 @@ export class Worker<R, T> {
     } else this.#end(work, standing);
   }
 
-  #end(work: Work, ending: Ending): void {
-    this.#works.delete(work.key);
-    for (const requester of work.requesters) requester.ended(ending);
-    this.#tell();
+  #end(work: ActiveInput, outcome: InputOutcome): void {
+    this.#inputs.delete(work.key);
+    for (const requester of work.requesters) requester.ended(outcome);
+    this.#notify();
   }
 
   /** Starts readers for waiting inputs. */
   #read(): void {
     while (this.#ready.length > 0 && this.#readers < this.#context.concurrency) {
       this.#readers++;
-      void this.#readOn();
+      void this.#readLoop();
     }
   }
 
-  async #readOn(): Promise<void> {
+  async #readLoop(): Promise<void> {
     for (;;) {
       await this.#committer.room();
       const work = this.#ready.shift();
       if (work === undefined) break;
-      if (this.#stopping.signal.aborted) this.#letGo(work);
-      // Another worker may have the message now. Nothing of the input was read yet, so nothing is lost.
-      else if ([...work.requesters].every(({ isGone }) => isGone)) this.#letGo(work);
+      if (this.#stopping.signal.aborted) this.#release(work);
+      // Another worker may have the message by now, so leave the input to that worker.
+      else if ([...work.requesters].every(({ isGone }) => isGone)) this.#release(work);
       else await this.#readInput(work);
     }
     this.#readers--;
   }
 
   /** Resolves when reading has ended. The last batch may still be waiting for its commit. */
-  async #readInput(work: Work): Promise<void> {
+  async #readInput(work: ActiveInput): Promise<void> {
     const { reader, batch, environment } = this.#context;
-    // A signal costs more than reading a short input. So a reader that does not use the parameter gets a shared one.
-    const unwanted = reader.read.length > 2 ? new AbortController() : null;
+    // An AbortController costs more than reading a short input, so only readers that declare `signal` get one.
+    const cancellation = reader.read.length > 2 ? new AbortController() : null;
     const from = work.standing.is === 'mine' ? work.standing.position : null;
-    let steps: Steps<R> | null = null;
+    let steps: BatchReader<R> | null = null;
     try {
-      steps = new Steps(
-        reader.read(work.input, from, unwanted?.signal ?? NEVER),
+      steps = new BatchReader(
+        reader.read(work.input, from, cancellation?.signal ?? NEVER),
         from,
         environment,
         this.#stopping.signal,
       );
       for (;;) {
-        const filled = await steps.fill({ ...batch, records: work.mostRecords });
+        const filled = await steps.fill({ ...batch, records: work.maxRecords });
         const state = this.#stateAfter(filled);
         const committing = this.#commit(work, filled, state);
         if (state !== 'reading') {
@@ -199,18 +201,18 @@ export class Worker<R, T> {
     } catch (error) {
       this.#fail(work, error);
     } finally {
-      unwanted?.abort(UNWANTED);
+      cancellation?.abort(READ_CANCELLED);
       void steps?.close();
     }
   }
 
-  #stateAfter({ after }: Filled<R>): InputState {
+  #stateAfter({ after }: ReadBatch<R>): InputState {
     if (after === 'end') return 'done';
     if (after !== 'more' && after.error instanceof UnrecoverableError) return 'dead';
     return this.#stopping.signal.aborted ? 'waiting' : 'reading';
   }
 
-  #commit(work: Work, { records, bytes, next, after }: Filled<R>, state: InputState): Promise<Committed> {
+  #commit(work: ActiveInput, { records, bytes, next, after }: ReadBatch<R>, state: InputState): Promise<Committed> {
     const position = work.standing.is === 'mine' ? work.standing.position : null;
     const isNothing =
       records.length === 0 && (state === 'reading' || (state === 'waiting' && work.standing.is === 'new'));
@@ -219,29 +221,29 @@ export class Worker<R, T> {
     return this.#committer.commit({ work, records, bytes, to: next ?? position, state, error });
   }
 
-  #advance(work: Work, { records, next }: Filled<R>): void {
+  #advance(work: ActiveInput, { records, next }: ReadBatch<R>): void {
     if (next === null) return;
     work.standing = { is: 'mine', position: next };
     work.failingSince = null;
     work.failures = 0;
-    work.mostRecords = Math.min(this.#context.batch.records, Math.max(work.mostRecords, 2 * records.length));
+    work.maxRecords = Math.min(this.#context.batch.records, Math.max(work.maxRecords, 2 * records.length));
   }
 
   /** Decides how to continue after the last batch of a read. */
-  #after(work: Work, filled: Filled<R>, state: InputState, committed: Committed): void {
-    const { measures, log, name } = this.#context;
+  #after(work: ActiveInput, filled: ReadBatch<R>, state: InputState, committed: Committed): void {
+    const { metrics, log, name } = this.#context;
     if (committed.is === 'given up') this.#end(work, { is: 'open', afterMs: 0 });
-    else if (committed.is === 'overtaken') this.#arrange(work, committed.standing);
-    else if (committed.is === 'refused') this.#divide(work, filled, committed.error.cause);
+    else if (committed.is === 'overtaken') this.#dispatch(work, committed.standing);
+    else if (committed.is === 'refused') this.#bisect(work, filled, committed.error.cause);
     else if (state === 'done') {
-      measures.count('done');
+      metrics.count('done');
       this.#end(work, { is: 'done' });
     } else if (state === 'dead') {
-      measures.count('dead');
+      metrics.count('dead');
       const error = typeof filled.after === 'object' ? filled.after.error : null;
       log.error(
         { err: error, pipeline: name, input: work.input.name, id: work.key },
-        'set an input aside; redrive it to go on',
+        'failed to ingest an input, and marked it as dead; redrive it to continue',
       );
       this.#end(work, { is: 'dead' });
     } else if (state === 'waiting') this.#end(work, { is: 'open', afterMs: 0 });
@@ -252,30 +254,30 @@ export class Worker<R, T> {
   }
 
   /** `write` threw for the records of this input. Reads them again in smaller batches, to find the record at fault. */
-  #divide(work: Work, { records }: Filled<R>, error: unknown): void {
+  #bisect(work: ActiveInput, { records }: ReadBatch<R>, error: unknown): void {
     if (records.length <= 1) {
       this.#fail(work, error);
       return;
     }
-    work.mostRecords = records.length >> 1;
+    work.maxRecords = records.length >> 1;
     this.#ready.push(work);
     this.#read();
   }
 
-  /** Retries after a pause. If the input has failed for too long, sets it aside. */
-  #fail(work: Work, error: unknown): void {
+  /** Retries an input after a back-off, or marks it as dead after `retryMs`. */
+  #fail(work: ActiveInput, error: unknown): void {
     const { environment, retryMs, log, name } = this.#context;
     const now = environment.monotonic();
     work.failingSince ??= now;
     work.failures++;
     if (error instanceof UnrecoverableError || now - work.failingSince >= retryMs) {
-      const filled: Filled<R> = { records: [], bytes: 0, next: null, after: { error } };
+      const filled: ReadBatch<R> = { records: [], bytes: 0, next: null, after: { error } };
       void this.#commit(work, filled, 'dead').then((committed) => this.#after(work, filled, 'dead', committed));
       return;
     }
-    log.warn({ err: error, pipeline: name, input: work.input.name }, 'failed to ingest an input; trying again');
+    log.warn({ err: error, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
     this.#pausing++;
-    this.#tell();
+    this.#notify();
     void sleep(environment, pauseMs(work.failures, environment), this.#stopping.signal).then(() => {
       this.#pausing--;
       this.#ready.push(work);
@@ -283,9 +285,9 @@ export class Worker<R, T> {
     });
   }
 
-  /** Gives up an input that was not begun, so that another worker can take it at once. */
-  #letGo(work: Work): void {
-    const filled: Filled<R> = { records: [], bytes: 0, next: null, after: 'more' };
+  /** Releases an input without reading it, so that another worker can take it at once. */
+  #release(work: ActiveInput): void {
+    const filled: ReadBatch<R> = { records: [], bytes: 0, next: null, after: 'more' };
     void this.#commit(work, filled, 'waiting').then((committed) => this.#after(work, filled, 'waiting', committed));
   }
 }

@@ -7,7 +7,7 @@
 
 /** A task that waits for the relay. */
 export interface Waiting {
-  /** Rises with each row. So the tasks of a transaction keep their order. */
+  /** Increases with each row, so the tasks of a transaction keep their order. */
   readonly id: string;
   /** A random id of the row. It stays the same for all attempts. */
   readonly key: string;
@@ -25,20 +25,20 @@ export interface OutboxDatabase<T, W = unknown> {
   /** Adds a task in the user's open transaction. */
   add(transaction: T, task: string): W;
   /**
-   * Makes this relay the leader for `leadMs`, unless there is another one. This only saves work. Two relays at once
-   * would enqueue the same tasks in the same order, and the queue would recognise them by their ids.
+   * Makes this relay the leader for `leadMs`, unless another relay leads. The election only avoids duplicate work: two
+   * relays would enqueue the same tasks in the same order, and the queue would deduplicate them.
    */
   lead(relay: string, leadMs: number): Promise<boolean>;
-  /** The oldest tasks, without those of some topics. */
+  /** Reads the oldest tasks, skipping the topics in `except`. */
   waiting(limit: number, except: readonly string[]): Promise<readonly Waiting[]>;
   remove(ids: readonly string[]): Promise<void>;
-  /** Keeps a task that the queue will never accept, together with the reason. */
-  setAside(id: string, error: string): Promise<void>;
+  /** Marks a task as rejected for good. Its row stays in the table, with the reason. */
+  markRejected(id: string, error: string): Promise<void>;
   /**
    * Runs `work` in a transaction, and stores its result there. If this task already has a result, `work` does not run.
    * @returns the stored result
    */
   once(task: string, work: (transaction: T) => Promise<string>): Promise<string>;
   /** Deletes results that are older than `keepMs`. */
-  forget(keepMs: number): Promise<void>;
+  prune(keepMs: number): Promise<void>;
 }

@@ -9,15 +9,18 @@ import { Relay } from './relay.ts';
 import { type OutboxOptions, taskText } from './task.ts';
 
 export interface RelayOptions extends BackendOptions {
-  /** Stops the relay after the tasks that it is enqueuing. */
+  /** Stops the relay once its calls in flight have ended. */
   readonly signal?: AbortSignal;
   /** Called with errors after which the relay continues. Default: a warning of the process. */
   readonly onError?: (error: unknown) => void;
 }
 
-/** A task can come back as long as its dead letter can be redriven. By default that is two weeks. */
+/**
+ * The retention of results. It must exceed that of dead letters (two weeks by default), because a redrive runs a task
+ * again.
+ */
 const KEEP_MS = 30 * 86_400_000;
-const FORGET_EVERY_MS = 600_000;
+const PRUNE_INTERVAL_MS = 600_000;
 
 /**
  * Publishes tasks in the transactions of the user's own database, and lets handlers commit their effects exactly once.
@@ -27,7 +30,7 @@ const FORGET_EVERY_MS = 600_000;
  */
 export class Outbox<T, W = unknown> {
   readonly #database: OutboxDatabase<T, W>;
-  #forgottenAt = Number.NEGATIVE_INFINITY;
+  #prunedAt = Number.NEGATIVE_INFINITY;
 
   constructor(database: OutboxDatabase<T, W>) {
     this.#database = database;
@@ -82,18 +85,17 @@ export class Outbox<T, W = unknown> {
         const answer = await handler(task, transaction);
         return answer === undefined ? 'null' : jsonText(answer, '/result');
       });
-      await this.#forget();
+      await this.#prune();
       return JSON.parse(result) as JsonValue;
     };
   }
 
-  async #forget(): Promise<void> {
+  async #prune(): Promise<void> {
     const now = performance.now();
-    if (now < this.#forgottenAt + FORGET_EVERY_MS) return;
-    this.#forgottenAt = now;
-    // The effects of the task are already committed, so it must not fail because of this. The next attempt is in ten
-    // minutes.
-    await this.#database.forget(KEEP_MS).catch(warn);
+    if (now < this.#prunedAt + PRUNE_INTERVAL_MS) return;
+    this.#prunedAt = now;
+    // The task's effects are committed, so a failed clean-up must not fail it. The next one runs in ten minutes.
+    await this.#database.prune(KEEP_MS).catch(warn);
   }
 }
 

@@ -22,7 +22,9 @@ export interface PostgresPool<C extends PostgresClient> {
   listenerCount(event: 'error'): number;
 }
 
-/** Rows are deleted quickly. So the table is vacuumed after a fixed number of them, not after a share. */
+/**
+ * Outbox rows are short-lived, so autovacuum runs after a fixed number of dead rows instead of a fraction of the table.
+ */
 const TABLES = /* sql */ `
   CREATE TABLE IF NOT EXISTS ebbmark_outbox (
     id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -60,11 +62,11 @@ const SQL = {
   waiting: `SELECT id::text, key::text, topic, task FROM ebbmark_outbox
     WHERE error IS NULL AND topic <> ALL ($2::text[]) ORDER BY ebbmark_outbox.id LIMIT $1`,
   remove: 'DELETE FROM ebbmark_outbox WHERE id = ANY ($1::bigint[])',
-  setAside: 'UPDATE ebbmark_outbox SET error = $2 WHERE id = $1::bigint',
+  markRejected: 'UPDATE ebbmark_outbox SET error = $2 WHERE id = $1::bigint',
   begin: `INSERT INTO ebbmark_done (task, result) VALUES ($1, '') ON CONFLICT DO NOTHING`,
   end: 'UPDATE ebbmark_done SET result = $2 WHERE task = $1',
   result: 'SELECT result FROM ebbmark_done WHERE task = $1',
-  forget: `DELETE FROM ebbmark_done WHERE ended_at < now() - $1 * interval '1 ms'`,
+  prune: `DELETE FROM ebbmark_done WHERE ended_at < now() - $1 * interval '1 ms'`,
 };
 
 /** The outbox in a PostgreSQL database, through a pool of `pg`. */
@@ -84,7 +86,7 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
   }
 
   async prepare(): Promise<void> {
-    // If the tables exist, this works with a role that may not create tables.
+    // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     const { rows } = await this.#query<{ readonly yes: boolean }>(SQL.isPrepared);
     if (rows[0]!.yes) return;
     await this.#transaction(async (client) => {
@@ -109,8 +111,8 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
     await this.#query(SQL.remove, ids);
   }
 
-  async setAside(id: string, error: string): Promise<void> {
-    await this.#query(SQL.setAside, id, error.replaceAll('\0', '\ufffd'));
+  async markRejected(id: string, error: string): Promise<void> {
+    await this.#query(SQL.markRejected, id, error.replaceAll('\0', '\ufffd'));
   }
 
   /** If another worker has the same task, the INSERT waits until its transaction ends. */
@@ -124,8 +126,8 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
     });
   }
 
-  async forget(keepMs: number): Promise<void> {
-    await this.#query(SQL.forget, keepMs);
+  async prune(keepMs: number): Promise<void> {
+    await this.#query(SQL.prune, keepMs);
   }
 
   #query<R = never>(text: string, ...values: readonly unknown[]): Promise<Result<R>> {
@@ -134,9 +136,9 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
 
   async #transaction<R>(work: (client: C) => Promise<R>): Promise<R> {
     const client = await this.#pool.connect();
-    // The connection can break while the handler waits for something else. Then the next query fails.
+    // Without a listener, a connection that breaks between two queries would end the process.
     client.on('error', ignore);
-    let isWell = true;
+    let isHealthy = true;
     try {
       await client.query('BEGIN');
       const answer = await work(client);
@@ -145,13 +147,13 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
       if (command !== 'COMMIT') throw new Error('a statement failed, and the handler ignored its error');
       return answer;
     } catch (error) {
-      isWell = await client.query('ROLLBACK').then(
+      isHealthy = await client.query('ROLLBACK').then(
         () => true,
         () => false,
       );
       throw error;
     } finally {
-      client.release(!isWell);
+      client.release(!isHealthy);
       client.off('error', ignore);
     }
   }

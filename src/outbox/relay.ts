@@ -16,28 +16,28 @@ import { QueueError, textOfError } from '../core/errors.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
 
-/** The most tasks in one pass. */
+/** The limit of tasks in one pass. */
 const PASS_TASKS = 1_000;
-/** The most bytes of tasks in one call: half of what a server accepts. */
+/** The size limit of one call: half of a server's limit. */
 const CALL_BYTES = 4 * 1024 * 1024;
 const CALLS_AT_ONCE = 8;
-/** How often the relay looks for new tasks. Reading an empty table costs the database about 50 µs. */
+/** The polling interval. Reading an empty table costs the database about 50 µs. */
 const POLL_MS = 25;
 /** If a relay dies, another one takes over after this time. */
 const LEAD_MS = 5_000;
-/** After a full topic or an error of the database, the relay waits for this time. */
+/** The pause after a full topic or a database error. */
 const RETRY_MS = 1_000;
 
-/** The queue will never accept a task that it refuses for one of these reasons. After other reasons, the task waits. */
-const FOR_GOOD: ReadonlySet<string> = new Set(['invalid-input', 'topic-invalid', 'payload-too-large']);
-const FULL: ReadonlySet<string> = new Set(['topic-full', 'store-full']);
-/** After these refusals, a call with fewer tasks may succeed. */
-const OF_SOME: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
+/** Error codes that reject a task for good. After any other error, the task waits for a retry. */
+const PERMANENT_CODES: ReadonlySet<string> = new Set(['invalid-input', 'topic-invalid', 'payload-too-large']);
+const FULL_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full']);
+/** Error codes that a single task or the size of the call can cause, so that a smaller call may succeed. */
+const SPLITTABLE_CODES: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
 
 const NEVER = new AbortController().signal;
 setMaxListeners(0, NEVER);
 
-type Carried = Pick<OutboxDatabase<unknown>, 'lead' | 'waiting' | 'remove' | 'setAside'>;
+type RelayDatabase = Pick<OutboxDatabase<unknown>, 'lead' | 'waiting' | 'remove' | 'markRejected'>;
 
 interface Item {
   readonly row: Waiting;
@@ -45,7 +45,7 @@ interface Item {
 }
 
 export class Relay {
-  readonly #database: Carried;
+  readonly #database: RelayDatabase;
   readonly #backend: Backend;
   readonly #connection: Connection;
   readonly #signal: AbortSignal;
@@ -56,7 +56,7 @@ export class Relay {
   #leadsUntil = 0;
 
   constructor(
-    database: Carried,
+    database: RelayDatabase,
     backend: Backend,
     connection: Connection,
     signal: AbortSignal,
@@ -73,15 +73,15 @@ export class Relay {
   async run(): Promise<void> {
     while (!this.#signal.aborted) {
       try {
-        if (!(await this.#leads())) await this.#rest(RETRY_MS);
-        else if ((await this.#pass()) === 0) await this.#rest(POLL_MS);
+        if (!(await this.#leads())) await this.#pause(RETRY_MS);
+        else if ((await this.#pass()) === 0) await this.#pause(POLL_MS);
       } catch (error) {
         if (this.#signal.aborted) break;
         this.#report(error);
-        await this.#rest(RETRY_MS);
+        await this.#pause(RETRY_MS);
       }
     }
-    // Another relay can now begin at once.
+    // Gives up the leadership, so that another relay can take over at once.
     if (this.#leadsUntil > 0) await this.#database.lead(this.#name, 0).catch(() => {});
   }
 
@@ -99,17 +99,17 @@ export class Relay {
     for (const [topic, until] of this.#full) if (until <= now) this.#full.delete(topic);
     const rows = await this.#database.waiting(PASS_TASKS, [...this.#full.keys()]);
     const queue = [...groupByTopic(rows).values()];
-    const carry = async (): Promise<void> => {
-      for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#carry(next);
+    const relayTopics = async (): Promise<void> => {
+      for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#relayTopic(next);
     };
     // All calls must end before the connection is closed, even if one fails.
-    const ended = await Promise.allSettled(Array.from({ length: CALLS_AT_ONCE }, carry));
+    const ended = await Promise.allSettled(Array.from({ length: CALLS_AT_ONCE }, relayTopics));
     for (const one of ended) if (one.status === 'rejected') throw one.reason;
     return rows.length;
   }
 
   /** Enqueues the tasks of one topic, one call after another. So they keep their order. */
-  async #carry(rows: readonly Waiting[]): Promise<void> {
+  async #relayTopic(rows: readonly Waiting[]): Promise<void> {
     const topic = rows[0]!.topic;
     for (const items of calls(await this.#read(rows))) if (!(await this.#send(topic, items))) return;
   }
@@ -126,12 +126,13 @@ export class Relay {
     for (const [index, result] of results.entries()) {
       if (result.id !== null) continue;
       const reason = `${result.code}: ${result.detail}`;
-      if (!FOR_GOOD.has(result.code)) {
-        if (!FULL.has(result.code)) this.#report(new Error(`the queue refuses tasks of the topic ${topic}: ${reason}`));
+      if (!PERMANENT_CODES.has(result.code)) {
+        if (!FULL_CODES.has(result.code))
+          this.#report(new Error(`the queue refuses tasks of the topic ${topic}: ${reason}`));
         this.#full.set(topic, performance.now() + RETRY_MS);
         return false;
       }
-      await this.#setAside(items[index]!.row, reason);
+      await this.#markRejected(items[index]!.row, reason);
     }
     return true;
   }
@@ -142,7 +143,7 @@ export class Relay {
       try {
         items.push({ row, task: readTask(row.task, row.key) });
       } catch (error) {
-        await this.#setAside(row, textOfError(error));
+        await this.#markRejected(row, textOfError(error));
       }
     }
     return items;
@@ -151,25 +152,25 @@ export class Relay {
   /** @returns null if the whole call was refused. The reason may be a single task, or the size of the call */
   async #enqueue(topic: string, items: readonly Item[]): Promise<readonly EnqueueResult[] | null> {
     const tasks = items.map(({ task }) => task);
-    // A running call is not cancelled. Its tasks may be in the queue already, and then their rows must be deleted.
-    // After LEAD_MS, another relay may have enqueued them.
-    const persistence = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
+    // A stop does not abort a call in flight: its tasks may be stored, and their rows must then be deleted. Retries end
+    // after LEAD_MS, when another relay may have taken over.
+    const retry = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
     try {
-      return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), persistence);
+      return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), retry);
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
-      if (items.length > 1 && OF_SOME.has(error.code)) return null;
+      if (items.length > 1 && SPLITTABLE_CODES.has(error.code)) return null;
       const { code, detail } = error;
       return tasks.map(() => ({ id: null, deduplicated: false, code, detail }));
     }
   }
 
-  async #setAside({ id, topic }: Waiting, reason: string): Promise<void> {
-    await this.#database.setAside(id, reason);
+  async #markRejected({ id, topic }: Waiting, reason: string): Promise<void> {
+    await this.#database.markRejected(id, reason);
     this.#report(new Error(`the queue refuses a task of the topic ${topic}, which stays in ebbmark_outbox: ${reason}`));
   }
 
-  async #rest(ms: number): Promise<void> {
+  async #pause(ms: number): Promise<void> {
     await sleep(ms, undefined, { signal: this.#signal }).catch(() => {});
   }
 }

@@ -42,10 +42,10 @@ const SQL = {
   waiting: `SELECT CAST(id AS TEXT) AS id, key, topic, task FROM ebbmark_outbox
     WHERE error IS NULL AND topic NOT IN (SELECT value FROM json_each(?)) ORDER BY ebbmark_outbox.id LIMIT ?`,
   remove: 'DELETE FROM ebbmark_outbox WHERE id IN (SELECT CAST(value AS INTEGER) FROM json_each(?))',
-  setAside: 'UPDATE ebbmark_outbox SET error = ? WHERE id = CAST(? AS INTEGER)',
+  markRejected: 'UPDATE ebbmark_outbox SET error = ? WHERE id = CAST(? AS INTEGER)',
   result: 'SELECT result FROM ebbmark_done WHERE task = ?',
   end: 'INSERT INTO ebbmark_done (task, result, ended_at) VALUES (?, ?, ?)',
-  forget: 'DELETE FROM ebbmark_done WHERE ended_at < ?',
+  prune: 'DELETE FROM ebbmark_done WHERE ended_at < ?',
 };
 
 /**
@@ -61,8 +61,8 @@ export function sqlite<D extends SqliteDatabase>(database: D): OutboxDatabase<D,
 class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> {
   readonly #database: D;
   readonly #statements = new WeakMap<SqliteDatabase, Map<string, Statement>>();
-  /** Handlers run one after another. */
-  #turn: Promise<unknown> = Promise.resolve();
+  /** Serialises handlers and the relay's statements. */
+  #lastCall: Promise<unknown> = Promise.resolve();
 
   constructor(database: D) {
     this.#database = database;
@@ -77,7 +77,7 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   lead(relay: string, leadMs: number): Promise<boolean> {
-    return this.#inTurn(() => {
+    return this.#serialized(() => {
       const leader = this.#sql(SQL.leader).get() as { readonly name: string; readonly until: number } | undefined;
       const now = Date.now();
       if (leader !== undefined && leader.name !== relay && leader.until > now) return false;
@@ -87,23 +87,23 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   waiting(limit: number, except: readonly string[]): Promise<readonly Waiting[]> {
-    return this.#inTurn(() => {
-      // The user has an open transaction on this connection, and it may still be rolled back.
+    return this.#serialized(() => {
+      // Reading inside the user's open transaction could return tasks that are rolled back later.
       if (this.#database.inTransaction) return [];
       return this.#sql(SQL.waiting).all(JSON.stringify(except), limit) as Waiting[];
     });
   }
 
   remove(ids: readonly string[]): Promise<void> {
-    return this.#inTurn(() => void this.#sql(SQL.remove).run(JSON.stringify(ids)));
+    return this.#serialized(() => void this.#sql(SQL.remove).run(JSON.stringify(ids)));
   }
 
-  setAside(id: string, error: string): Promise<void> {
-    return this.#inTurn(() => void this.#sql(SQL.setAside).run(error, id));
+  markRejected(id: string, error: string): Promise<void> {
+    return this.#serialized(() => void this.#sql(SQL.markRejected).run(error, id));
   }
 
   once(task: string, work: (transaction: D) => Promise<string>): Promise<string> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       this.#database.exec('BEGIN IMMEDIATE');
       try {
         const known = this.#sql(SQL.result).get(task) as { readonly result: string } | undefined;
@@ -118,8 +118,8 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
     });
   }
 
-  forget(keepMs: number): Promise<void> {
-    return this.#inTurn(() => void this.#sql(SQL.forget).run(Date.now() - keepMs));
+  prune(keepMs: number): Promise<void> {
+    return this.#serialized(() => void this.#sql(SQL.prune).run(Date.now() - keepMs));
   }
 
   #sql(text: string, database: SqliteDatabase = this.#database): Statement {
@@ -131,9 +131,9 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   /** Waits until no handler runs. Otherwise a statement of the relay would join the handler's transaction. */
-  #inTurn<R>(call: () => R | Promise<R>): Promise<R> {
-    const answer = this.#turn.then(call);
-    this.#turn = answer.catch(() => {});
+  #serialized<R>(call: () => R | Promise<R>): Promise<R> {
+    const answer = this.#lastCall.then(call);
+    this.#lastCall = answer.catch(() => {});
     return answer;
   }
 }

@@ -32,22 +32,22 @@ export type SettleName = 'ack' | 'nack' | 'release' | 'settle';
 type Operation = 'send' | 'receive' | 'process' | 'settle';
 
 const NAME = 'ebbmark';
-/** Marks a context in which the caller has already made a span for the call. */
+/** Marks a context whose caller has already created a span for the call. */
 const HAS_SPAN = createContextKey('ebbmark.has-span');
 const ROOT_WITH_SPAN = ROOT_CONTEXT.setValue(HAS_SPAN, true);
 
 /** The tracer for all spans. Null: there is no SDK in this process. */
 export function tracer(): Tracer | null {
   const provider = trace.getTracerProvider();
-  // The API has a placeholder for a provider that may be set later. Until then, its spans go nowhere.
+  // Without an SDK, the API's proxy provider has no delegate.
   const found = provider instanceof ProxyTracerProvider ? provider.getDelegateTracer(NAME) : provider.getTracer(NAME);
   return found ?? null;
 }
 
-/** The tracer for a queue in this process. Null: there is no SDK, or the client that calls the queue makes the span. */
+/** The tracer for an embedded queue. Null if there is no SDK, or if the calling client has already created the span. */
 export const tracerOfQueue = (): Tracer | null => (context.active().getValue(HAS_SPAN) === true ? null : tracer());
 
-/** Makes a call in a context whose caller has already made a span, or wants none. */
+/** Runs `call` in a trace context, and stops an embedded queue from creating a second span for it. */
 export const callIn = <T>(of: Context, call: () => T): T =>
   context.with(of === ROOT_CONTEXT ? ROOT_WITH_SPAN : of.setValue(HAS_SPAN, true), call);
 
@@ -57,7 +57,7 @@ export interface Sending<T> {
   readonly tasks: readonly T[];
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
-  /** The kind of the span if all tasks have their own trace context. CLIENT if the call goes to another process. */
+  /** The span's kind if every task already has a trace context: CLIENT for a call to another process. */
   readonly kindOtherwise: SpanKind;
 }
 
@@ -118,10 +118,7 @@ export interface Processing {
 
 const NO_SPAN: Processing = { run: (work) => work(), end() {} };
 
-/**
- * Begins a span for the work on a task. Its parent is the span that created the task, and it links to that span. The
- * worker's own context does not matter, because it is not the cause of the work.
- */
+/** Starts the span of a handler. Its parent is the span that created the task, not the worker's active span. */
 export function processing(task: Carried & { readonly attempt: number }): Processing {
   const by = tracer();
   if (by === null) return NO_SPAN;
@@ -178,8 +175,7 @@ export function settling<R>(
 }
 
 /**
- * Makes a span for a wait for a result. It belongs to the trace of the caller. If there is none, to the trace of the
- * task.
+ * Creates the span of a wait for a result. It joins the caller's trace if there is one, and the task's trace otherwise.
  */
 export function awaiting<R>(task: Carried, wait: () => Promise<R>): Promise<R> {
   const by = tracer();

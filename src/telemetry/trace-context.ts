@@ -47,8 +47,8 @@ export function contextOfHeaders(headers: Readonly<Record<string, string | strin
 }
 
 /**
- * Adds a trace context to tasks. A task that has its own keeps it. A task also stays unchanged if there is no room for
- * the context, or if its metadata are invalid. Other code reports that.
+ * Adds a trace context to the metadata of tasks. It skips a task that has its own context, or no room for one. It also
+ * skips invalid tasks, which the validation rejects later.
  */
 export function carrying<T extends { readonly metadata?: Metadata | undefined }>(
   tasks: readonly T[],

@@ -91,7 +91,7 @@ describe.each(KINDS)('%s', (kind) => {
   });
 });
 
-test('one bad record is found, and its input set aside before it; a redrive goes on there', async () => {
+test('one bad record is found, and its input marked as dead before it; a redrive goes on there', async () => {
   const { texts, publish, pipeline: make, warnings } = await startWorld();
   let isMended = false;
   const pipeline = make({
@@ -111,7 +111,9 @@ test('one bad record is found, and its input set aside before it; a redrive goes
   expect(texts().sort()).toEqual([...range('good', 30), ...range('bad', 17), ...range('fine', 30)].sort());
   const { inputs } = await pipeline.inputs({ state: 'dead' });
   expect(inputs).toMatchObject([{ name: 'bad', position: '17', records: 17, error: '17 is an unlucky number' }]);
-  expect(warnings).toContain('set an input aside; redrive it to go on: 17 is an unlucky number');
+  expect(warnings).toContain(
+    'failed to ingest an input, and marked it as dead; redrive it to continue: 17 is an unlucky number',
+  );
   isMended = true;
   expect(await pipeline.redrive([inputs[0]!.id])).toEqual({ done: 1, dead: 0, open: 0 });
   expect(texts().filter((text) => text.startsWith('bad'))).toEqual(range('bad', 30));
@@ -191,8 +193,8 @@ test('a malformed message stays in the queue, but its valid inputs are read', as
   expect(texts().sort()).toEqual(['good 0', 'half 0']);
   expect(queue.status()).toMatchObject({ leased: 2 });
   expect(warnings.sort()).toEqual([
-    'failed to understand a message; leaving it to the dead letters: a bug',
-    'failed to understand a message; leaving it to the dead letters: the rest is no JSON',
+    'failed to parse a message; leaving it to the dead letters: a bug',
+    'failed to parse a message; leaving it to the dead letters: the rest is no JSON',
   ]);
 });
 

@@ -4,7 +4,7 @@
 import type { SQS } from '@aws-sdk/client-sqs';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Message, QueuePort } from '../../src/ingest/ports.ts';
-import { type SqsCalls, sqs } from '../../src/ingest/sqs.ts';
+import { type SqsCalls, sqs } from '../../src/ingest/queues/sqs.ts';
 import { type AwsServer, elasticMqFault, sqsOf, startElasticMq } from '../support/aws.ts';
 
 const fault = await elasticMqFault();

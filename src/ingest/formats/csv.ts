@@ -6,8 +6,8 @@ import type { Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 import { type Format, RECORD_BYTES } from './format.ts';
 
-/** Options of csv-parse that this reader sets. */
-type Taken =
+/** The options of csv-parse that this reader reserves for itself. */
+type Reserved =
   | 'bom'
   | 'from'
   | 'from_line'
@@ -23,11 +23,11 @@ type Taken =
  * Options of [csv-parse](https://csv.js.org/parse/options/), such as `delimiter`, `columns` and `relax_column_count`.
  * By default, the first line has the names of the columns, and empty lines are skipped.
  */
-export type CsvOptions = Omit<Options, Taken>;
+export type CsvOptions = Omit<Options, Reserved>;
 
 type Columns = NonNullable<Options['columns']>;
 
-const TAKEN: ReadonlySet<string> = new Set<Taken>([
+const RESERVED: ReadonlySet<string> = new Set<Reserved>([
   'bom',
   'from',
   'from_line',
@@ -45,12 +45,12 @@ const TAKEN: ReadonlySet<string> = new Set<Taken>([
  */
 export function csv<R = Record<string, string>>(options: CsvOptions = {}): Format<R> {
   for (const name of Object.keys(options)) {
-    if (TAKEN.has(name)) throw invalid(`/${name}`, name, 'an option of csv()', '{"delimiter": ";"}');
+    if (RESERVED.has(name)) throw invalid(`/${name}`, name, 'an option of csv()', '{"delimiter": ";"}');
   }
   const settings: Options = {
     columns: true,
     skip_empty_lines: true,
-    // Set explicitly. A reader that continues in the middle of a file could detect another one.
+    // Auto-detection could choose another delimiter when reading resumes in the middle of a file.
     record_delimiter: ['\r\n', '\n'],
     encoding: 'utf8',
     ...options,
@@ -83,7 +83,7 @@ async function* recordsOf<R>(content: Content, from: number, settings: Options):
       const end = from + bytes;
       steps.push({ record, next: content.position(end), bytes: end - at });
       at = end;
-      // The parser works synchronously, so all steps exist when `write` returns. It need not keep the records.
+      // Null drops the record from the parser's own output, because `steps` already has it.
       return null;
     },
   });
@@ -95,7 +95,7 @@ async function* recordsOf<R>(content: Content, from: number, settings: Options):
   };
   const check = (): void => {
     if (parser.errored === null) return;
-    // The parser counts lines from where it began, so the number would be wrong.
+    // Removes the line number, which is wrong if reading resumed in the middle of the file.
     const reason = parser.errored.message.replace(/ (?:on|at) line \d+/, '');
     throw new UnrecoverableError(`The record at byte ${at} cannot be read: ${reason}`, { cause: parser.errored });
   };
@@ -111,7 +111,7 @@ async function* recordsOf<R>(content: Content, from: number, settings: Options):
   check();
 }
 
-/** The parser would silently replace invalid bytes. */
+/** Rejects invalid UTF-8, which the parser would silently replace. */
 function checkUtf8(decoder: InstanceType<typeof TextDecoder> | null, chunk: Buffer, at: number): void {
   try {
     decoder?.decode(chunk, { stream: true });

@@ -15,7 +15,7 @@ export interface LinesOptions {
 export interface NdjsonOptions<R> {
   /**
    * Called for a line that is not JSON. It returns the record, or `undefined` to skip the line. Default: the input is
-   * set aside at that line.
+   * marked as dead at that line.
    */
   readonly invalid?: (line: string, error: Error) => R | undefined;
 }

@@ -1,6 +1,6 @@
 import type { TaskPayload } from '../../api/queue.ts';
 
-/** The text of a payload. Null: it is another JSON value. */
+/** Decodes a string or byte payload as text. @returns null for any other payload */
 export function textOf(payload: TaskPayload): string | null {
   if (typeof payload === 'string') return payload;
   return payload instanceof Uint8Array ? new TextDecoder().decode(payload) : null;

@@ -10,19 +10,19 @@
  * | SNS | `{ Type: 'Notification', Message }`, with one of the others as text in `Message` | |
  */
 import { show } from '../../core/errors.ts';
-import { s3Input } from '../located.ts';
+import { s3Input } from '../location.ts';
 import type { Contents, Input, Message } from '../ports.ts';
 import { at, jsonOf } from './json.ts';
 
 /** The result for one part of a message. */
 type Part = { readonly input: Input } | { readonly discarded: string } | { readonly malformed: string };
 
-/** The most envelopes around a notification. EventBridge to SNS to SQS makes two. */
+/** The limit of nested envelopes around a notification. EventBridge to SNS to SQS makes two. */
 const ENVELOPES = 3;
 
 /**
- * Events without new content. All other events except `ObjectCreated` count as malformed. If they were acknowledged, an
- * object could be lost silently.
+ * Events that announce no new content, and are discarded. Unknown events count as malformed instead, because discarding
+ * one could silently lose an object.
  */
 const OTHER_EVENTS = new Set([
   'IntelligentTiering',
@@ -79,7 +79,7 @@ function partOfRecord(record: unknown): Part {
   }
   const key = at(record, 's3', 'object', 'key');
   const source = at(record, 'eventSource');
-  // versitygw calls itself AWS. But AWS has no prefix in its event names.
+  // Ceph and versitygw do not encode keys. versitygw reports `aws:s3`, but only its event names begin with `s3:`.
   const isPlain = source === 'ceph:s3' || (source === 'aws:s3' && String(event).startsWith('s3:'));
   const object = { versionId: at(record, 's3', 'object', 'versionId'), etag: at(record, 's3', 'object', 'eTag') };
   return created(at(record, 's3', 'bucket', 'name'), isPlain ? key : decoded(key), object, key);

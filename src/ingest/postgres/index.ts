@@ -47,7 +47,9 @@ const TABLES = /* sql */ `
 /** Without this lock, two processes that create the same table at the same time would fail. The number is arbitrary. */
 const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190331)';
 
-/** An open input can be taken if its owner has given it up, is the caller, or is stale. $4: also dead inputs. */
+/**
+ * An unfinished input can be taken if it has no owner, or its owner is the caller or is stale. $4 includes dead inputs.
+ */
 const MAY_TAKE = `(state = 'waiting' OR (state = 'dead' AND $4)
   OR (state = 'reading' AND (owner = $2 OR updated_at <= clock_timestamp() - $5 * interval '1 ms')))`;
 
@@ -56,11 +58,11 @@ const epochMs = (time: string): string => `(extract(epoch FROM ${time})::float8 
 const SQL = {
   register: 'INSERT INTO ebbmark_pipelines (name) VALUES ($1) ON CONFLICT DO NOTHING',
   /** Returns at least one row, because it also tells the time, and whether the pipeline is registered. */
-  look: `SELECT ${epochMs('clock_timestamp()')} AS at, i.id, i.state, i.owner,
+  lookUp: `SELECT ${epochMs('clock_timestamp()')} AS at, i.id, i.state, i.owner,
       ${epochMs('i.updated_at')} - ${epochMs('clock_timestamp()')} + $3 AS "staleInMs"
     FROM ebbmark_pipelines p LEFT JOIN ebbmark_inputs i ON i.pipeline = p.name AND i.id = ANY ($2)
     WHERE p.name = $1`,
-  /** Locks rows in the order of their keys. Otherwise two workers could wait for each other. */
+  /** Locks rows in key order, to prevent deadlocks between workers. */
   take: `UPDATE ebbmark_inputs i SET state = 'reading', owner = $2, error = NULL, updated_at = clock_timestamp()
     FROM (SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($3) AND ${MAY_TAKE} ORDER BY id FOR UPDATE) l
     WHERE i.pipeline = $1 AND i.id = l.id RETURNING i.id, i.position`,
@@ -120,7 +122,7 @@ class PostgresSink implements SinkPort<PoolClient> {
 
   async prepare(pipeline: string): Promise<void> {
     const there = await this.#query(`SELECT 1 WHERE to_regclass('ebbmark_inputs_open') IS NOT NULL`, []);
-    // If the tables exist, the pipeline works with a role that may not create tables.
+    // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     if (there.length === 0) {
       await this.#transaction(CALL_MS, async (client) => {
         await client.query(LOCK_TABLES);
@@ -133,7 +135,7 @@ class PostgresSink implements SinkPort<PoolClient> {
   async open(owner: Owner, keys: readonly string[], revive: boolean): Promise<Opened> {
     const { pipeline, token } = owner;
     const staleMs = 2 * owner.commitTimeoutMs;
-    const rows = await this.#query<LookRow>(SQL.look, [pipeline, keys, staleMs]);
+    const rows = await this.#query<LookupRow>(SQL.lookUp, [pipeline, keys, staleMs]);
     const at = rows[0]?.at;
     if (at === undefined) throw new Error(`the table ebbmark_pipelines has no row for ${JSON.stringify(pipeline)}`);
     const standings = new Map<string, Standing>(keys.map((key) => [key, { is: 'new' }]));
@@ -157,16 +159,16 @@ class PostgresSink implements SinkPort<PoolClient> {
   commit(owner: Owner, moves: readonly Move[], write: WriteMoves<PoolClient>): Promise<ReadonlySet<string>> {
     return this.#transaction(owner.commitTimeoutMs, async (client) => {
       const passed = await guard(client, owner, moves);
-      if (passed.size > 0) await blamed(async () => write(client, passed));
+      if (passed.size > 0) await classifyErrors(async () => write(client, passed));
       return passed;
     });
   }
 
   prune(pipeline: string, { keepMs, keepInputs, leastMs }: Keep, limit: number): Promise<number> {
     return this.#transaction(CALL_MS, async (client) => {
-      const remove = async (olderMs: number, most: number): Promise<number> => {
-        if (most <= 0) return 0;
-        const { rows } = await client.query(SQL.deleteOldest, [pipeline, olderMs, most]);
+      const remove = async (olderMs: number, max: number): Promise<number> => {
+        if (max <= 0) return 0;
+        const { rows } = await client.query(SQL.deleteOldest, [pipeline, olderMs, max]);
         if (rows[0].last !== null) await client.query(SQL.forgetTo, [pipeline, rows[0].last]);
         return rows[0].n;
       };
@@ -212,16 +214,16 @@ class PostgresSink implements SinkPort<PoolClient> {
     const run = async (): Promise<R> => {
       await client.query(begin(timeoutMs));
       const answer = await work(client);
-      const { command } = await blamed(() => client.query('COMMIT'));
+      const { command } = await classifyErrors(() => client.query('COMMIT'));
       // PostgreSQL answers ROLLBACK if a statement failed, and `write` ignored the error. Then nothing is stored.
       if (command !== 'COMMIT') throw new WriteError(new Error('a statement failed, and write ignored its error'));
       return answer;
     };
-    let isWell = true;
+    let isHealthy = true;
     try {
       return await Promise.race([run(), late]);
     } catch (error) {
-      isWell = await Promise.race([client.query('ROLLBACK'), late]).then(
+      isHealthy = await Promise.race([client.query('ROLLBACK'), late]).then(
         () => true,
         () => false,
       );
@@ -229,13 +231,13 @@ class PostgresSink implements SinkPort<PoolClient> {
       throw codeOf(broken) === IDLE_TOO_LONG ? new WriteError(broken) : broken;
     } finally {
       clearTimeout(timer);
-      client.release(!isWell);
+      client.release(!isHealthy);
       client.off('error', onError);
     }
   }
 }
 
-interface LookRow {
+interface LookupRow {
   readonly at: number;
   /** Null: none of the inputs is in the database. */
   readonly id: string | null;
@@ -248,7 +250,7 @@ interface LookRow {
 const CALL_MS = 60_000;
 
 /**
- * Begins a transaction, in one round trip. It overrides `synchronous_commit = off`. Otherwise a crash could lose a
+ * Begins a transaction, in one round trip. It overrides `synchronous_commit = off`, with which a crash could lose a
  * commit whose messages are already acknowledged.
  */
 const begin = (timeoutMs: number): string => `
@@ -257,13 +259,13 @@ const begin = (timeoutMs: number): string => `
   SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs};
   SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`;
 
-/** Moves the inputs that have not changed since the worker read them. */
+/** The guard of `SinkPort.commit`: advances the inputs that have not changed since the worker read them. */
 async function guard(
   client: PoolClient,
   { pipeline, token, commitTimeoutMs }: Owner,
   moves: readonly Move[],
 ): Promise<ReadonlySet<string>> {
-  // All workers use the same order. Otherwise two that insert the same rows could wait for each other.
+  // Sorts by key, to prevent deadlocks between workers that insert the same rows.
   const sorted = [...moves].sort((a, b) => (a.key < b.key ? -1 : 1));
   const passed = new Set<string>();
   const change = async (text: string, of: readonly Move[], second: readonly unknown[], ...more: readonly unknown[]) => {
@@ -290,7 +292,7 @@ async function guard(
   const since = opened.map((move) => move.since);
   await change(SQL.insert, opened, names, since, 2 * commitTimeoutMs);
   if (opened.length === 0) return passed;
-  // While the insert waited for a lock, the same input may have been finished and forgotten.
+  // While the insert waited for a lock, another worker may have finished the same input, and pruned its row.
   const { rows } = await client.query<{ readonly at: number }>(SQL.forgottenTo, [pipeline]);
   const isSafe = opened.every((move) => !passed.has(move.key) || move.since > rows[0]!.at + 2 * commitTimeoutMs);
   if (!isSafe) throw new Error('inputs were forgotten during the commit');
@@ -300,22 +302,21 @@ async function guard(
 /** PostgreSQL cannot store the character 0 in a text. */
 const clean = (text: string | null): string | null => text?.replaceAll('\0', '\ufffd') ?? null;
 
-/** PostgreSQL has closed the connection, because `write` waited too long for something else. */
+/** The SQLSTATE of a transaction that was idle for too long, because `write` waited for something else. */
 const IDLE_TOO_LONG = '25P03';
-/** Errors of the connection, resources, serialization, deadlocks, locks and shutdown. The records are not the cause. */
-const PASSING = /^(?:(?:08|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2})$/;
+/** SQLSTATEs of transient errors: connection, resources, serialization, deadlocks, locks and shutdown. */
+const TRANSIENT_SQLSTATE = /^(?:(?:08|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2})$/;
 
 const codeOf = (error: unknown): string | undefined => (error as { readonly code?: string } | null)?.code;
 
 /**
  * Runs a part of a transaction. An error becomes a WriteError, unless PostgreSQL says that the database is the cause.
  */
-async function blamed<R>(part: () => Promise<R>): Promise<R> {
+async function classifyErrors<R>(part: () => Promise<R>): Promise<R> {
   try {
     return await part();
   } catch (error) {
-    // Errors of Node and of libraries have codes too, such as ERR_INVALID_URL. A lost connection is found through its
-    // event.
-    throw error instanceof WriteError || PASSING.test(codeOf(error) ?? '') ? error : new WriteError(error);
+    // Node and libraries use `code` too, so only known SQLSTATEs count. The `error` event reports a lost connection.
+    throw error instanceof WriteError || TRANSIENT_SQLSTATE.test(codeOf(error) ?? '') ? error : new WriteError(error);
   }
 }

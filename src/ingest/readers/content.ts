@@ -1,9 +1,9 @@
 /**
- * The uncompressed bytes of an object, a file or a web page, from any offset.
+ * Content is the uncompressed bytes of an object, a file or a web page, readable from any offset.
  *
- * A position has the form `OFFSET ENCODING TAG`, for example `1048576 gzip 5d41402a`. The offset counts uncompressed bytes. The
- * encoding is empty for plain bytes. The tag identifies the content. If the content has changed, the offset would be in the
- * middle of a record.
+ * A position has the form `OFFSET ENCODING TAG`, for example `1048576 gzip 5d41402a`. The offset counts uncompressed
+ * bytes. The encoding is empty for plain bytes. The tag is the content's version: an offset is valid for that version
+ * only.
  */
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip } from 'node:zlib';
@@ -19,7 +19,7 @@ export type Open = (
 
 type Encoding = '' | 'gzip';
 
-/** The first bytes tell the compression. Names and headers are often wrong. No text begins with these bytes. */
+/** Magic bytes identify the compression, because file names and headers are often wrong. */
 const GZIP = Buffer.from([0x1f, 0x8b]);
 const ZSTD = Buffer.from([0x28, 0xb5, 0x2f, 0xfd]);
 const MAGIC_BYTES = 4;
@@ -41,7 +41,7 @@ export class Content {
     this.#tag = tag;
   }
 
-  /** Call this only after bytes were read. */
+  /** Encodes an offset as a position. It needs the encoding and the tag, so call it only after reading bytes. */
   position(offset: number): string {
     return `${offset} ${this.#encoding} ${this.#tag}`;
   }
@@ -69,7 +69,7 @@ export class Content {
 }
 
 function encodingOf(head: Buffer): Encoding {
-  // Node 22 can read zstd. But it stops silently after the first frame, or if the data is cut off.
+  // Node 22's zstd decoder is unsafe here: it stops silently after the first frame, or at truncated data.
   if (head.indexOf(ZSTD) === 0)
     throw new UnrecoverableError('The data is compressed with zstd; only gzip can be read.');
   return head.indexOf(GZIP) === 0 ? 'gzip' : '';
@@ -92,7 +92,7 @@ async function* decompressed(
   try {
     yield* gunzip as AsyncIterable<Buffer>;
   } catch (error) {
-    // Errors of the stream below, such as a lost connection, may be temporary. Errors of gzip are not.
+    // Only zlib's errors are permanent. Errors of the source stream, such as a lost connection, may be transient.
     if (!String((error as NodeJS.ErrnoException).code).startsWith('Z_')) throw error;
     throw new UnrecoverableError(`The gzip data is damaged: ${(error as Error).message}`, { cause: error });
   }

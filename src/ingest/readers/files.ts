@@ -2,7 +2,7 @@ import { open } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
-import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './reader.ts';
+import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
 
 /** Reads files. An address is a path, or has the form `file:///data/a.csv`. */
 export function files<R>(options: ReaderOptions<R>): Reader<R> {

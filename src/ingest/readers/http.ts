@@ -2,7 +2,7 @@ import { Readable } from 'node:stream';
 import { Agent, type Dispatcher, interceptors, request } from 'undici';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
-import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './reader.ts';
+import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
 
 export interface HttpOptions<R> extends ReaderOptions<R> {
   /** Sent with each request, for example `{ authorization: 'Bearer …' }`. */
@@ -21,14 +21,14 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
       signal,
       headers: {
         ...options.headers,
-        // An offset counts the stored bytes.
+        // Offsets count stored bytes, so the server must not compress the response.
         'accept-encoding': 'identity',
         ...(offset > 0 && { range: `bytes=${offset}-` }),
       },
     });
     const found = versionOf(answer);
-    const error = faultOf(uri, answer.statusCode, tag !== '' && tag !== found);
-    // A server may send the whole content instead of a part.
+    const error = errorOf(uri, answer.statusCode, tag !== '' && tag !== found);
+    // A server may ignore the range, and send the whole content with status 200.
     if (error === null) return { stream: answer.body, start: answer.statusCode === 206 ? offset : 0, tag: found };
     await answer.body.dump();
     // The position is exactly at the end of the content.
@@ -37,12 +37,12 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
   });
 }
 
-function faultOf(uri: string, status: number, isChanged: boolean): Error | null {
+function errorOf(uri: string, status: number, isChanged: boolean): Error | null {
   if (status === 404 || status === 410) return new MissingError(`${uri} answers ${status}: it does not exist.`);
   if (status !== 200 && status !== 206) return new Error(`${uri} answers ${status}; 200 was expected.`);
   return isChanged ? new MissingError(`${uri} has changed since reading began.`) : null;
 }
 
-/** The version of a page, without spaces. Empty: the server does not tell. */
+/** The version of a page, URL-encoded. Empty if the server sends neither an ETag nor Last-Modified. */
 const versionOf = ({ headers }: Dispatcher.ResponseData): string =>
   encodeURIComponent(String(headers.etag ?? headers['last-modified'] ?? ''));

@@ -2,11 +2,11 @@ import { addAbortSignal, Readable } from 'node:stream';
 import { UnrecoverableError } from '../../client/errors.ts';
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
-import { type Located, s3Input } from '../located.ts';
+import { type Location, s3Input } from '../location.ts';
 import type { Listed, Reader } from '../ports.ts';
-import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './reader.ts';
+import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
 
-/** The calls that the reader uses of `S3` from @aws-sdk/client-s3. */
+/** The methods of `S3` from @aws-sdk/client-s3 that the reader uses. */
 export interface S3Calls {
   getObject(
     request: { Bucket: string; Key: string; VersionId?: string; IfMatch?: string; Range?: string },
@@ -56,16 +56,16 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
       "new S3({ region: 'eu-west-1' }), not new S3Client()",
     );
   }
-  const { read } = readerOf(options, (located, signal) => {
-    const { Bucket, Key } = objectOf(located.uri);
+  const { read } = readerOf(options, (location, signal) => {
+    const { Bucket, Key } = objectOf(location.uri);
     return async (offset, tag) => {
-      const etag = tag || located.etag;
+      const etag = tag || location.etag;
       const answer = await client
         .getObject(
           {
             Bucket,
             Key,
-            ...(located.versionId && { VersionId: located.versionId }),
+            ...(location.versionId && { VersionId: location.versionId }),
             // Refuses an object that has changed since the message, or since the last part was read.
             ...(etag && { IfMatch: `"${etag}"` }),
             ...(offset > 0 && { Range: `bytes=${offset}-` }),
@@ -75,10 +75,10 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
         .catch((error: unknown) => {
           // The position is exactly at the end of the object.
           if (statusOf(error) === 416) return { Body: Readable.from([]), ETag: tag };
-          throw missing(error, located) ?? error;
+          throw missing(error, location) ?? error;
         });
       if (!(answer.Body instanceof Readable))
-        throw new TypeError(`${located.uri}: the client returned no Node.js stream.`);
+        throw new TypeError(`${location.uri}: the client returned no Node.js stream.`);
       return {
         stream: addAbortSignal(signal, answer.Body),
         start: offset,
@@ -98,7 +98,7 @@ function objectOf(uri: string): { readonly Bucket: string; readonly Key: string 
   return { Bucket, Key };
 }
 
-function missing(error: unknown, { uri, versionId }: Located): Error | null {
+function missing(error: unknown, { uri, versionId }: Location): Error | null {
   const status = statusOf(error);
   const version = versionId === undefined ? '' : ` of version ${versionId}`;
   if (status === 404) return new MissingError(`There is no object ${uri}${version}.`, { cause: error });

@@ -68,8 +68,8 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   readonly #database: D;
   readonly #now: () => number;
   #statements: Statements | null = null;
-  /** Calls run one after another. A call during an async `write` would join its transaction. */
-  #turn: Promise<unknown> = Promise.resolve();
+  /** Serialises calls, because a call during an async `write` would join its transaction. */
+  #lastCall: Promise<unknown> = Promise.resolve();
 
   constructor(database: D, now: () => number) {
     this.#database = database;
@@ -77,7 +77,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   prepare(pipeline: string): Promise<void> {
-    return this.#inTurn(() => {
+    return this.#serialized(() => {
       this.#database.exec(TABLES);
       this.#checkDurability();
       this.#statements = statementsOf(this.#database);
@@ -86,18 +86,18 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   open(owner: Owner, keys: readonly string[], revive: boolean): Promise<Opened> {
-    return this.#inTurn(() => {
+    return this.#serialized(() => {
       const now = this.#now();
-      // Most inputs are new. If nothing must be written, no transaction is needed.
+      // Tries a read-only lookup first. Most inputs are new, and need no write transaction.
       const standings =
-        this.#look(owner, keys, revive, now, false) ??
-        this.#transaction(() => this.#look(owner, keys, revive, now, true)!);
+        this.#lookUp(owner, keys, revive, now, false) ??
+        this.#transaction(() => this.#lookUp(owner, keys, revive, now, true)!);
       return { at: now, standings: standings as ReadonlyMap<string, Standing> };
     });
   }
 
   commit(owner: Owner, moves: readonly Move[], write: WriteMoves<D>): Promise<ReadonlySet<string>> {
-    return this.#inTurn(() =>
+    return this.#serialized(() =>
       this.#transaction(() => {
         const passed = this.#guard(owner, moves);
         if (passed.size === 0) return passed;
@@ -109,15 +109,15 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
 
   prune(pipeline: string, { keepMs, keepInputs, leastMs }: Keep, limit: number): Promise<number> {
     const { countDone, lastOfOldest, deleteOldest, forgetTo } = this.#sql;
-    return this.#inTurn(() =>
+    return this.#serialized(() =>
       this.#transaction(() => {
-        const remove = (olderMs: number, most: number): number => {
-          if (most <= 0) return 0;
+        const remove = (olderMs: number, max: number): number => {
+          if (max <= 0) return 0;
           const upTo = this.#now() - olderMs;
-          const last = lastOfOldest.get(pipeline, upTo, most) as { readonly at: number | null };
+          const last = lastOfOldest.get(pipeline, upTo, max) as { readonly at: number | null };
           if (last.at === null) return 0;
           forgetTo.run(last.at, pipeline);
-          return Number(deleteOldest.run(pipeline, pipeline, upTo, most).changes);
+          return Number(deleteOldest.run(pipeline, pipeline, upTo, max).changes);
         };
         const aged = remove(keepMs, limit);
         const left = keepInputs === Number.POSITIVE_INFINITY ? 0 : (countDone.get(pipeline) as { n: number }).n;
@@ -127,7 +127,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   list(pipeline: string, { state, after = '', limit }: ListInputs): Promise<readonly InputInfo[]> {
-    return this.#inTurn(() => {
+    return this.#serialized(() => {
       const { list, listOf } = this.#sql;
       const rows = state === undefined ? list.all(pipeline, after, limit) : listOf.all(pipeline, after, state, limit);
       return (rows as (InputInfo & { readonly input: string | null })[]).map((row) => ({
@@ -137,8 +137,8 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     });
   }
 
-  /** @returns null if the call must write, but may not */
-  #look(
+  /** Looks up inputs, and takes over the free ones. @returns null if that needs a write, and `mayWrite` is false */
+  #lookUp(
     { pipeline, token, commitTimeoutMs }: Owner,
     keys: readonly string[],
     revive: boolean,
@@ -183,7 +183,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     return passed;
   }
 
-  /** With a write-ahead log, better-sqlite3 uses `synchronous = NORMAL` by default. */
+  /** Warns unless commits are synced. In WAL mode, better-sqlite3 defaults to `synchronous = NORMAL`. */
   #checkDurability(): void {
     const { synchronous } = this.#database.prepare('PRAGMA synchronous').get() as { readonly synchronous: number };
     const [main] = this.#database.prepare('PRAGMA database_list').all() as { readonly file: string | null }[];
@@ -199,13 +199,13 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     return this.#statements;
   }
 
-  #inTurn<R>(call: () => R | Promise<R>): Promise<R> {
-    const answer = this.#turn.then(call);
-    this.#turn = answer.catch(() => {});
+  #serialized<R>(call: () => R | Promise<R>): Promise<R> {
+    const answer = this.#lastCall.then(call);
+    this.#lastCall = answer.catch(() => {});
     return answer;
   }
 
-  /** Stays synchronous if the work is. Then no other code of this process can run in between. */
+  /** Runs a transaction. If `work` is synchronous, so is this method, and no other code can join the transaction. */
   #transaction<R>(work: () => R | Promise<R>): R | Promise<R> {
     this.#database.exec('BEGIN IMMEDIATE');
     const commit = (answer: R): R => {
@@ -238,11 +238,14 @@ function callWrite(write: () => unknown): Promise<void> | null {
   return isAsync ? settled(written as PromiseLike<unknown>) : null;
 }
 
-/** Waits for an async `write`. Refuses it if other code could run meanwhile. */
+/**
+ * Waits for an async `write`. Fails it if the event loop ran meanwhile, because other code could have joined its
+ * transaction.
+ */
 async function settled(written: PromiseLike<unknown>): Promise<void> {
-  let hasTurned = false;
+  let hasYielded = false;
   const turn = setImmediate(() => {
-    hasTurned = true;
+    hasYielded = true;
   });
   try {
     await written;
@@ -251,7 +254,7 @@ async function settled(written: PromiseLike<unknown>): Promise<void> {
   } finally {
     clearImmediate(turn);
   }
-  if (hasTurned) {
+  if (hasYielded) {
     throw new WriteError(
       new UnrecoverableError(
         'write waited for something else than the database, so other code could join its transaction. Do such work in `read`',

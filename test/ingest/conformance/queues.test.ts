@@ -1,7 +1,7 @@
 import { describe } from 'vitest';
 import { openQueue } from '../../../src/index.ts';
-import { sqs } from '../../../src/ingest/sqs.ts';
-import { topic } from '../../../src/ingest/topic.ts';
+import { sqs } from '../../../src/ingest/queues/sqs.ts';
+import { topic } from '../../../src/ingest/queues/topic.ts';
 import { elasticMqFault, sqsOf, startElasticMq } from '../../support/aws.ts';
 import { queueConformance } from './queue.ts';
 

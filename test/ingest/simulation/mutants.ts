@@ -104,7 +104,7 @@ export const MUTANTS: readonly Mutant[] = [
     seeds: 60,
     edits: [
       {
-        file: 'src/ingest/steps.ts',
+        file: 'src/ingest/batch-reader.ts',
         find: 'const tooLate = (): void => end(() => resolve(null));',
         replace: 'const tooLate = (): void => end(() => { this.#asked = null; resolve(null); });',
       },

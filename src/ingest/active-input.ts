@@ -1,22 +1,22 @@
 import type { Input, Readable } from './ports.ts';
 
-/** The result of the work on an input. */
-export type Ending =
-  /** All of it is committed, now or earlier. */
+/** How a worker's work on an input has ended. */
+export type InputOutcome =
+  /** The input is fully committed, now or earlier. */
   | { readonly is: 'done' }
-  /** The input was set aside. */
+  /** The input has failed for good. */
   | { readonly is: 'dead' }
-  /** Another worker has it, or this one is stopping. Look again after `afterMs`. */
+  /** Another worker has the input, or this one is stopping. Try again after `afterMs`. */
   | { readonly is: 'open'; readonly afterMs: number };
 
-/** Asked for an input to be read: a delivery, or a call of `redrive` or `backfill`. */
+/** The source of a request to read an input: a delivery, or a call of `redrive` or `backfill`. */
 export interface Requester {
-  /** Another worker may have got the same request. */
+  /** True if the queue may have redelivered the message to another worker. */
   readonly isGone: boolean;
   /** The metadata of the message, including its trace context. */
   readonly metadata: Readonly<Record<string, string>>;
   /** Called once for each input. */
-  ended(ending: Ending): void;
+  ended(outcome: InputOutcome): void;
 }
 
 /**
@@ -28,18 +28,18 @@ export interface Requester {
  *        │          └─ pausing ◀──(failed)───┘
  *        └──(done, dead, or with a live worker)──▶ ended
  */
-export interface Work {
+export interface ActiveInput {
   readonly key: string;
   readonly input: Input;
-  /** The messages and calls that asked for the input. If its message comes again, it is added here. */
+  /** The messages and calls that asked for the input, including redeliveries. */
   readonly requesters: Set<Requester>;
   /** A time, by the clock of the database, at which the queue still had a message with this input. */
   since: number;
   /** The state of the input, as the worker last saw it. */
   standing: Readable;
-  /** The most records in the next batch. It shrinks after `write` threw, to find the record at fault. */
-  mostRecords: number;
-  /** When the input began to fail without progress, by the monotonic clock. Null: it does not fail. */
+  /** The record limit of the next batch. It halves after `write` throws, to isolate the record at fault. */
+  maxRecords: number;
+  /** The time of the first failure since the last progress, on the monotonic clock. Null: no failure. */
   failingSince: number | null;
   failures: number;
 }

@@ -1,13 +1,13 @@
-import { invalid } from '../core/errors.ts';
-import { checkFields } from '../core/fields.ts';
-import type { Message, QueuePort } from './ports.ts';
+import { invalid } from '../../core/errors.ts';
+import { checkFields } from '../../core/fields.ts';
+import type { Message, QueuePort } from '../ports.ts';
 
 interface Failure {
   readonly Id: string | undefined;
   readonly SenderFault: boolean | undefined;
 }
 
-/** The calls that the port uses of `SQS` from @aws-sdk/client-sqs. */
+/** The methods of `SQS` from @aws-sdk/client-sqs that this port uses. */
 export interface SqsCalls {
   receiveMessage(request: {
     QueueUrl: string;
@@ -41,19 +41,19 @@ export interface SqsOptions {
   readonly client: SqsCalls;
 }
 
-/** The most messages in one call to SQS. */
+/** SQS's limit of messages in one call. */
 const BATCH = 10;
-/** The most calls for messages at the same time. */
+/** The limit of concurrent receive calls. */
 const RECEIVERS = 10;
 const WAIT_MS = 20_000;
 /**
- * Each call to SQS waits at most this time, so that a stop takes effect soon. A cancelled call could hide messages
- * until their deadline.
+ * Long polls are short, so that a stop takes effect soon. Aborting a poll instead could hide its messages until their
+ * deadline.
  */
 const SLICE_S = 2;
 /** The longest time for which SQS hides a message, including all extensions. */
 const HIDDEN_S = 12 * 3_600;
-/** How long deletions wait for others that can share their call. */
+/** How long an entry waits for its batch to fill. */
 const LINGER_MS = 50;
 const TRIES = 3;
 
@@ -74,20 +74,20 @@ export function sqs(options: SqsOptions): QueuePort {
 class SqsQueue implements QueuePort {
   readonly #url: string;
   readonly #client: SqsCalls;
-  readonly #deletions: Tens<{ ReceiptHandle: string }>;
-  readonly #changes: Tens<{ ReceiptHandle: string; VisibilityTimeout: number }>;
-  /** The number of calls at the same time. It grows while the calls return full batches. */
+  readonly #deletions: SqsBatcher<{ ReceiptHandle: string }>;
+  readonly #changes: SqsBatcher<{ ReceiptHandle: string; VisibilityTimeout: number }>;
+  /** The current number of concurrent receive calls. It doubles while they return full batches. */
   #receivers = 1;
 
   constructor(url: string, client: SqsCalls) {
     this.#url = url;
     this.#client = client;
-    this.#deletions = new Tens((Entries) => client.deleteMessageBatch({ QueueUrl: url, Entries }));
-    this.#changes = new Tens((Entries) => client.changeMessageVisibilityBatch({ QueueUrl: url, Entries }));
+    this.#deletions = new SqsBatcher((Entries) => client.deleteMessageBatch({ QueueUrl: url, Entries }));
+    this.#changes = new SqsBatcher((Entries) => client.changeMessageVisibilityBatch({ QueueUrl: url, Entries }));
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
-    // The caller measures the deadline from now. So with a short deadline, there is less time to wait.
+    // The caller's deadline starts now, so the wait may use only a quarter of it.
     const until = performance.now() + Math.min(WAIT_MS, deadlineMs / 4);
     do {
       const messages = await this.#receive(max, deadlineMs);
@@ -102,7 +102,7 @@ class SqsQueue implements QueuePort {
       QueueUrl: this.#url,
       MaxNumberOfMessages: Math.min(max, BATCH),
       VisibilityTimeout: hiddenS(deadlineMs),
-      // Several calls would all have to wait for the slowest one, which may get nothing.
+      // Concurrent calls do not long-poll, because an empty one would delay the results of all others.
       WaitTimeSeconds: receivers === 1 ? SLICE_S : 0,
       MessageAttributeNames: ['All'],
       MessageSystemAttributeNames: ['ApproximateReceiveCount' as const],
@@ -112,7 +112,7 @@ class SqsQueue implements QueuePort {
     );
     const messages = calls.flatMap((call) => (call.status === 'fulfilled' ? (call.value.Messages ?? []) : []));
     const failed = calls.find((call) => call.status === 'rejected');
-    // The messages of the other calls are already hidden from other workers, so they must be returned.
+    // Throws only if no call got messages, because received messages are hidden from other workers.
     if (failed !== undefined && messages.length === 0) throw failed.reason;
     const isFull = messages.length === receivers * request.MaxNumberOfMessages;
     this.#receivers = Math.min(RECEIVERS, isFull ? 2 * receivers : Math.max(1, Math.ceil(messages.length / BATCH)));
@@ -158,7 +158,7 @@ interface Waiting<E> {
 }
 
 /** Combines entries of several callers into calls of ten. SQS charges for each call, and calls are slow. */
-class Tens<E extends Entry> {
+class SqsBatcher<E extends Entry> {
   readonly #send: (entries: (E & { Id: string })[]) => Promise<{ Failed?: readonly Failure[] | undefined }>;
   #waiting: Waiting<E>[] = [];
   #timer: NodeJS.Timeout | null = null;

@@ -4,7 +4,7 @@ import type { IngestEnvironment, Limits } from './context.ts';
 import type { Step } from './ports.ts';
 
 /** Records that are committed together. */
-export interface Filled<R> {
+export interface ReadBatch<R> {
   readonly records: readonly R[];
   readonly bytes: number;
   /** The position after the last record. Null: there is no record. */
@@ -18,12 +18,12 @@ type Result<R> = IteratorResult<Chunk<R>>;
 
 const NEXT_CHARACTERS = 4_096;
 
-/** Divides the records of a reader into batches. It asks for the next chunk only when the last one is used up. */
-export class Steps<R> {
+/** Divides a reader's records into batches. It pulls the next chunk only when the previous one is used up. */
+export class BatchReader<R> {
   readonly #iterator: AsyncIterator<Chunk<R>> | Iterator<Chunk<R>>;
   readonly #environment: IngestEnvironment;
   /** Ends the wait for more steps. */
-  readonly #cut: AbortSignal;
+  readonly #stopping: AbortSignal;
   #chunk: readonly Step<R>[] = [];
   #at = 0;
   /** A chunk that the reader has not delivered yet. */
@@ -34,22 +34,22 @@ export class Steps<R> {
     steps: AsyncIterable<Chunk<R>> | Iterable<Chunk<R>>,
     from: string | null,
     environment: IngestEnvironment,
-    cut: AbortSignal,
+    stopping: AbortSignal,
   ) {
     this.#iterator = Symbol.asyncIterator in steps ? steps[Symbol.asyncIterator]() : steps[Symbol.iterator]();
     this.#environment = environment;
-    this.#cut = cut;
+    this.#stopping = stopping;
     this.#last = from;
   }
 
-  /** Takes records up to the limits. It waits for the first one without a limit, and then for `ms`. */
-  async fill({ records: most, bytes: mostBytes, ms }: Limits): Promise<Filled<R>> {
+  /** Reads one batch. It waits without a limit for the first record, and then at most `ms` for more. */
+  async fill({ records: max, bytes: maxBytes, ms }: Limits): Promise<ReadBatch<R>> {
     const records: R[] = [];
     const { monotonic } = this.#environment;
     const from = this.#last;
     let bytes = 0;
     let until = Number.POSITIVE_INFINITY;
-    const filled = (after: Filled<R>['after']): Filled<R> => ({
+    const filled = (after: ReadBatch<R>['after']): ReadBatch<R> => ({
       records,
       bytes,
       next: this.#last === from ? null : this.#last,
@@ -58,7 +58,7 @@ export class Steps<R> {
     try {
       for (;;) {
         while (this.#at < this.#chunk.length) {
-          if (records.length >= most || bytes >= mostBytes) return filled('more');
+          if (records.length >= max || bytes >= maxBytes) return filled('more');
           const step = this.#chunk[this.#at++]!;
           this.#last = checkNext(step, this.#last);
           records.push(step.record);
@@ -81,11 +81,11 @@ export class Steps<R> {
     try {
       await this.#iterator.return?.();
     } catch {
-      // An error does not matter any more.
+      // The input's outcome is already decided, so an error in the clean-up changes nothing.
     }
   }
 
-  /** @returns null after `until` */
+  /** Waits for the next chunk. @returns null if none arrives before `until` */
   #next(until: number): Promise<Result<R>> | Result<R> | Promise<Result<R> | null> {
     const asked = this.#asked ?? this.#iterator.next();
     if (!(asked instanceof Promise)) return asked;
@@ -97,7 +97,7 @@ export class Steps<R> {
         if (isOver) return;
         isOver = true;
         cancel();
-        this.#cut.removeEventListener('abort', tooLate);
+        this.#stopping.removeEventListener('abort', tooLate);
         how();
       };
       const tooLate = (): void => end(() => resolve(null));
@@ -108,12 +108,12 @@ export class Steps<R> {
           how();
         });
       const cancel = until === Number.POSITIVE_INFINITY ? () => {} : timer(until - monotonic(), tooLate);
-      this.#cut.addEventListener('abort', tooLate, { once: true });
+      this.#stopping.addEventListener('abort', tooLate, { once: true });
       asked.then(
         (result) => arrived(() => resolve(result)),
         (error) => arrived(() => reject(error)),
       );
-      if (this.#cut.aborted) tooLate();
+      if (this.#stopping.aborted) tooLate();
     });
   }
 }

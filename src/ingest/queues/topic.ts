@@ -1,16 +1,16 @@
 import { hostname } from 'node:os';
-import type { SettleItem, SettleRequest } from '../api/queue.ts';
-import type { Backend } from '../client/backend.ts';
-import { Connection } from '../client/connection.ts';
-import { type BackendOptions, openBackend } from '../client/open-backend.ts';
-import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../core/bounds.ts';
-import { invalid } from '../core/errors.ts';
-import type { Message, QueuePort } from './ports.ts';
+import type { SettleItem, SettleRequest } from '../../api/queue.ts';
+import type { Backend } from '../../client/backend.ts';
+import { Connection } from '../../client/connection.ts';
+import { type BackendOptions, openBackend } from '../../client/open-backend.ts';
+import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../../core/bounds.ts';
+import { invalid } from '../../core/errors.ts';
+import type { Message, QueuePort } from '../ports.ts';
 
 const WAIT_MS = 20_000;
 /** How long a settlement is retried. If it is lost, the message comes again when its lease ends. */
 const RETRY_MS = 20_000;
-/** The lease of a message that waits for its release lasts this much longer than the wait. */
+/** A lease with a delayed release lasts this much longer than the delay. */
 const SPARE_MS = 30_000;
 
 /**
@@ -34,18 +34,18 @@ export function topic(
 class TopicQueue implements QueuePort {
   readonly #backend: Backend;
   readonly #topics: readonly string[];
-  readonly #letGo: (() => void) | null;
+  readonly #disconnect: (() => void) | null;
   readonly #connection: Connection;
   readonly #closing = new AbortController();
-  /** Leases that are kept until it is time to release them. */
+  /** Leases whose release is delayed, by their timer. */
   readonly #kept = new Map<NodeJS.Timeout, readonly string[]>();
 
-  /** @param letGo closes the connections. Null: the queue is in this process, and its owner closes it */
-  constructor(backend: Backend, topics: readonly string[], letGo: (() => void) | null) {
+  /** @param disconnect closes the connections. Null for an embedded queue, which the caller stops itself */
+  constructor(backend: Backend, topics: readonly string[], disconnect: (() => void) | null) {
     this.#backend = backend;
     this.#topics = topics;
-    this.#letGo = letGo;
-    this.#connection = new Connection(letGo !== null, () => {});
+    this.#disconnect = disconnect;
+    this.#connection = new Connection(disconnect !== null, () => {});
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
@@ -74,7 +74,7 @@ class TopicQueue implements QueuePort {
     return this.#settle('ack', receipts, (leaseId) => ({ leaseId }));
   }
 
-  /** A released task is ready at once. So if it should wait, this process keeps the lease until then. */
+  /** Ebbmark has no delayed release, so this process keeps the lease until `afterMs` has passed. */
   async release(receipts: readonly string[], afterMs: number): Promise<void> {
     if (afterMs <= 0) {
       await this.#settle('release', receipts, (leaseId) => ({ leaseId }));
@@ -97,7 +97,7 @@ class TopicQueue implements QueuePort {
     if (kept.length > 0) await this.release(kept, 0).catch(() => {});
     this.#closing.abort();
     this.#connection.close();
-    this.#letGo?.();
+    this.#disconnect?.();
   }
 
   /** @returns the receipts that were refused */

@@ -2,7 +2,7 @@
 import type { Input } from './ports.ts';
 
 /** The `source` of an input that has an address. */
-export interface Located {
+export interface Location {
   /** `s3://bucket/key` (the key is not encoded), an http address, or the path of a file. */
   readonly uri: string;
   /** The version of an S3 object, if its bucket keeps versions. */

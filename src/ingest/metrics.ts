@@ -1,7 +1,4 @@
-/**
- * The counters of a pipeline. They also go to the metrics API of OpenTelemetry. Without an SDK in the process, that
- * does nothing.
- */
+/** The counters of a pipeline. They are also exported through OpenTelemetry, if the process has an SDK. */
 import { type Counter, type Histogram, metrics } from '@opentelemetry/api';
 
 /** Counts since the pipeline was created in this process. */
@@ -10,7 +7,7 @@ export interface IngestCounts {
   readonly received: number;
   /** Messages that were acknowledged. */
   readonly acknowledged: number;
-  /** Messages that were given back to the queue. */
+  /** Messages that were released for redelivery. */
   readonly released: number;
   /** Messages without an input, such as test events. */
   readonly discarded: number;
@@ -18,7 +15,7 @@ export interface IngestCounts {
   readonly malformed: number;
   /** Inputs that this process has finished. */
   readonly done: number;
-  /** Inputs that this process has set aside. */
+  /** Inputs that this process has marked as dead. */
   readonly dead: number;
   /** Records that this process has committed. */
   readonly records: number;
@@ -32,18 +29,18 @@ type Name = keyof IngestCounts;
 const HELP: Readonly<Record<Name, readonly [name: string, description: string]>> = {
   received: ['received', 'Deliveries, including repeated ones.'],
   acknowledged: ['acknowledged', 'Messages that were acknowledged.'],
-  released: ['released', 'Messages that were given back to the queue.'],
+  released: ['released', 'Messages that were released for redelivery.'],
   discarded: ['discarded', 'Messages without an input, such as test events.'],
   malformed: ['malformed', 'Messages that could not be understood.'],
   done: ['inputs.done', 'Inputs that were finished.'],
-  dead: ['inputs.dead', 'Inputs that were set aside.'],
+  dead: ['inputs.dead', 'Inputs that were marked as dead.'],
   records: ['records', 'Records that were committed.'],
   commits: ['commits', 'Transactions that were committed.'],
   failedCommits: ['commits.failed', 'Transactions that failed, or whose result was unknown.'],
 };
 const NAMES = Object.keys(HELP) as readonly Name[];
 
-export class Measures {
+export class PipelineMetrics {
   readonly counts = Object.fromEntries(NAMES.map((name) => [name, 0])) as Record<Name, number>;
   readonly #counters: Readonly<Record<Name, Counter>>;
   readonly #commitSeconds: Histogram;
