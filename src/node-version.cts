@@ -1,10 +1,9 @@
 /**
- * Runs before everything else, perhaps on a Node version that is too old. So this file and bin.cts may only use syntax
- * that Node had in 2018.
+ * This check runs first, possibly on an unsupported Node version. So this file and bin.cts use only syntax from 2018.
  */
 const manifest: { readonly version: string; readonly engines: { readonly node: string } } = require('../package.json');
 
-/** The message if this Node version is too old. Null: it is not. */
+/** @returns an error message if the Node version is too old, otherwise null */
 function tooOld(found: string): string | null {
   const needed = manifest.engines.node.replace('>=', '');
   const [major, minor] = numbers(found);

@@ -3,7 +3,7 @@ import { InvalidArgumentError } from 'commander';
 import type { JsonValue } from '../api/queue.ts';
 import { topicNameFault } from '../core/names.ts';
 
-/** Commander puts the name of the option or argument, and the value, before this text. */
+/** Throws the rule and an example. Commander prefixes them with the option's name and value. */
 const refuse = (rule: string, example: string): never => {
   throw new InvalidArgumentError(`It is not ${rule}; for example: ${example}`);
 };
@@ -16,7 +16,7 @@ export function parseDuration(text: string): number | null {
   return match === null ? null : Math.round(Number(match[1]) * UNITS_MS[match[2] as keyof typeof UNITS_MS]);
 }
 
-/** The same text for milliseconds, in the largest unit that fits without a remainder. */
+/** Formats milliseconds for `parseDuration`, in the largest unit that leaves no remainder. */
 export function durationText(ms: number): string {
   const [unit, size] = Object.entries(UNITS_MS).find((entry) => ms !== 0 && ms % entry[1] === 0) ?? ['ms', 1];
   return `${ms / size}${unit === 'min' ? 'm' : unit}`;

@@ -5,7 +5,9 @@ import { auditAt } from '../audit/run.ts';
 import { columns, count, safeText } from '../core/text.ts';
 import type { QueueLogger } from '../open.ts';
 import { StoreInUseError } from '../storage/store.ts';
-import { type Environment, type Flags, readStoreSettings, type StoreAddress } from './config.ts';
+import type { StoreAddress } from './config/parsers.ts';
+import { readStoreSettings } from './config/read.ts';
+import type { Environment, Flags } from './config/settings.ts';
 import { CommandError, EXIT, noStore, storeFailure } from './failure.ts';
 import { note, print } from './output.ts';
 import { Progress } from './progress.ts';
@@ -20,8 +22,8 @@ export async function audit(options: AuditFlags, env: Environment): Promise<void
   if (address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
   const progress = new Progress('rows');
   try {
-    const looks = { repair, limit, progress: (rows: number) => progress.show(rows) };
-    const report = await auditAt({ ...open, migrate: false, log: WARNINGS }, looks).catch((error: unknown) =>
+    const auditOptions = { repair, limit, progress: (rows: number) => progress.show(rows) };
+    const report = await auditAt({ ...open, migrate: false, log: WARNINGS }, auditOptions).catch((error: unknown) =>
       refuse(error, address),
     );
     progress.end();
@@ -33,10 +35,10 @@ export async function audit(options: AuditFlags, env: Environment): Promise<void
 }
 
 function refuse(error: unknown, address: StoreAddress): never {
-  const told = storeFailure(error, address, 'file');
-  if (!(error instanceof StoreInUseError)) throw told;
+  const failure = storeFailure(error, address, 'file');
+  if (!(error instanceof StoreInUseError)) throw failure;
   throw new CommandError(
-    `${(told as Error).message}\nOr audit a copy:       ebbmark backup copy.db && ebbmark audit --store sqlite:copy.db`,
+    `${(failure as Error).message}\nOr audit a copy:       ebbmark backup copy.db && ebbmark audit --store sqlite:copy.db`,
   );
 }
 
@@ -56,7 +58,7 @@ function reportText(report: AuditReport, repair: boolean): string {
   return [`${store}: ${sum} in ${read}.${hint}`, columns(heads, rows), ...examples].join('\n\n');
 }
 
-/** The place of a problem, the problem, and what the repair did. */
+/** Formats one problem: its location, its description, and the result of the repair. */
 function findingText({ topic, tier, id, uid, key, detail, did, left }: Finding): string {
   const where = [
     topic === '' ? '' : safeText(topic) + (tier === null ? '' : `:${tier}`) + (id === null ? '' : ` ${id}`),

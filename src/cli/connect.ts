@@ -4,18 +4,12 @@ import { HttpQueue, type QueueCalls } from '../client/http-queue.ts';
 import { keyFromEnvironment } from '../client/key.ts';
 import { readStatus, type Status } from '../http/observability/status-page.ts';
 import { StoreInUseError } from '../storage/store.ts';
-import {
-  CALL_SETTINGS,
-  COMMAND_SETTINGS,
-  type Environment,
-  type Flags,
-  readSettings,
-  readStoreSettings,
-} from './config.ts';
+import { readSettings, readStoreSettings } from './config/read.ts';
+import { CALL_SETTINGS, COMMAND_SETTINGS, type Environment, type Flags } from './config/settings.ts';
+import { readCallerTls } from './config/tls-files.ts';
 import { CommandError, noStore, storeFailure } from './failure.ts';
 import { note } from './output.ts';
-import { readServerRecord } from './server-record.ts';
-import { readCallerTls } from './tls-files.ts';
+import { readServerRecord } from './server/pid-file.ts';
 
 /** A queue that a command works with: a running server, or a store that this process has opened. */
 export interface Connection {
@@ -25,8 +19,8 @@ export interface Connection {
 }
 
 /**
- * Connects to the running server. With `--store`, this process opens the store itself: a SQLite file that no server has
- * open, or a keyspace, which it then shares with the servers on it. EBBMARK_STORE does not count: it is for servers.
+ * Connects to the running server. With `--store`, this process opens the store itself: an unused SQLite file, or a
+ * keyspace that it shares with the running servers. EBBMARK_STORE is ignored here, because it configures servers.
  * @throws ConfigError, CommandError
  */
 export async function connect(flags: Flags, env: Environment): Promise<Connection> {
@@ -36,9 +30,9 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
   }
   const { address, options } = readStoreSettings(flags, env);
   if (address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
-  // Loaded late: commands to a running server start faster without it.
+  // A lazy import, so that commands to a running server start faster.
   const { openLocalQueue } = await import('../open.ts');
-  // A file belongs to this process alone, so it can be upgraded. The schema of a keyspace is for its servers.
+  // Only a SQLite file may be migrated here, because other servers may be using a keyspace.
   const { tls } = readCallerTls(readSettings(CALL_SETTINGS, flags, env), flags);
   const queue = await openLocalQueue({ ...options, migrate: address.kind === 'sqlite', tls }).catch(
     (error: unknown) => {
@@ -53,7 +47,7 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
   return { queue, status: () => readStatus(queue), close: () => queue.stop() };
 }
 
-/** API keys that a command works with, by way of a running server or in a store. */
+/** Access to API keys, through a running server or directly in a store. */
 export interface KeyConnection {
   readonly keys: KeyCalls;
   /** Null: this process has opened the store. */
@@ -62,12 +56,12 @@ export interface KeyConnection {
 }
 
 /**
- * Connects to the running server, or with `--store` to the store itself. If a server has that store open, and there is a
- * key to call it with, the server is asked: it accepts only a key of its own store, so it cannot be the wrong one.
- * @param purpose `create`: also creates or upgrades the store
+ * Connects to the running server, or with `--store` to the store itself. If a server has that store open and an API key
+ * is set, it calls that server. This is safe, because a server accepts only keys of its own store.
+ * @param purpose `create` also creates a missing store
  * @throws ConfigError, CommandError
  */
-export async function connectKeys(flags: Flags, env: Environment, purpose: 'create' | 'look'): Promise<KeyConnection> {
+export async function connectKeys(flags: Flags, env: Environment, purpose: 'create' | 'use'): Promise<KeyConnection> {
   if (flags.store === undefined) return keysOfServer(flags, env);
   const { address, options } = readStoreSettings(flags, env);
   const isNew = address.kind === 'sqlite' && !existsSync(address.path);
@@ -92,10 +86,10 @@ function keysOfServer(flags: Flags, env: Environment): KeyConnection {
   return { keys: queue, server: { url, status: () => queue.status() }, close: async () => queue.close() };
 }
 
-/** The running server that the settings name, called with their key and certificates. @throws ConfigError */
+/** Connects to the server that the settings name, with their API key and certificates. @throws ConfigError */
 export function remoteQueue(flags: Flags, env: Environment): HttpQueue {
   const { url, ...files } = readSettings(COMMAND_SETTINGS, flags, env);
-  // A wrong certificate file is no reason to refuse a call in plain HTTP.
+  // Plain HTTP ignores the certificate files, so that an invalid one cannot fail the call.
   const tls = url.startsWith('https:') ? readCallerTls(files, flags).tls : {};
   return new HttpQueue(url, { key: keyFromEnvironment(env), tls });
 }

@@ -6,11 +6,11 @@ import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, 
 import { show } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
 import { durationMs, instant, integer, json, pair, positive, topicName } from './arguments.ts';
-import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './command.ts';
 import type { Connection } from './connect.ts';
 import { CommandError, usage } from './failure.ts';
 import { note, print, word } from './output.ts';
 import { Progress } from './progress.ts';
+import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
 import { TOPIC } from './topic-commands.ts';
 
 interface EnqueueFlags extends QueueOptions {
@@ -28,11 +28,11 @@ interface EnqueueFlags extends QueueOptions {
   readonly idempotencyKey?: string;
 }
 
-/** Most lines of one call, and most characters: far below the server's limit on a body. */
+/** The limits of one call, in lines and characters. They are far below the server's limit on a body. */
 const CALL_LINES = 200;
 const CALL_CHARACTERS = 1024 * 1024;
 /** The command lists at most this many refused lines, and counts the others. */
-const TOLD_REFUSALS = 20;
+const MAX_LISTED_REFUSALS = 20;
 
 export function addEnqueueCommand(program: Command, context: CliContext): void {
   const command = program
@@ -158,7 +158,7 @@ async function enqueueLines(
     );
     for (const [at, result] of results.entries()) {
       if (result.id !== null) totals[result.deduplicated ? 'deduplicated' : 'enqueued']++;
-      else if (++totals.refused <= TOLD_REFUSALS)
+      else if (++totals.refused <= MAX_LISTED_REFUSALS)
         note(`line ${sent[at]!.line}: ${result.code}: ${safeText(result.detail, 500)}`);
     }
     progress.show(totals.enqueued + totals.deduplicated + totals.refused);

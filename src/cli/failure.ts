@@ -1,18 +1,18 @@
-/** Failures of commands, in words for the person at the terminal: what happened, and the command that helps. */
+/** The error messages of commands. Each says what happened, and names a command that helps. */
 import { existsSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import type { ConnectionError } from '../client/errors.ts';
 import type { ErrorCode, QueueError } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
 import { StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
-import type { StoreAddress } from './config.ts';
+import type { StoreAddress } from './config/parsers.ts';
 import { word } from './output.ts';
-import { readServerRecord } from './server-record.ts';
+import { readServerRecord } from './server/pid-file.ts';
 
 /** Exit codes. */
 export const EXIT = { ok: 0, failed: 1, usage: 2 } as const;
 
-/** Codes for values that no queue would ever take. */
+/** Error codes that mean an invalid value. They exit with the code for wrong usage. */
 const BAD_VALUES: ReadonlySet<string> = new Set([
   'invalid-input',
   'topic-invalid',
@@ -24,7 +24,7 @@ const BAD_VALUES: ReadonlySet<string> = new Set([
 export const exitOf = (codes: readonly string[]): number =>
   codes.every((code) => BAD_VALUES.has(code)) ? EXIT.usage : EXIT.failed;
 
-/** A failure whose text is written for the person at the terminal. */
+/** An error whose message is meant for the user, and is printed without a stack. */
 export class CommandError extends Error {
   override readonly name = 'CommandError';
   readonly exitCode: number;
@@ -38,7 +38,7 @@ export class CommandError extends Error {
 /** The command was called the wrong way. */
 export const usage = (message: string): CommandError => new CommandError(message, EXIT.usage);
 
-/** What to do after an error of the queue. */
+/** The hint to print after an error of the queue, by error code. */
 const NEXT_STEPS: Partial<Record<ErrorCode, string>> = {
   unauthenticated: 'Give an API key:       export EBBMARK_KEY=ebb_…, or EBBMARK_KEY_FILE=PATH',
   'not-owner': 'Ask another server:    --url URL, or EBBMARK_URL',
@@ -53,7 +53,7 @@ export function queueFailure({ code, detail }: QueueError): string {
   return `${code}: ${detail}${next === undefined ? '' : `\n${next}`}`;
 }
 
-/** An error from opening a store, with what to do next. Errors of another kind come back as they are. */
+/** Adds a hint to an error from opening a store. Returns other errors unchanged. */
 export function storeFailure(error: unknown, address: StoreAddress, purpose: Purpose): unknown {
   if (error instanceof StoreInUseError) return new CommandError(inUseBy(address, purpose));
   if (error instanceof StoreOutdatedError) return outdated(error.message, address.text);
@@ -91,7 +91,7 @@ export const noStore = ({ path, text }: { readonly path: string; readonly text: 
 const createFirstKey = (store: string): string =>
   `  ebbmark keys create me --role admin --role produce --role consume --store ${word(store)}`;
 
-/** Without a valid key, nobody could call a server that requires keys. So it does not start. */
+/** The error of a server that requires API keys and has none. No client could call it, so it does not start. */
 export const noKey = (store: string): CommandError =>
   new CommandError(
     [
@@ -102,8 +102,8 @@ export const noKey = (store: string): CommandError =>
   );
 
 /**
- * A server without keys does not create any. Otherwise any caller could create one now, and keep its rights when keys
- * are required.
+ * The error of creating a key through a server that runs without keys. It refuses, because any caller could otherwise
+ * keep its access after keys are turned on.
  */
 export const keysAreOff = (url: string, store: string): CommandError =>
   new CommandError(
@@ -115,10 +115,10 @@ export const keysAreOff = (url: string, store: string): CommandError =>
     ].join('\n'),
   );
 
-/** Why a store was to be opened: to run a server, to make calls, to change keys, or to work on the file itself. */
+/** Why a command opens a store: to run a server, to make calls, to change keys, or to work on the file itself. */
 export type Purpose = 'serve' | 'calls' | 'keys' | 'file';
 
-/** Another process has the store open: says which one, and what to do. */
+/** The message for a store that another process has open. It names that process, and the ways to proceed. */
 function inUseBy(address: StoreAddress, purpose: Purpose): string {
   const record = address.kind === 'sqlite' ? readServerRecord(address.path) : null;
   const store = safeText(address.text, 500);
@@ -146,7 +146,7 @@ function inUseBy(address: StoreAddress, purpose: Purpose): string {
   return [`${store} is in use by a running server (process ${pid}, ${url}).`, ...steps[purpose]].join('\n');
 }
 
-/** No server answers, or the connection to it failed. */
+/** The message for a failed connection to a server. */
 export function unreachable({ message, url, cause, mayHaveArrived }: ConnectionError): string {
   if (cause === undefined) return message;
   const code = String((cause as NodeJS.ErrnoException).code ?? (cause as Error).message);

@@ -6,10 +6,17 @@ import { type ApiKey, endOf, keyIdOf, ROLES, type Role } from '../core/api-key.t
 import { QueueError } from '../core/errors.ts';
 import { duration, safeText } from '../core/text.ts';
 import { durationMs, positive, several, topicName } from './arguments.ts';
-import { type CliContext, examples, flagsOf, type QueueOptions, withConnectionFlags, withWide } from './command.ts';
 import { connectKeys, type KeyConnection } from './connect.ts';
 import { keysAreOff, usage } from './failure.ts';
 import { note, print, shortTime, table } from './output.ts';
+import {
+  type CliContext,
+  examples,
+  flagsOf,
+  type QueueOptions,
+  withConnectionFlags,
+  withWide,
+} from './shared-flags.ts';
 
 export function addKeyCommands(program: Command, context: CliContext): void {
   const keys = program.command('keys').description('Manage API keys: create, list, revoke.').helpCommand(false);
@@ -53,25 +60,25 @@ For that, put an admin key for all topics into EBBMARK_KEY, or the path of its f
     .description('List API keys, also those that ended in the last month.')
     .option('--limit <n>', 'Most keys to list.', positive, 100)
     .option('--after <id>', 'Continue the list behind this key.');
-  withKeys(withWide(list), context, 'look', listKeys);
+  withKeys(withWide(list), context, 'use', listKeys);
   examples(list, 'ebbmark keys list');
 
   const revoke = keys
     .command('revoke')
     .description('Revoke an API key. It ends at once on this server, and within five seconds on others.')
     .argument('<id>', 'Id of the key, as ebbmark keys list shows it; or the key itself.');
-  withKeys(revoke, context, 'look', async (calls, options: QueueOptions, id: string) => {
+  withKeys(revoke, context, 'use', async (calls, options: QueueOptions, id: string) => {
     const revoked = await calls.revokeKey(keyIdOf(id) ?? id);
     print(options, revoked, () => `${revoked.id} (${safeText(revoked.name)}) is revoked.`);
   });
   examples(revoke, 'ebbmark keys revoke 4f0c1d2e3b5a');
 }
 
-/** Makes a command work with API keys, by way of a running server or in a store. */
+/** Like `withQueue`, for commands on API keys. */
 function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
   command: Command,
   { env }: CliContext,
-  purpose: 'create' | 'look',
+  purpose: 'create' | 'use',
   work: (keys: KeyCalls, options: O, ...args: A) => Promise<unknown>,
 ): void {
   withConnectionFlags(command).action(async (...all: unknown[]) => {
@@ -80,15 +87,15 @@ function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
     try {
       await work(connection.keys, options, ...(all.slice(0, -2) as unknown as A));
     } catch (error) {
-      throw await toldOf(error, connection, env);
+      throw await withHint(error, connection, env);
     } finally {
       await connection.close();
     }
   });
 }
 
-/** Without a key, only a server that works without keys refuses with `forbidden`. */
-async function toldOf(error: unknown, { server }: KeyConnection, env: CliContext['env']): Promise<unknown> {
+/** Explains a `forbidden` error for a call without a key. Only a server that runs without keys gives it. */
+async function withHint(error: unknown, { server }: KeyConnection, env: CliContext['env']): Promise<unknown> {
   const isOff = error instanceof QueueError && error.code === 'forbidden' && keyFromEnvironment(env) === null;
   return isOff && server !== null ? keysAreOff(server.url, (await server.status()).queue.store) : error;
 }

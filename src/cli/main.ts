@@ -1,14 +1,15 @@
 import { type Command, CommanderError } from 'commander';
 import { ConnectionError } from '../client/errors.ts';
 import { QueueError } from '../core/errors.ts';
-import { ConfigError, type Environment } from './config.ts';
+import { createProgram } from './command-tree.ts';
+import { ConfigError } from './config/read.ts';
+import type { Environment } from './config/settings.ts';
 import { CommandError, EXIT, exitOf, queueFailure, unreachable } from './failure.ts';
 import { note } from './output.ts';
-import { createProgram } from './program.ts';
 
 /**
- * Runs the command line. Never throws: it prints errors for the person at the terminal.
- * @returns the exit code; null if the command has set one, or goes on running
+ * Runs the command line, and prints any error instead of throwing it.
+ * @returns the exit code; null if the command has set one, or keeps running
  */
 export async function main(args: readonly string[], env: Environment): Promise<number | null> {
   try {
@@ -22,7 +23,7 @@ export async function main(args: readonly string[], env: Environment): Promise<n
 /** Prints an error. @returns the exit code */
 function fail(error: unknown, args: readonly string[], env: Environment): number {
   if (error instanceof CommanderError) {
-    // Help and version end this way, too.
+    // Commander also throws after `--help` and `--version`.
     if (error.exitCode === 0) return EXIT.ok;
     // Without a command, commander has printed the help.
     if (error.code !== 'commander.help') note(usageText(error, args, env));
@@ -48,7 +49,7 @@ function fail(error: unknown, args: readonly string[], env: Environment): number
   return EXIT.failed;
 }
 
-/** Converts an error of commander to the form of all errors: the name, the value, the rule, and an example. */
+/** Reformats an error of commander like all other errors: the name, the value, the rule, and an example. */
 function usageText({ code, message }: CommanderError, args: readonly string[], env: Environment): string {
   const isExcess = code === 'commander.excessArguments';
   // zsh passes a comment at the prompt on to the command.

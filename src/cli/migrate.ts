@@ -1,5 +1,6 @@
 import { migrateStore, type QueueLogger } from '../open.ts';
-import { type Environment, type Flags, readStoreSettings } from './config.ts';
+import { readStoreSettings } from './config/read.ts';
+import type { Environment, Flags } from './config/settings.ts';
 import { storeFailure } from './failure.ts';
 import { note } from './output.ts';
 

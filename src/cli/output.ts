@@ -1,4 +1,4 @@
-/** What commands print: data to standard output, everything else to standard error. */
+/** The output of commands: data goes to standard output, and everything else to standard error. */
 
 import type { TaskPayload } from '../api/queue.ts';
 import { shellWord } from '../core/shell-word.ts';
@@ -17,22 +17,22 @@ export function print(options: OutputOptions, value: unknown, text: () => string
   if (out !== '') process.stdout.write(`${out}\n`);
 }
 
-/** Tells the person at the terminal something that is not the command's data. */
+/** Prints a message for the user to standard error. */
 export const note = (text: string): void => void process.stderr.write(`${asCalled(text)}\n`);
 
-/** A shell finds a program that npm or npx has started only through npx. */
+/** The command that starts this program. Under npm or npx, `ebbmark` is not on the user's PATH. */
 const CALL = process.env.npm_lifecycle_event === undefined ? 'ebbmark' : 'npx ebbmark';
 
-/** Writes commands in a text so that they work when they are copied. */
+/** Rewrites each `ebbmark …` in a text, so that the user can copy and run it. */
 export const asCalled = (text: string): string => text.replace(/(?<![\w/.:=-]|npx )ebbmark(?= [a-zA-Z-])/g, CALL);
 
-/** A name for a command that people copy. */
+/** Quotes a name for a shell command that the user may copy. */
 export const word = (name: string): string => shellWord(safeText(name, 600));
 
 export type Cell = string | number | null;
 
 interface Table {
-  /** What to say if there are no rows. */
+  /** The text to print if there are no rows. */
   readonly nothing: string;
   readonly heads: readonly string[];
   /** Heads of the columns that may be cut to make the table fit. */
@@ -40,9 +40,9 @@ interface Table {
   readonly rows: readonly (readonly Cell[])[];
 }
 
-/** The width of a table on anything but a terminal, in characters. */
+/** The width of a table, in characters, if the output is not a terminal. */
 const WIDTH = 100;
-/** Characters that a cut column keeps. */
+/** The minimum width of a truncated column. */
 const LEAST = 10;
 const GAP = 2;
 
@@ -74,13 +74,13 @@ function shortened(text: string, width: number): string {
   return characters.length <= width ? text : `${characters.slice(0, width - 1).join('')}…`;
 }
 
-/** Names and values below each other, aligned. */
+/** Formats names and values as two aligned columns. */
 export function facts(entries: readonly (readonly [string, string | number | null])[]): string {
   const width = Math.max(...entries.map(([name]) => name.length));
   return entries.map(([name, value]) => `${name.padEnd(width)}  ${value ?? '–'}`).join('\n');
 }
 
-/** JSON from a caller on one line, cut. */
+/** Formats a payload on one line, truncated to `max` characters. */
 export function brief(value: TaskPayload, max: number): string {
   if (value instanceof Uint8Array) return `${value.length} bytes`;
   return safeText(JSON.stringify(value), max);

@@ -1,6 +1,6 @@
 import { count, duration, size } from '../core/text.ts';
 
-/** Shortest time between two changes of the line, in milliseconds. */
+/** The minimum interval between two redraws. */
 const REDRAW_MS = 100;
 
 /** A line on the terminal that changes while a command works. Prints nothing if standard error is not a terminal. */
@@ -24,7 +24,7 @@ class Line {
   }
 }
 
-/** Progress of a command whose end is unknown: a count and its speed. */
+/** Shows a count and its rate, for work whose total is unknown. */
 export class Progress extends Line {
   readonly #what: string;
 
@@ -40,7 +40,7 @@ export class Progress extends Line {
 
 const BAR_CELLS = 30;
 
-/** Progress of a command whose end is known: a bar, and the time left. */
+/** Shows a bar and the remaining time, for work whose total is known. */
 export class ByteProgress extends Line {
   readonly show = (done: number, of: number): void =>
     this.draw((ms) => {

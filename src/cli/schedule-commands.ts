@@ -4,11 +4,11 @@ import type { JsonValue, ScheduleInfo, ScheduleInput, ScheduleSummary } from '..
 import { scheduleInputOf } from '../core/schedule.ts';
 import { safeText, time } from '../core/text.ts';
 import { durationMs, durationText, integer, json, pair, positive, topicName } from './arguments.ts';
-import { type CliContext, examples, type QueueOptions, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';
 import { payloadOf } from './enqueue.ts';
 import { usage } from './failure.ts';
 import { brief, facts, note, print, shortTime, table, word } from './output.ts';
+import { type CliContext, examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
 import { shortId } from './task-id.ts';
 import { TOPIC } from './topic-commands.ts';
 

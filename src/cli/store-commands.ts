@@ -1,10 +1,13 @@
-/** Commands on stores: migrate, back up, restore, audit, compact. Each loads its work late, so that others start faster. */
+/**
+ * Commands on stores: migrate, back up, restore, audit, compact. Each imports its code lazily, so that other commands
+ * start faster.
+ */
 import type { Command } from 'commander';
 import { positive } from './arguments.ts';
 import type { AuditFlags } from './audit.ts';
-import { type CliContext, examples, flagsOf, withSettings } from './command.ts';
-import { COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config.ts';
-import type { FileFlags } from './store-work.ts';
+import type { FileFlags } from './backup-restore-compact.ts';
+import { COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config/settings.ts';
+import { type CliContext, examples, flagsOf, withSettings } from './shared-flags.ts';
 
 const STORE_HELP = {
   about: { store: 'sqlite:PATH, or cassandra://HOST/KEYSPACE (default: sqlite:./ebbmark.db).' },
@@ -12,7 +15,7 @@ const STORE_HELP = {
 
 const FILE_HELP = { about: { store: 'The SQLite store, such as sqlite:./ebbmark.db (the default).' } };
 
-const work = () => import('./store-work.ts');
+const work = () => import('./backup-restore-compact.ts');
 
 export function addStoreCommands(program: Command, { env }: CliContext): void {
   const migrate = withSettings(

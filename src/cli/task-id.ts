@@ -1,4 +1,4 @@
-/** Task ids can have over 100 characters. People see and type the first 26, which no other task has. */
+/** Task ids can have over 100 characters. Commands show and accept the first 26, which are unique. */
 import type { QueueCalls } from '../client/http-queue.ts';
 import { isFromKey } from '../core/message.ts';
 import { safeText } from '../core/text.ts';
@@ -15,14 +15,11 @@ const MOST = 20_000;
 export const shortId = (id: string, { wide = false }: OutputOptions = {}): string =>
   wide || id.length <= WHOLE ? safeText(id, 500) : `${id.slice(0, 26)}…`;
 
-/**
- * The message id that the publisher has set. Null: it has set none. The queue may have made one from an idempotency
- * key.
- */
+/** The message id that the publisher has set. Null if there is none, or if it was generated from an idempotency key. */
 export const chosenMessageId = ({ messageId }: { readonly messageId: string | null }): string | null =>
   messageId === null || isFromKey(messageId) ? null : messageId;
 
-/** The whole id for a short one, which it finds in the list of the topic's tasks. Other texts come back as they are. */
+/** Expands a short id by searching the topic's tasks. Returns any other text unchanged. */
 export async function wholeId(queue: Pick<QueueCalls, 'tasks'>, topic: string, text: string): Promise<string> {
   const start = SHORT_ID.exec(text)?.[1];
   if (start === undefined) return text;

@@ -1,13 +1,13 @@
-/** Commands on topics: list, look at, change, operate. */
+/** Commands that inspect, configure and operate topics. */
 import type { Command } from 'commander';
 import type { Blocker, Explanation, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
 import { scannerText } from '../core/scanner-text.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
-import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './command.ts';
 import type { Connection } from './connect.ts';
 import { facts, note, print, shortTime, table, word } from './output.ts';
+import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
 import { shortId, wholeId } from './task-id.ts';
 import { parseChanges, settingsHelp, settingsText, withUnit } from './topic-settings.ts';
 
@@ -239,7 +239,7 @@ export function whyText({ topic, task, servable, blockers, hasWorkers }: Explana
   if (servable)
     return `${what} is ready: the next worker that asks gets ${task === null ? 'a task' : 'it'}. If none does, all workers are busy, or none subscribes to this topic: see ebbmark status.`;
   const text = blockers.map(blockerText).join('\n\n');
-  // The server names the task whole in the commands that it proposes.
+  // Shortens the task's id in the commands that the server suggests.
   return `${what} is not handed out now:\n\n${task === null ? text : text.replaceAll(task.id, shortId(task.id).replace('…', ''))}`;
 }
 

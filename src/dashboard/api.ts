@@ -1,4 +1,4 @@
-/** Calls of the HTTP API, and values that stay up to date. */
+/** Calls to the HTTP API, and a hook that polls it. */
 import { useEffect, useState } from 'preact/hooks';
 
 /** A refused call, or a server that does not answer. */
@@ -54,7 +54,7 @@ export async function call<T = unknown>(method: string, path: string, body?: obj
     throw error.name === 'AbortError' ? error : new CallError('unreachable', 'The server does not answer.');
   });
   const answer = response.status === 204 ? null : await response.json().catch(() => null);
-  // A server that is not ready says why.
+  // /readyz answers with an error status, but its body has the reasons.
   if (response.ok || answer?.ready === false) return answer as T;
   if (response.status === 401 && key !== null) storeKey(null, true);
   throw new CallError(answer?.code ?? 'unreachable', answer?.detail ?? `The server has answered ${response.status}.`);
@@ -66,7 +66,7 @@ export const refresh = (): boolean => window.dispatchEvent(new Event('refresh'))
 export interface Live<T> {
   readonly data: T | null;
   readonly error: CallError | null;
-  /** When the data came, in milliseconds since 1970. */
+  /** The time of the last successful read, in milliseconds since 1970. */
   readonly at: number;
 }
 

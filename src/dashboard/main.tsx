@@ -1,4 +1,4 @@
-/** The frame around all pages. It shows who the caller is, the menu, and the current page. */
+/** The frame around all pages: the caller's name, the menu, and the current page. */
 import { type ComponentType, render } from 'preact';
 import { useContext, useLayoutEffect, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
@@ -9,9 +9,9 @@ import { Keys } from './pages/keys.tsx';
 import { Overview } from './pages/overview.tsx';
 import { Schedules } from './pages/schedules.tsx';
 import { Server } from './pages/server.tsx';
-import { TaskPage } from './pages/task.tsx';
-import { TopicPage } from './pages/topic.tsx';
-import { Topics } from './pages/topics.tsx';
+import { TaskPage } from './pages/task-detail.tsx';
+import { TopicPage } from './pages/topic-detail.tsx';
+import { Topics } from './pages/topic-list.tsx';
 import { Workers } from './pages/workers.tsx';
 import { type Me, MeContext, Missing, NOBODY, Said } from './parts.tsx';
 import { type Route, to, useRoute } from './route.ts';
@@ -20,7 +20,7 @@ const isFor = (me: Me, ...roles: readonly Role[]): boolean => roles.some((role) 
 const seesTopics = (me: Me): boolean => isFor(me, 'observe', 'admin');
 const seesAll = (me: Me): boolean => seesTopics(me) && me.prefixes === null;
 
-/** The pages, and who can open them. */
+/** The pages, each with the roles that it requires. */
 const PAGES = [
   { name: '', title: 'Overview', Page: Overview, isOpen: seesTopics },
   { name: 'topics', title: 'Topics', Page: Topics, isOpen: () => true },
@@ -44,7 +44,7 @@ function App() {
     window.addEventListener('key', follow);
     return () => window.removeEventListener('key', follow);
   }, []);
-  // With another key, the page starts from the beginning.
+  // A new API key remounts the frame, which discards all data of the old key.
   return <Frame key={key} route={route} />;
 }
 
@@ -52,7 +52,7 @@ function Frame({ route }: { readonly route: Route }) {
   const me = useLive<Me>(path('me'), 60_000);
   if (me.error?.code === 'unauthenticated') return <Login />;
   if (me.data === null && (me.error !== null || storedKey() !== null)) return <Missing live={me} />;
-  // Without a key, the page can be shown before the answer. Until then, it has no buttons.
+  // The page renders before /me has answered, but without buttons.
   const caller = me.data ?? NOBODY;
   const { name } = caller;
   return (
@@ -88,12 +88,12 @@ function Frame({ route }: { readonly route: Route }) {
   );
 }
 
-/** Says on every page that the server does not answer, or cannot hand out tasks. */
+/** A banner on every page while the server is unreachable or not ready. */
 function Health() {
   const { data, error, at } = useLive<Readiness>('readyz');
   if (error === null && data?.ready !== false) return null;
   return (
-    <p class="alarm" role="alert">
+    <p class="banner" role="alert">
       {error === null
         ? `Workers get no tasks from this server: ${data!.reasons.join('; ')}.`
         : `This server does not answer.${at === 0 ? '' : ` All numbers are from ${new Date(at).toLocaleTimeString()}.`}`}
@@ -112,7 +112,7 @@ function Page({ route }: { readonly route: Route }) {
   if (page === 'topics' && topic !== undefined) return <TopicPage key={topic} topic={topic} query={route.query} />;
   const found = PAGES.find(({ name }) => name === page);
   if (found === undefined) return <p>There is no such page.</p>;
-  // All pages are open until the server says who the caller is.
+  // Every page is allowed until the caller's roles are known.
   if (me === NOBODY || found.isOpen(me)) return <found.Page query={route.query} />;
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
 }

@@ -27,13 +27,13 @@ export const useMay = (...roles: readonly Role[]): boolean => {
 };
 
 /** Whether the caller may see blockers and cursors of topics. */
-export const useSight = (): boolean => {
+export const useMayObserve = (): boolean => {
   const me = useContext(MeContext);
   return me === NOBODY || me.roles.some((role) => role === 'observe' || role === 'admin');
 };
 
 /** Whether the caller's key is valid for all topics with this prefix. */
-export const useReach = (prefix: string): boolean => {
+export const useCoversPrefix = (prefix: string): boolean => {
   const { prefixes } = useContext(MeContext);
   return prefixes?.some((one) => prefix.startsWith(one)) ?? true;
 };
@@ -62,11 +62,11 @@ export function Said() {
 
 interface ActionProps {
   readonly children: ComponentChildren;
-  /** Who may use the button. Others do not see it. */
+  /** The roles that may use the button. It is hidden from other callers. */
   readonly roles?: readonly Role[];
   /** @returns the message after success */
   readonly run: () => Promise<string>;
-  /** The question before the action. It names the topic and the count. */
+  /** The confirmation question. It should name the topic and the count. */
   readonly ask?: ComponentChildren;
   /** A text that the user must type first, if the action deletes very much. */
   readonly typed?: string | undefined;
@@ -145,7 +145,7 @@ export const Count = ({ of }: { readonly of: number }) => (
   <span class={of === 0 ? 'zero' : undefined}>{count(of)}</span>
 );
 
-/** A duration in one unit or two, without fractions: those would change all the time. */
+/** Formats a duration in at most two units. It omits fractions, which would flicker. */
 export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);
 
 /** How long ago a time was. */

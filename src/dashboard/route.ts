@@ -1,4 +1,4 @@
-/** Page addresses are after the `#`. A browser never sends that part, so no proxy can change the names in it. */
+/** Routes live in the URL's fragment. Browsers never send it, so no proxy can rewrite the topic names in it. */
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { type Query, withQuery } from './api.ts';
 
@@ -25,7 +25,7 @@ export const to = (path: readonly string[], query: Query = {}): string =>
 
 export const toTopic = (topic: string, query?: Query): string => to(['topics', topic], query);
 export const toTask = (topic: string, id: string): string => to(['topics', topic, id]);
-export const toFolder = (prefix: string): string => to(['topics'], { prefix });
+export const toPrefix = (prefix: string): string => to(['topics'], { prefix });
 
 export function useRoute(): Route {
   const [route, setRoute] = useState(currentRoute);

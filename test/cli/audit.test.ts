@@ -34,7 +34,7 @@ describe('ebbmark audit', () => {
     });
   });
 
-  it('tells in a table what it found, then with examples, and that it is mended after a repair', async () => {
+  it('lists its findings in a table, then with examples, and reports a repair', async () => {
     const store = await damagedStore('UPDATE checkpoint SET ready = 7');
     const found = await run(['audit', '--store', store]);
     expect(found).toMatchObject({ code: 1, err: '' });
@@ -64,14 +64,14 @@ describe('ebbmark audit', () => {
     ]);
   });
 
-  it('leaves what cannot be mended, says why, and ends with 1', async () => {
+  it('leaves problems that it cannot repair, says why, and exits with 1', async () => {
     const store = await damagedStore('DELETE FROM task WHERE id = 1');
     const { code, out } = await run(['audit', '--repair', '--store', store]);
     expect(code).toBe(1);
     expect(out).toMatch(/→ not repaired: restore a backup/);
   });
 
-  it('says what to do where a server has the file open', async () => {
+  it('suggests a next step if a server has the file open', async () => {
     const store = await damagedStore();
     const queue = await openQueue({ store });
     onTestFinished(() => queue.stop());

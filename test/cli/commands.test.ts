@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config.ts';
+import { createProgram } from '../../src/cli/command-tree.ts';
+import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config/settings.ts';
 import { main } from '../../src/cli/main.ts';
-import { createProgram } from '../../src/cli/program.ts';
 import { startServer, type TestServer } from '../http/support/server.ts';
 import { type Run, type RunOptions, run } from './support/run.ts';
 
@@ -339,7 +339,7 @@ describe('schedules', () => {
     });
   });
 
-  it('are refused with what would be right', async () => {
+  it('are refused with the rule that they break', async () => {
     const set = (...args: readonly string[]) => ebbmark(['schedule', 'set', ...args]);
     const pattern = await set('s', 't', '61 * * * *', '1');
     expect(pattern).toMatchObject({ code: 2, err: expect.stringContaining('for example: "30 8 * * MON-FRI"') });

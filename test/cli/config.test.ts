@@ -3,15 +3,13 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import {
   ConfigError,
-  type Environment,
   needsKeys,
   readServerSettings,
   readSettings,
   readStoreSettings,
-  SETTINGS,
-  settingsTable,
   unknownSettings,
-} from '../../src/cli/config.ts';
+} from '../../src/cli/config/read.ts';
+import { type Environment, SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
 import { tempDir } from '../support/temp.ts';
 
 const faultsOf = (flags: object, env: Environment): readonly string[] => {
@@ -280,7 +278,7 @@ describe('server settings', () => {
     expect(fault).toBe(`${name}: ${JSON.stringify(text)} is not ${setting.rule}; for example: ${setting.example}`);
   });
 
-  it('are all told of at once, by the name they were given with', () => {
+  it('are all reported at once, under the name that the user gave', () => {
     const faults = faultsOf(
       { listen: 'x' },
       { EBBMARK_LOG_LEVEL: 'x', EBBMARK_LISTEN: 'fine, since the flag goes before' },

@@ -9,7 +9,7 @@ const folder = mkdtempSync(join(tmpdir(), 'ebbmark-failure-'));
 afterAll(() => rmSync(folder, { recursive: true }));
 
 /** What a person reads when a store does not open for a reason that only its code tells. */
-function toldOf(code: string, path = join(folder, 'queue.db')): string {
+function withHint(code: string, path = join(folder, 'queue.db')): string {
   const cause = Object.assign(new Error('system error'), { code });
   const error = new StoreUnavailableError(`${path}: cannot be opened`, { cause });
   return (storeFailure(error, { kind: 'sqlite', path, text: `sqlite:${path}` }, 'serve') as Error).message;
@@ -23,14 +23,14 @@ describe('a store that does not open', () => {
     ['SQLITE_CANTOPEN', 'ls -ld'],
     ['SQLITE_READONLY_DIRECTORY', 'ls -ld'],
   ])('%s: names the command that shows why', (code, command) => {
-    expect(toldOf(code)).toContain(`${command} ${folder}`);
+    expect(withHint(code)).toContain(`${command} ${folder}`);
   });
 
   it('names the command that makes a missing folder', () => {
-    expect(toldOf('', join(folder, 'none', 'queue.db'))).toContain(`mkdir -p ${join(folder, 'none')}`);
+    expect(withHint('', join(folder, 'none', 'queue.db'))).toContain(`mkdir -p ${join(folder, 'none')}`);
   });
 
   it('adds nothing to an error that it does not know', () => {
-    expect(toldOf('SQLITE_IOERR')).toBe(`${join(folder, 'queue.db')}: cannot be opened`);
+    expect(withHint('SQLITE_IOERR')).toBe(`${join(folder, 'queue.db')}: cannot be opened`);
   });
 });

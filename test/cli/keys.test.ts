@@ -53,7 +53,7 @@ async function firstKey(store: string, ...args: readonly string[]): Promise<stri
 }
 
 describe('a server that asks for keys', () => {
-  it('does not start without one, says what to do next, and has made nothing', async () => {
+  it('does not start without one, suggests the next step, and creates nothing', async () => {
     const store = newStore();
     const refused = await run([...SERVE, store]);
     expect(refused).toMatchObject({ code: 1, out: '' });
@@ -93,7 +93,7 @@ describe('a server that asks for keys', () => {
     expect(existsSync(`${path}-wal`)).toBe(false);
   });
 
-  it('starts where its cluster is down, and lets nobody in until it knows who may', async () => {
+  it('starts while its cluster is down, and rejects all calls until it can read the keys', async () => {
     // Port 9 of loopback: nothing listens there.
     const server = await serve('cassandra://127.0.0.1:9/none');
     expect(server.out()).toContain('keys cannot be read until the store is reached');
@@ -142,7 +142,7 @@ describe('commands', () => {
     expect(out + err).not.toContain(key.slice(17, -8));
   });
 
-  it('make, list and revoke keys of a running server, for who shows an admin key', async () => {
+  it('create, list and revoke keys of a running server, given an admin key', async () => {
     const store = newStore();
     const admin = await firstKey(store);
     const server = await serve(store);

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { LogStream } from '../../src/cli/log-stream.ts';
+import { LineBuffer } from '../../src/cli/logging/line-buffer.ts';
 import { freePort } from '../support/free-port.ts';
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
@@ -21,7 +21,7 @@ describe('the stream of lines', () => {
     const taken: string[] = [];
     let pending: ((error?: Error | null) => void) | null = null;
     const resumed: number[] = [];
-    const stream = new LogStream(
+    const stream = new LineBuffer(
       (text, done) => {
         taken.push(text);
         pending = done;
@@ -39,7 +39,7 @@ describe('the stream of lines', () => {
     return { stream, taken, resumed, goOn };
   }
 
-  test('keeps what there is room for, drops and counts the rest, and tells of it once', () => {
+  test('buffers lines up to its limit, drops and counts the rest, and reports that once', () => {
     const { stream, taken, resumed, goOn } = stuck();
     const line = `${'x'.repeat(1_023)}\n`;
     for (let index = 0; index < 2_000; index++) stream.write(line);

@@ -294,7 +294,7 @@ describe('ebbmark serve', () => {
     expect(await server.ended).toMatchObject({ code: 0 });
   });
 
-  it('does not start on a store that is in use, and the one who uses it goes on', async () => {
+  it('does not start on a store that is in use, and leaves the other server running', async () => {
     const store = newStore();
     const first = await serve(['--store', store]);
     const second = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);

@@ -2,8 +2,9 @@
 import { createPrivateKey } from 'node:crypto';
 import { chmod } from 'node:fs/promises';
 import { expect, it } from 'vitest';
-import { ConfigError, type Environment, type Flags, readSettings, SERVER_SETTINGS } from '../../src/cli/config.ts';
-import { readCallerTls, readServerTls } from '../../src/cli/tls-files.ts';
+import { ConfigError, readSettings } from '../../src/cli/config/read.ts';
+import { type Environment, type Flags, SERVER_SETTINGS } from '../../src/cli/config/settings.ts';
+import { readCallerTls, readServerTls } from '../../src/cli/config/tls-files.ts';
 import { makeAuthority, writeFiles } from '../support/authority.ts';
 
 const authority = await makeAuthority('tests');

@@ -104,7 +104,7 @@ it('is spoken by the server and by every way to call it, with certificates on bo
   expect(plain).toMatchObject({ code: 2, err: expect.stringContaining('This port needs HTTPS') });
 });
 
-it('is renewed on SIGHUP under load, and not one call fails; what is wrong is not taken over', async () => {
+it('is renewed on SIGHUP under load without a failed call, and invalid files are ignored', async () => {
   const files = await write();
   const server = await serve(serverEnv(files), ['--log-level', 'debug']);
   const trouble: unknown[] = [];

@@ -160,7 +160,7 @@ it('calls that fail together make one pause', async () => {
   expect(told.length).toBeLessThanOrEqual(5);
 });
 
-it('what began before a pause and fails behind it makes no other', async () => {
+it('a call that began before a back-off and fails after it starts no new one', async () => {
   let pauses = 0;
   const connection = new Connection(true, () => pauses++);
   onTestFinished(() => connection.close());

@@ -33,7 +33,7 @@ onBoth('startDraining', (start) => {
     expect([client.draining, publisher.draining, subscriber.draining]).toEqual([true, true, true]);
   });
 
-  it('lets what waits for a result go on, and begin', async () => {
+  it('allows pending and new waits for results', async () => {
     const { connect, queue } = await start();
     const client = connect();
     const handle = await client.publisher().publish('mail', 1);
@@ -66,7 +66,7 @@ onBoth('startDraining', (start) => {
     expect(await queue.lease({ topics: ['mail'] })).toHaveLength(1);
   });
 
-  it('hands out what was leased ahead, as long as nobody drains', async () => {
+  it('hands out prefetched tasks until drain() is called', async () => {
     const { connect, queue } = await start();
     const client = connect();
     const publisher = client.publisher();
@@ -108,7 +108,7 @@ onBoth('drain', (start) => {
     expect(await queue.task('mail', id)).toMatchObject({ state: 'done', result: 'finished', attempt: 1 });
   });
 
-  it('gives back what is leased and not begun, without counting an attempt', async () => {
+  it('releases prefetched tasks without counting an attempt', async () => {
     const { connect, queue } = await start();
     const client = connect();
     const publisher = client.publisher();
@@ -125,7 +125,7 @@ onBoth('drain', (start) => {
     expect(tasks.map(({ payload, attempt }) => `${payload} ${attempt}`).sort()).toEqual(['1 1', '2 1', '3 1', '4 1']);
   });
 
-  it('waits until whoever iterates has settled the task in hand', async () => {
+  it('waits until the iterating caller has settled its task', async () => {
     const { connect } = await start();
     const client = connect();
     await client.publisher().publish('mail', 1);
@@ -177,7 +177,7 @@ onBoth('drain', (start) => {
     expect(await handle.result()).toBe('both drained');
   });
 
-  it('may be awaited by what a handler started, once the handler is over', async () => {
+  it('may be awaited by code that a handler started, once the handler has returned', async () => {
     const { connect } = await start();
     const client = connect();
     const drained = gate<unknown>();
@@ -248,7 +248,7 @@ onBoth('a deadlocked drain times out, and keeps the task,', (start) => {
 });
 
 onBoth('close', (start) => {
-  it('cuts short what is under way', async () => {
+  it('aborts all work in flight', async () => {
     const { connect, queue } = await start();
     const client = connect();
     const publisher = client.publisher();
@@ -322,7 +322,7 @@ it('a lease answer that races with startDraining is handed out, and drain waits 
   expect(await queue.task('mail', handle.id)).toMatchObject({ state: 'done', attempt: 1 });
 });
 
-it('what a lease brings that nobody waits for any more is given back, also behind close', async () => {
+it('tasks that a lease call returns after close() are released', async () => {
   const { queue, client, asked, answer } = await withHeldLeases();
   const { id } = await client.publisher().publish('mail', 1);
   void client.subscriber('mail').run(() => {});
@@ -353,7 +353,7 @@ it('a drain that loses its connection rejects, and closes', async () => {
   await expect(client.publisher().publish('mail', 2)).rejects.toThrow(ClientClosedError);
 });
 
-it('a drain with nothing in hand needs no connection', async () => {
+it('a drain without work needs no connection', async () => {
   const client = new Client('http://127.0.0.1:1', { onError: () => {} });
   client.publisher();
   client.subscriber('mail');

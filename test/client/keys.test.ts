@@ -34,7 +34,7 @@ it('a key that is given is shown by every call, and refused once it is revoked',
   await expect(client.publisher().publish('mail/a', 1)).rejects.toMatchObject({ code: 'unauthenticated' });
 });
 
-it('what a key may not publish is refused in as many calls as it took', async () => {
+it('a forbidden batch is not resent task by task', async () => {
   const { server, connect } = await startWithKeys();
   const { key } = await server.newKey({ roles: ['produce'], prefixes: ['mail/'] });
   const publisher = connect({ key }).publisher();
@@ -62,7 +62,7 @@ it('a key of the environment, or of a file, is shown where none is given', async
   await expect(connect({ key: other.key }).publisher().publish('a', 1)).rejects.toMatchObject({ code: 'forbidden' });
 });
 
-it('what is no key is refused at once, and not told', async () => {
+it('an invalid key is refused at once, and the error omits it', async () => {
   const { server, connect, setEnv } = await startWithKeys();
   const { key } = await server.newKey();
   const wrong = key.slice(0, -1);

@@ -56,7 +56,7 @@ onBoth('publishing', (start) => {
     expect(a.id).not.toBe(b.id);
   });
 
-  it('makes one call of what is published together', async () => {
+  it('batches concurrent publishes into one call', async () => {
     const { queue } = await start();
     const calls: number[] = [];
     const publisher = new Client(
@@ -76,7 +76,7 @@ onBoth('publishing', (start) => {
     expect(tasks.map(({ payload }) => payload)).toEqual(Array.from({ length: 500 }, (_, n) => n));
   });
 
-  it('refuses what is wrong with one, and takes what comes with it', async () => {
+  it('refuses an invalid task, and accepts the rest of its batch', async () => {
     const { connect, queue } = await start();
     const publisher = connect().publisher();
     const outcomes = await Promise.allSettled([
@@ -119,7 +119,7 @@ onBoth('publishing', (start) => {
     expect(Buffer.from(payload as Uint8Array).toString()).toBe('three');
   });
 
-  it('names the value, the rule and an example of what is refused here', async () => {
+  it('names the value, the rule and an example in a validation error', async () => {
     const { connect } = await start();
     const publisher = connect().publisher();
     const cyclic: Record<string, unknown> = {};
@@ -209,7 +209,7 @@ onBoth('results', (start) => {
     );
   });
 
-  it('that are there are told at once, whatever others wait for', async () => {
+  it('of finished tasks arrive at once, however many other calls wait', async () => {
     const { connect, queue } = await start();
     const publisher = connect().publisher();
     const publish = (topic: string, count: number) =>
@@ -253,7 +253,7 @@ describe('a client', () => {
     },
   );
 
-  it('refuses what is no queue, and times that are none', () => {
+  it('refuses an invalid queue and invalid durations', () => {
     // @ts-expect-error not a queue
     expect(() => new Client({})).toThrow(/is not an address or an open queue; for example/);
     expect(() => new Client('http://127.0.0.1:1', { requestTimeoutMs: 0 })).toThrow(

@@ -273,7 +273,7 @@ onBoth('a handler', (start) => {
     expect(attempts).toEqual([1, 1, 1]);
   });
 
-  it('need not wait for anything it asks for: what fails unheard ends no process', async () => {
+  it('need not await its calls: a rejection never ends the process', async () => {
     const { connect, queue } = await start();
     const client = connect();
     const { id } = await client.publisher().publish('mail', 1);
@@ -343,7 +343,7 @@ onBoth('an iteration', (start) => {
     expect(await handle.result()).toBe('small');
   });
 
-  it('that is left gives back what was leased ahead, and fails the task in hand', async () => {
+  it('that is left releases prefetched tasks, and fails the current one', async () => {
     const { connect, queue } = await start();
     await queue.configure('mail', { backoffMs: 0 });
     const publisher = connect().publisher();
@@ -378,7 +378,7 @@ onBoth('an iteration', (start) => {
 });
 
 onBoth('a subscriber', (start) => {
-  it('refuses what makes no sense, and says what would', async () => {
+  it('refuses invalid options, and names valid ones', async () => {
     const { connect } = await start();
     const client = connect();
     expect(() => client.subscriber([])).toThrow(/is not at least one topic; for example/);
@@ -392,7 +392,7 @@ onBoth('a subscriber', (start) => {
     expect(() => new RetryAfterError(-1)).toThrow(/ms: "-1" is not an integer/);
   });
 
-  it('tells who runs it where the queue refuses to lease', async () => {
+  it('rejects run() if the queue refuses to lease', async () => {
     const { connect } = await start();
     const run = connect()
       .subscriber('a', { priorities: [77] })
@@ -401,7 +401,7 @@ onBoth('a subscriber', (start) => {
     await expect(run).rejects.toThrow(/77/);
   });
 
-  it('goes on where the program that is told of trouble fails itself', async () => {
+  it('continues if onError itself fails', async () => {
     const { connect, queue } = await start();
     await queue.configure('mail', { backoffMs: 0 });
     const client = connect({
@@ -509,7 +509,7 @@ it('a queue that answers before its time, and with nothing, is not asked without
   client.close();
 });
 
-it('fast handlers have tasks leased ahead, which are given back if the handlers become slow', async () => {
+it('fast handlers get prefetched tasks, which are released if the handlers become slow', async () => {
   const { queue } = await startWorld('in process');
   await queue.enqueue(
     'mail',

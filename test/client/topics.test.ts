@@ -23,7 +23,7 @@ const even: StandardSchemaV1<number, number> = {
 };
 
 onBoth('typed topics', (start) => {
-  it('bring what was published to the worker, as its schema makes it', async () => {
+  it('give the worker the payload as the schema has parsed it', async () => {
     const { connect, queue } = await start();
     const client = connect({ topics });
     const publisher = client.publisher();
@@ -41,7 +41,7 @@ onBoth('typed topics', (start) => {
     expect(await slow.result()).toBe(Date.parse('2026-01-01'));
   });
 
-  it('refuse before it is sent what does not fit, with each issue', async () => {
+  it('refuse an invalid payload before sending it, with each issue', async () => {
     const { connect, queue } = await start();
     const publisher = connect({ topics }).publisher();
     const refused = publisher.publish('mail.welcome', { to: 'nobody', copies: 1.5 });
@@ -61,7 +61,7 @@ onBoth('typed topics', (start) => {
     expect(queue.status().enqueued).toBe(0);
   });
 
-  it('send to the dead letters at the worker what does not fit, and the handler sees none of it', async () => {
+  it('make an invalid payload a dead letter without running the handler', async () => {
     const { connect, queue } = await start();
     const client = connect({ topics });
     const misfit = await connect().publisher().publish('mail.bill', { cents: 'many' });
@@ -120,7 +120,7 @@ onBoth('typed topics', (start) => {
 });
 
 describe('definitions', () => {
-  it('refuse names that are none, and what is no schema', () => {
+  it('refuse invalid names and schemas', () => {
     expect(() => defineTopics({ 'a\tb': even })).toThrow(/is not free of control characters; for example/);
     // @ts-expect-error no schema
     expect(() => defineTopics({ mail: { to: 'string' } })).toThrow(

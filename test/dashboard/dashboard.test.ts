@@ -146,7 +146,7 @@ describe('an operator', () => {
     expect(await scene.queue.topic('hooks/b')).toMatchObject({ counts: { ready: 501, dead: 0 } });
   });
 
-  it('is offered no purge of a folder before its own counts have arrived', async () => {
+  it('is offered no purge of a prefix before its own counts have arrived', async () => {
     const page = await open('#/topics');
     await page.getByRole('button', { name: 'Pause…' }).waitFor();
     await page.route(/prefix=mail/, () => {});

@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
-import { SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
+import { SERVER_SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
 import { tempDir } from '../support/temp.ts';
 
 const run = promisify(execFile);

@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config.ts';
+import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
 import { describeSetting, SETTINGS } from '../../src/core/settings.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { TestQueue } from '../../src/testing/index.ts';

@@ -166,7 +166,7 @@ describe('a record that cannot be read', () => {
     );
   });
 
-  it('gzip that is cut off or damaged: what can be read is read', async () => {
+  it('truncated or damaged gzip is read up to the damage', async () => {
     const text = Array.from({ length: 50_000 }, (_, i) => `${i}\n`).join('');
     const whole = gzipSync(text);
     await writeFile(path(), whole.subarray(0, whole.length - 20));

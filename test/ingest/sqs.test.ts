@@ -10,7 +10,7 @@ import { type AwsServer, elasticMqFault, sqsOf, startElasticMq } from '../suppor
 const fault = await elasticMqFault();
 const never = new AbortController().signal;
 
-it('refuses what it cannot work with, with an example', () => {
+it('refuses invalid options, with an example', () => {
   const client = {} as SqsCalls;
   expect(() => sqs({ queueUrl: 'uploads', client })).toThrow('/queueUrl: "uploads" is not an address');
   expect(() => sqs({ queueUrl: 'http://127.0.0.1/uploads', client })).toThrow("new SQS({ region: 'eu-west-1' })");

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Pool } from 'undici';
 import { expect, onTestFinished, test } from 'vitest';
-import { createProgram } from '../../src/cli/program.ts';
+import { createProgram } from '../../src/cli/command-tree.ts';
 import { formatKey } from '../../src/core/api-key.ts';
 import { type Running, run, start } from '../cli/support/run.ts';
 import { connectRaw, eventually } from '../http/support/server.ts';

@@ -7,7 +7,7 @@ import { Pipeline, topic } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { startSdk } from './support.ts';
 
-test('a commit is a span that links to what published its messages, and is counted', async () => {
+test('a commit is a span that links to the publishers of its messages, and is counted', async () => {
   const spans = startSdk();
   const added: Record<string, number> = {};
   const meter = {

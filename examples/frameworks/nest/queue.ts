@@ -6,7 +6,7 @@ export class Queue implements OnApplicationShutdown {
   readonly client = new Client(process.env.EBBMARK_URL ?? 'http://127.0.0.1:8080', { retryMs: 2_000 });
   readonly publisher = this.client.publisher();
 
-  /** Finishes the tasks in hand. Nest calls it on SIGTERM, after its last HTTP response. */
+  /** Finishes the running tasks. Nest calls it on SIGTERM, after its last HTTP response. */
   async onApplicationShutdown(): Promise<void> {
     await this.client.drain();
   }

@@ -1,16 +1,16 @@
-/** What keeps workers from a topic or a task, each with its remedy: a button, if there is one. */
+/** Lists the blockers of a topic or a task, each with its remedy. */
 import type { Blocker, TopicCursors, TopicInfo } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
 import { Action, Ago, brief, count } from '../parts.tsx';
 import { toTask } from '../route.ts';
-import { admin, Cancel, Redrive, Resume } from './change.tsx';
-import type { WireTask } from './tasks.tsx';
+import { admin, Cancel, Redrive, Resume } from './actions.tsx';
+import type { WireTask } from './task-list.tsx';
 
-/** An blocker that ends within a minute is the normal pace of a topic. */
+/** Whether a blocker ends within a minute, so that it needs no remedy. */
 const SOON_MS = 60_000;
 export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== null && until < Date.now() + SOON_MS;
 
-/** Each shown lease costs a call. */
+/** Only a few leases are listed, because each one costs an API call. */
 const LEASES_SHOWN = 3;
 
 interface Props {
@@ -124,7 +124,7 @@ function Change(props: { readonly topic: string; readonly change: object; readon
   return <Action run={run}>{title}</Action>;
 }
 
-/** For the task that an ordered topic waits for. */
+/** A button that retries the task at the head of an ordered topic at once. */
 function TryNow({ topic }: { readonly topic: string }) {
   const run = async (): Promise<string> => {
     const id = retriedTask(await call<TopicCursors>('GET', admin(topic, 'cursors')));

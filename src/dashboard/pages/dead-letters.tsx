@@ -2,14 +2,14 @@
 import { useContext } from 'preact/hooks';
 import type { DeadLetterGroup, DeadLetterSummary, RedriveResult } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
-import { Action, Ago, count, MeContext, Missing, useReach } from '../parts.tsx';
+import { Action, Ago, count, MeContext, Missing, useCoversPrefix } from '../parts.tsx';
 import { toTask, toTopic } from '../route.ts';
-import { MANY } from './change.tsx';
+import { MANY } from './actions.tsx';
 
 export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
-  const mayRedrive = useReach(prefix);
+  const mayRedrive = useCoversPrefix(prefix);
   const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), 10_000);
   if (live.data === null) return <Missing live={live} />;
   const { dead, read, groups } = live.data;

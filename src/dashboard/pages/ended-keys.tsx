@@ -4,7 +4,7 @@ import { path, useLive } from '../api.ts';
 import { Ago, MeContext, useMay } from '../parts.tsx';
 import { to } from '../route.ts';
 
-/** Keys that let workers have the topic until they ended. Perhaps this is why no worker comes. */
+/** Lists expired and revoked keys that could consume the topic. They may explain why it has no workers. */
 export function EndedKeys({ topic }: { readonly topic: string }) {
   const { requiresKeys, prefixes } = useContext(MeContext);
   const mayAsk = useMay('admin') && requiresKeys && prefixes === null;

@@ -34,7 +34,7 @@ export function Keys({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-/** Is given the text of a new key. */
+/** Receives the secret of a new key. */
 type OnMade = (key: string) => void;
 
 const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onMade: OnMade }) => (
@@ -73,7 +73,7 @@ const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onM
   </table>
 );
 
-/** Makes a key that may do the same, and does not end. */
+/** A button that creates a key with the same rights, and no expiry. */
 function Renew({ of, onMade }: { readonly of: ApiKey; readonly onMade: OnMade }) {
   const { name, description, roles, prefixes, rate } = of;
   const run = async (): Promise<string> => {
@@ -94,7 +94,7 @@ function Revoke({ id, name }: ApiKey) {
   };
   const ask = (
     <p>
-      Revoke the key <b>{name}</b>? Its holders are refused from now on.
+      Revoke the key <b>{name}</b>? The server refuses its calls from now on.
     </p>
   );
   return (

@@ -1,4 +1,4 @@
-/** Servers that do not answer or are gone, and what that means for their topics. */
+/** Reports unreachable and departed servers, and the effect on their topics. */
 
 import type { ServerInfo } from '../../api/queue.ts';
 import type { GoneServer } from '../../http/observability/departed-servers.ts';

@@ -8,7 +8,7 @@ import { brief, COUNTED, count, counted, MeContext, Missing, TopicLink } from '.
 import { rate } from '../rates.ts';
 import { to } from '../route.ts';
 import { type Cluster, countMissing, Outages } from './outages.tsx';
-import { isStuck, Reason } from './topics.tsx';
+import { isStuck, Reason } from './topic-list.tsx';
 
 /** The overview reports a server that is gone for this time. The page of the servers reports it for longer. */
 const NEWS_MS = 3_600_000;
@@ -25,7 +25,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   const all = useLive<Cluster>(isForAll ? path('admin', 'servers') : null).data;
   const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => Date.now() - lastSeenAt < NEWS_MS) };
   const outages = cluster && <Outages cluster={cluster} />;
-  // A survey waits while a shard has no server. The outage explains the wait.
+  // The top-topics query waits while a shard has no owner, so show the outage meanwhile.
   if (stuck.data === null)
     return (
       <>
@@ -75,7 +75,7 @@ const Stuck = ({ topics }: { readonly topics: readonly Surveyed[] }) => (
   </section>
 );
 
-/** The work of all servers over time. */
+/** Charts of the throughput of all servers. */
 function Numbers({ span, counts }: { readonly span: 'hour' | 'days'; readonly counts: TopicCounts }) {
   const history = useLive<Recording>(withQuery(path('admin', 'history'), { span }), span === 'hour' ? 5_000 : 60_000);
   if (history.data === null) return <Missing live={history} />;
@@ -122,7 +122,7 @@ function Numbers({ span, counts }: { readonly span: 'hour' | 'days'; readonly co
 type Surveyed = TopTopics['topics'][number];
 
 const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
-/** A full list may leave topics out. */
+/** Formats a count of topics. A full list may be truncated, so its count is a lower bound. */
 const listed = (topics: number): string => `${topics === SHOWN ? 'At least ' : ''}${are(topics, 'topic')}`;
 
 function headline(stuck: number, active: number): string {

@@ -14,7 +14,7 @@ export function Server() {
   );
 }
 
-/** The status page may have another address, or be off. */
+/** The details of the responding server. They come from the status page, which may be off or on another port. */
 function Own() {
   const live = useLive<Status>('status');
   if (live.error?.code === 'not-found') return null;
@@ -81,7 +81,7 @@ function All() {
   const { data } = useLive<Cluster>(path('admin', 'servers'));
   if (data === null) return null;
   const { servers } = data;
-  // A single server on a file has nothing that is not shown below.
+  // A single SQLite server needs no table of servers.
   if (servers.length === 1 && servers[0]!.address === null) return null;
   const of = countShards(data);
   return (
@@ -135,7 +135,7 @@ function All() {
 
 const LABELS = { activeTopics: 'topics', ready: 'ready', leased: 'leased', succeeded: 'done' } as const;
 
-/** Draws a line for each shard of the server. A shard has the same place for all servers. */
+/** Draws a bar with one mark for each shard that a server owns. A shard has the same position in every bar. */
 const Shards = ({ held, of }: { readonly held: readonly number[]; readonly of: number }) => (
   <svg class="picture" viewBox={`0 0 ${of} 1`} preserveAspectRatio="none" aria-hidden="true">
     <rect class="none" width={of} height="1" />

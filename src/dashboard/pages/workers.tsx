@@ -1,4 +1,4 @@
-/** Workers, their tasks, and how long they have had them. */
+/** The list of workers, with their leases. */
 import type { LeaseInfo, WorkerList } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
 import { Ago, brief, Count, Missing, TopicLink } from '../parts.tsx';

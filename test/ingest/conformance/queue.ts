@@ -78,7 +78,7 @@ export function queueConformance(
       expect(await queue.acknowledge([a.receipt])).toEqual([]);
     });
 
-    test('a message that is given back comes again, no sooner than it should', async () => {
+    test('a released message is redelivered, but not before its delay', async () => {
       const { queue, other, send } = await open();
       await send(['a']);
       const [first] = await take(queue, 1);

@@ -1,24 +1,24 @@
 /** Writes a text, and calls back with the error, if any. */
 export type Sink = (bytes: string, done: (error?: Error | null) => void) => void;
 
-/** Most bytes that wait. The chunk that is being written comes on top. */
+/** The size limit of the buffer, excluding the chunk that is being written. */
 const WAITING_BYTES = 512 * 1024;
 const CHUNK_BYTES = 64 * 1024;
-/** Pause after a failed write: a full disk stays full for a while. */
+/** The pause after a failed write, because a full disk stays full for a while. */
 const AGAIN_MS = 1_000;
 
 /**
- * Writes lines without making the caller wait. If too many lines wait already, it drops and counts the new one. One write
- * runs at a time. After the first write that succeeds again, `onResumed` gets the number of dropped lines.
+ * A bounded write buffer for log lines. It never blocks the caller: when it is full, it drops new lines and counts
+ * them. When writing succeeds again, `onResumed` receives the number of dropped lines.
  */
-export class LogStream {
+export class LineBuffer {
   readonly #sink: Sink;
   readonly #onResumed: (lines: number) => void;
   #lines: string[] = [];
   #bytes = 0;
   #isWriting = false;
   #dropped = 0;
-  #untold = 0;
+  #unreported = 0;
   readonly #whenIdle = new Set<() => void>();
 
   constructor(sink: Sink, onResumed: (lines: number) => void) {
@@ -32,7 +32,7 @@ export class LogStream {
   }
 
   write(line: string): void {
-    // Counts UTF-16 units. That costs nothing, and the number of bytes is at most three times as large.
+    // `length` counts UTF-16 units. It is cheaper than counting bytes, and at most three times too low.
     if (this.#bytes + line.length > WAITING_BYTES) {
       this.#drop(1);
       return;
@@ -58,7 +58,7 @@ export class LogStream {
 
   #drop(lines: number): void {
     this.#dropped += lines;
-    this.#untold += lines;
+    this.#unreported += lines;
   }
 
   #next(): void {
@@ -81,20 +81,20 @@ export class LogStream {
   #written(lines: number, error: Error | null): void {
     if (error !== null) {
       this.#drop(lines);
-      setTimeout(() => this.#goOn(), AGAIN_MS).unref();
+      setTimeout(() => this.#resume(), AGAIN_MS).unref();
       return;
     }
-    // Only when there is room for that line, and for some more.
-    if (this.#untold > 0 && this.#bytes <= WAITING_BYTES / 2) {
-      const untold = this.#untold;
-      this.#untold = 0;
-      // #isWriting is still true, so the new line waits with the others.
-      this.#onResumed(untold);
+    // Reports dropped lines only when the buffer is half empty, so that the report is not dropped too.
+    if (this.#unreported > 0 && this.#bytes <= WAITING_BYTES / 2) {
+      const unreported = this.#unreported;
+      this.#unreported = 0;
+      // #isWriting is still true, so the report joins the buffer and starts no second write.
+      this.#onResumed(unreported);
     }
-    this.#goOn();
+    this.#resume();
   }
 
-  #goOn(): void {
+  #resume(): void {
     this.#isWriting = false;
     this.#next();
   }

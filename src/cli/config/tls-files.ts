@@ -1,10 +1,11 @@
-/** Reads and checks the files of TLS, so that a wrong one stops the start and not a later handshake. */
+/** Reads and validates the TLS files, so that an invalid file fails the start instead of a later handshake. */
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
-import type { TlsCredentials } from '../core/tls.ts';
-import type { ServerTls } from '../http/auth/tls.ts';
-import { ConfigError, type Flags, SETTINGS, type SettingName, sourceOf, type Values } from './config.ts';
+import type { TlsCredentials } from '../../core/tls.ts';
+import type { ServerTls } from '../../http/auth/tls.ts';
+import { ConfigError, sourceOf } from './read.ts';
+import { type Flags, SETTINGS, type SettingName, type Values } from './settings.ts';
 
 /** Credentials from files, and warnings for the operator. */
 export interface TlsRead<T> {
@@ -61,7 +62,7 @@ class TlsFiles {
     return this.#warnings;
   }
 
-  /** @param rule continues "is not …" */
+  /** Records a fault. @param rule completes the sentence "VALUE is not …" */
   refuse(name: SettingName, value: string, rule: string): null {
     const { example } = SETTINGS[name];
     this.#faults.push(
@@ -70,14 +71,14 @@ class TlsFiles {
     return null;
   }
 
-  /** The text of a file of certificates; null if it is not given, or wrong. */
+  /** Reads a file of certificates. @returns null if the setting is absent or invalid */
   certificates(name: SettingName, path: string | null): string | null {
     const text = path === null ? null : this.#text(name, path);
     if (path === null || text === null) return null;
     return this.#parsed(name, path, text) === null ? null : text;
   }
 
-  /** A certificate and its key; null if they are not given, or wrong. */
+  /** Reads a certificate and its key. @returns null if they are absent or invalid */
   pair<C extends SettingName, K extends SettingName>(
     certName: C,
     keyName: K,
@@ -108,7 +109,7 @@ class TlsFiles {
     return { cert, key };
   }
 
-  /** The first certificate of a file. */
+  /** Validates all certificates of a file. @returns the first one, or null if the file is invalid */
   #parsed(name: SettingName, path: string, text: string): X509Certificate | null {
     try {
       const certificates = text.match(CERTIFICATE)?.map((pem) => new X509Certificate(pem)) ?? [];
@@ -116,7 +117,7 @@ class TlsFiles {
       const [first] = certificates;
       if (first !== undefined) return first;
     } catch {
-      // The text between the two lines is not a certificate.
+      // An invalid PEM block is reported below, like a missing one.
     }
     return this.refuse(name, path, SETTINGS[name].rule);
   }
@@ -129,11 +130,11 @@ class TlsFiles {
       this.#warn(name, path, `the certificate of ${who} is not valid yet: ${validFrom}`);
   }
 
-  /** A key as PEM that is not encrypted. */
+  /** Reads a private key. @returns it as unencrypted PEM, or null if it is invalid */
   #key(name: SettingName, path: string, passphrase: string | null): string | null {
     const text = this.#text(name, path);
     if (text === null) return null;
-    // Rights of users outside the owner's group; Windows has no such bits.
+    // Checks the permission bits for other users, which Windows does not have.
     if (process.platform !== 'win32' && ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & 0o007) !== 0) {
       this.#warn(
         name,

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import cassandra from 'cassandra-driver';
 import { expect, it } from 'vitest';
-import { loggedError } from '../../src/cli/logged-error.ts';
+import { serializeError } from '../../src/cli/logging/serialize-error.ts';
 import { PeerUnreachableError } from '../../src/cluster/peer-client.ts';
 import { invalid, QueueError } from '../../src/core/errors.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
@@ -26,7 +26,7 @@ it.each([
   ['what is no error', 'canary', 'string'],
   ['what is nothing', undefined, 'undefined'],
 ])('%s tells its kind, and nothing that was put in', (_name, error, type) => {
-  const logged = loggedError(error);
+  const logged = serializeError(error);
   expect(logged.type).toBe(type);
   expect(JSON.stringify(logged)).not.toContain('canary');
 });
@@ -43,13 +43,13 @@ it('of a known kind is shown with its text, its code and where it happened', () 
     [new cassandra.errors.ResponseError(8704, 'too large'), { code: 8704, message: 'too large' }],
   ];
   for (const [error, expected] of texts) {
-    expect(loggedError(error)).toMatchObject({
+    expect(serializeError(error)).toMatchObject({
       ...expected,
-      stack: expect.stringMatching(/^ +at [\s\S]*logged-error/),
+      stack: expect.stringMatching(/^ +at [\s\S]*serialize-error/),
     });
   }
   expect(
-    loggedError(new StoreUnavailableError('a', { cause: new PeerUnreachableError('b', true) })).cause,
+    serializeError(new StoreUnavailableError('a', { cause: new PeerUnreachableError('b', true) })).cause,
   ).toMatchObject({
     message: 'b',
   });
@@ -58,5 +58,5 @@ it('of a known kind is shown with its text, its code and where it happened', () 
 it('ends with causes that go round', () => {
   const error = new Error('canary');
   error.cause = error;
-  expect(JSON.stringify(loggedError(error))).not.toContain('canary');
+  expect(JSON.stringify(serializeError(error))).not.toContain('canary');
 });

@@ -1,11 +1,11 @@
-/** What commands have in common: their flags, their help, and a connection around their work. */
+/** Helpers that define commands: shared flags, help, and the connection to a queue. */
 import { type Command, Option } from 'commander';
-import { COMMAND_SETTINGS, type Environment, type Flags, SETTINGS, type Setting, type SettingName } from './config.ts';
+import type { Setting } from './config/parsers.ts';
+import { COMMAND_SETTINGS, type Environment, type Flags, SETTINGS, type SettingName } from './config/settings.ts';
 import { type Connection, connect } from './connect.ts';
 import { EXIT, exitOf } from './failure.ts';
 import type { OutputOptions } from './output.ts';
 
-/** What commands take from their surroundings. */
 export interface CliContext {
   readonly env: Environment;
 }
@@ -13,11 +13,11 @@ export interface CliContext {
 /** Options of every command that works with a queue. */
 export type QueueOptions = OutputOptions & Pick<Flags, (typeof COMMAND_SETTINGS)[number] | 'store'>;
 
-/** Flags that few people need: the help of most commands leaves them out. */
+/** The flags of TLS and Cassandra are rarely needed, so the help of most commands hides them. */
 const isRare = (name: SettingName): boolean => /^(?:tls|cassandra)/.test(name);
 
 interface FlagHelp {
-  /** In place of the text in the table of settings. */
+  /** Overrides the help text from the table of settings. */
   readonly about?: Partial<Record<SettingName, string>>;
   /** Also shows the flags of TLS and of Cassandra's login. */
   readonly showRare?: boolean;
@@ -32,7 +32,7 @@ export function withSettings(command: Command, names: readonly SettingName[], he
     if (flag === null) continue;
     const text =
       help.about?.[name] ?? `${about.replaceAll('`', '')}${fallback === '' ? '' : ` (default: ${fallback})`}`;
-    // The settings have one order of flags, environment and defaults, in config.ts; commander's own are not used.
+    // `readSettings` applies the environment and the defaults, so the option declares neither.
     const option = new Option(placeholder === undefined ? `--${flag}` : `--${flag} <${placeholder}>`, text);
     if (help.heading !== undefined) option.helpGroup(help.heading(name));
     command.addOption(option.hideHelp(isRare(name) && help.showRare !== true));
@@ -40,13 +40,13 @@ export function withSettings(command: Command, names: readonly SettingName[], he
   return command;
 }
 
-/** A flag after the command's name wins over the same flag before it. */
+/** Merges global and command flags. A flag after the command's name overrides the same flag before it. */
 export const flagsOf = <O extends Flags>(command: Command, options: O): O => ({
   ...command.optsWithGlobals<O>(),
   ...options,
 });
 
-/** Adds the flags that say which queue a command works with, and in which form it answers. */
+/** Adds the flags that select the queue and the output format. */
 export function withConnectionFlags(command: Command): Command {
   withSettings(command, [...COMMAND_SETTINGS, 'store'], {
     about: { store: 'Work on this store, such as sqlite:./ebbmark.db, when no server is running.' },
@@ -54,7 +54,7 @@ export function withConnectionFlags(command: Command): Command {
   return command.option('--json', 'Print JSON.');
 }
 
-/** For commands that print tables. */
+/** Adds `--wide` to a command that prints a table. */
 export const withWide = (command: Command): Command =>
   command.option('--wide', 'Print whole ids and values, however long the lines get.');
 
@@ -76,8 +76,8 @@ export function withQueue<O extends QueueOptions, A extends readonly unknown[]>(
 }
 
 /**
- * Sets the exit code of a command that was refused some of its items and did the rest.
- * @param codes the codes of the refused items, if all items were refused
+ * Sets the exit code after the queue has rejected items of a command.
+ * @param codes their error codes; pass them only if all items were rejected
  */
 export function partlyRefused(codes?: readonly string[]): void {
   process.exitCode = codes === undefined ? EXIT.failed : exitOf(codes);

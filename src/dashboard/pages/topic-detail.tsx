@@ -1,18 +1,18 @@
-/** What goes on in a topic, why it is not served, and what can be done about it. */
+/** The page of one topic: its counts, its blockers, and the actions on it. */
 import type { Explanation, TopicInfo } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
-import { brief, count, Missing, useSight } from '../parts.tsx';
+import { brief, count, Missing, useMayObserve } from '../parts.tsx';
 import { toTopic } from '../route.ts';
+import { admin, Pause, Purge, Redrive, Resume } from './actions.tsx';
 import { Blockers, isSoon } from './blockers.tsx';
-import { admin, Pause, Purge, Redrive, Resume } from './change.tsx';
 import { Cursors } from './cursors.tsx';
 import { EndedKeys } from './ended-keys.tsx';
 import { Settings } from './settings.tsx';
-import { Tasks } from './tasks.tsx';
-import { Folders } from './topics.tsx';
+import { Tasks } from './task-list.tsx';
+import { Breadcrumbs } from './topic-list.tsx';
 
 export function TopicPage({ topic, query }: { readonly topic: string; readonly query: URLSearchParams }) {
-  const mayLook = useSight();
+  const mayLook = useMayObserve();
   const live = useLive<TopicInfo>(path('topics', topic));
   if (live.data === null) return <Missing live={live} />;
   const { counts, settings, sources } = live.data;
@@ -21,7 +21,7 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
     <>
       <div class="title">
         <h1>
-          <Folders prefix={topic} />
+          <Breadcrumbs prefix={topic} />
         </h1>
         {settings.paused ? <Resume topic={sources?.paused ?? topic} /> : <Pause topic={topic} />}
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
@@ -45,14 +45,14 @@ function Why({ info }: { readonly info: TopicInfo }) {
   const { topic, counts } = info;
   const { data } = useLive<Explanation>(admin(topic, 'why'));
   if (data === null) return null;
-  // That no task is ready is the headline, and no blocker.
+  // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = data.blockers.filter(({ code }) => code !== 'no-ready-task');
   if (blockers.length > 0) {
-    const isHeld = counts.ready > 0 && !blockers.every(isSoon);
+    const isBlocked = counts.ready > 0 && !blockers.every(isSoon);
     return (
-      <section class={`why ${isHeld ? 'held' : 'idle'}`}>
+      <section class={`why ${isBlocked ? 'held' : 'idle'}`}>
         <h2>
-          {isHeld ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon'}
+          {isBlocked ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon'}
         </h2>
         <Blockers info={info} blockers={blockers} />
       </section>

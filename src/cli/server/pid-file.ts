@@ -1,7 +1,6 @@
 /**
- * A small file beside a SQLite store names the server that has it open, so that messages can say which one to ask or to
- * stop. Only the lock on the store decides whether it is open. After a killed server the file stays, and names a process
- * that no longer runs.
+ * A server record is a PID file beside a SQLite store. It lets error messages name the server that has the store open.
+ * It is only a hint: the store's lock decides, and a killed server leaves a stale record.
  */
 import { readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 

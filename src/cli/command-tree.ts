@@ -1,6 +1,5 @@
 import { Command } from 'commander';
 import { VERSION } from '../http/version.ts';
-import { examples, withSettings } from './command.ts';
 import {
   COMMAND_SETTINGS,
   type Environment,
@@ -8,16 +7,18 @@ import {
   SERVER_SETTINGS,
   SETTINGS,
   type SettingName,
-} from './config.ts';
+} from './config/settings.ts';
 import { addEnqueueCommand } from './enqueue.ts';
 import { addKeyCommands } from './key-commands.ts';
+import { addLeaseCommands } from './lease-commands.ts';
 import { asCalled } from './output.ts';
 import { addScheduleCommands } from './schedule-commands.ts';
+import { examples, withSettings } from './shared-flags.ts';
 import { addStoreCommands } from './store-commands.ts';
 import { addTaskCommands } from './task-commands.ts';
 import { addStatusCommand, addTopicCommands } from './topic-commands.ts';
 
-/** The whole command line. Errors are thrown, not printed (see main.ts). */
+/** Builds the tree of commands. It throws errors, and main.ts prints them. */
 export function createProgram(env: Environment): Command {
   const program = new Command('ebbmark')
     .description('A priority task queue for millions of topics.')
@@ -25,11 +26,11 @@ export function createProgram(env: Environment): Command {
     .helpOption('-h, --help', 'Show help.')
     .helpCommand(false)
     .showSuggestionAfterError()
-    // So that --url can stand before the command's name, too.
+    // Lets --url stand before the command's name, too.
     .enablePositionalOptions()
     .configureHelp({ showGlobalOptions: false, subcommandTerm: termOf })
     .exitOverride()
-    // main.ts prints errors, once.
+    // Silences commander's errors, because main.ts prints them.
     .configureOutput({ outputError: () => {}, writeOut: (text) => void process.stdout.write(asCalled(text)) });
 
   withSettings(program, COMMAND_SETTINGS, { showRare: true });
@@ -39,6 +40,7 @@ export function createProgram(env: Environment): Command {
   addStatusCommand(program, { env });
   program.commandsGroup('Tasks:');
   addEnqueueCommand(program, { env });
+  addLeaseCommands(program, { env });
   addTaskCommands(program, { env });
   program.commandsGroup('Topics:');
   addTopicCommands(program, { env });
@@ -70,8 +72,8 @@ Exit codes: 0 done; 1 failed, or partly refused; 2 wrong usage.`,
 function addServeCommand(program: Command, env: Environment): void {
   const serve = program.command('serve').description('Start the server. Ctrl-C stops it.');
   withSettings(serve, SERVER_SETTINGS, { showRare: true, heading: headingOf }).action(
-    // Loaded late: the other commands start faster without the server.
-    async (flags: Flags) => (await import('./serve.ts')).serve(flags, env),
+    // A lazy import, so that the other commands start faster.
+    async (flags: Flags) => (await import('./server/serve.ts')).serve(flags, env),
   );
   examples(
     serve,

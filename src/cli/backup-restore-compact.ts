@@ -3,7 +3,8 @@ import { auditAt } from '../audit/run.ts';
 import type { HttpQueue } from '../client/http-queue.ts';
 import { count, safeText, size } from '../core/text.ts';
 import { backupStore, type CopyOptions, compactStore, type SavedCopy, saveBackup, stageRestore } from '../open.ts';
-import { type Environment, type Flags, readStoreSettings } from './config.ts';
+import { readStoreSettings } from './config/read.ts';
+import type { Environment, Flags } from './config/settings.ts';
 import { remoteQueue } from './connect.ts';
 import { CommandError, type Purpose, storeFailure } from './failure.ts';
 import { note, print } from './output.ts';
@@ -25,7 +26,7 @@ export async function backup(file: string, options: FileFlags, env: Environment)
       () => `${safeText(saved.path, 500)} is complete: ${size(saved.bytes)}\nsha256  ${saved.sha256}`,
     );
   } catch (error) {
-    throw toldOf(error, options, env, 'calls');
+    throw withHint(error, options, env, 'calls');
   } finally {
     progress.end();
   }
@@ -70,7 +71,7 @@ export async function restore(file: string, options: FileFlags, env: Environment
       staged.discard();
     }
   } catch (error) {
-    throw toldOf(error, options, env);
+    throw withHint(error, options, env);
   } finally {
     progress.end();
   }
@@ -94,10 +95,10 @@ export async function compact(options: FileFlags, env: Environment): Promise<voi
       () => `${address.text}: ${size(done.before)} → ${size(done.after)}`,
     );
   } catch (error) {
-    throw toldOf(error, options, env);
+    throw withHint(error, options, env);
   }
 }
 
-/** An error of the store, with what to do next. */
-const toldOf = (error: unknown, options: Flags, env: Environment, purpose: Purpose = 'file'): unknown =>
+/** Adds a hint to an error of the store. */
+const withHint = (error: unknown, options: Flags, env: Environment, purpose: Purpose = 'file'): unknown =>
   storeFailure(error, readStoreSettings(options, env).address, purpose);

@@ -1,15 +1,15 @@
-/** What happened to a task, and what it carries. */
+/** The page of one task: its history, payload and result. */
 import { useRef } from 'preact/hooks';
 import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
-import { Action, Ago, brief, Missing, State, useSight } from '../parts.tsx';
+import { Action, Ago, brief, Missing, State, useMayObserve } from '../parts.tsx';
 import { toTopic } from '../route.ts';
+import { Cancel } from './actions.tsx';
 import { Blockers } from './blockers.tsx';
-import { Cancel } from './change.tsx';
-import type { WireTask } from './tasks.tsx';
+import type { WireTask } from './task-list.tsx';
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
-  const mayLook = useSight();
+  const mayLook = useMayObserve();
   const priority = useRef<HTMLInputElement>(null);
   const at = path('topics', topic, 'tasks', id);
   const live = useLive<WireTask>(at, 2_000);

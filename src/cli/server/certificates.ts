@@ -1,23 +1,24 @@
 import { X509Certificate } from 'node:crypto';
 import type { Logger } from 'pino';
-import type { TlsCredentials } from '../core/tls.ts';
-import type { ServerTls } from '../http/auth/tls.ts';
-import type { HttpServer } from '../http/server.ts';
-import { ConfigError, type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from './config.ts';
-import { readCallerTls, readServerTls, type TlsWarning } from './tls-files.ts';
+import type { TlsCredentials } from '../../core/tls.ts';
+import type { ServerTls } from '../../http/auth/tls.ts';
+import type { HttpServer } from '../../http/server.ts';
+import { ConfigError } from '../config/read.ts';
+import { type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from '../config/settings.ts';
+import { readCallerTls, readServerTls, type TlsWarning } from '../config/tls-files.ts';
 
 type Settings = Values<(typeof SERVER_SETTINGS)[number]>;
 
 interface Files {
   readonly own: ServerTls | null;
-  readonly toShow: TlsCredentials;
+  readonly forPeers: TlsCredentials;
   readonly warnings: readonly TlsWarning[];
 }
 
-/** The use that a client certificate must have, if it lists its uses (RFC 5280, 4.2.1.12). */
+/** The OID of the extended key usage `clientAuth` (RFC 5280, 4.2.1.12). */
 const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';
 
-/** The certificates of a server, as the last valid state of their files. */
+/** The TLS certificates of a server. It keeps the last valid ones if a reload fails. */
 export class Certificates {
   readonly #settings: Settings;
   readonly #flags: Flags;
@@ -30,17 +31,17 @@ export class Certificates {
     this.#files = this.#read();
   }
 
-  /** For clients. Null: the server speaks plain HTTP. */
+  /** The certificate that the server presents to clients. Null: the server speaks plain HTTP. */
   get own(): ServerTls | null {
     return this.#files.own;
   }
 
-  /** For other servers. The same object until the files are read again. */
-  get toShow(): TlsCredentials {
-    return this.#files.toShow;
+  /** The credentials for calls to other servers. The object changes only at a reload. */
+  get forPeers(): TlsCredentials {
+    return this.#files.forPeers;
   }
 
-  /** Logs warnings about the files, and about settings that do not go with them. */
+  /** Logs warnings about the files, and about settings that conflict with them. */
   warn(log: Logger): void {
     for (const { message, ...where } of this.#files.warnings) log.warn(where, message);
     if (this.own === null) return;
@@ -51,8 +52,8 @@ export class Certificates {
         'other servers cannot reach this one: its port speaks TLS, and it advertises http://; advertise https://',
       );
     }
-    // A certificate without a list of uses allows all; the type ignores that case.
-    const uses: readonly string[] | undefined = new X509Certificate(this.toShow.cert!).keyUsage;
+    // Node's type omits `undefined`, which means that the certificate allows every usage.
+    const uses: readonly string[] | undefined = new X509Certificate(this.forPeers.cert!).keyUsage;
     if (store.kind === 'cassandra' && tlsClientCa !== null && uses !== undefined && !uses.includes(CLIENT_AUTH)) {
       log.warn(
         { setting: SETTINGS.tlsClientCert.env },
@@ -61,7 +62,7 @@ export class Certificates {
     }
   }
 
-  /** Reads all files again, for the next handshakes. If one is wrong, all certificates stay as they were. */
+  /** Reloads all files for future handshakes. If any file is invalid, the server keeps all its old certificates. */
   renew(server: HttpServer, log: Logger): void {
     try {
       const files = this.#read();
@@ -81,7 +82,7 @@ export class Certificates {
     const own = server?.tls ?? null;
     return {
       own,
-      toShow: { ...(own === null ? {} : { cert: own.cert, key: own.key }), ...caller.tls },
+      forPeers: { ...(own === null ? {} : { cert: own.cert, key: own.key }), ...caller.tls },
       warnings: [...(server?.warnings ?? []), ...caller.warnings],
     };
   }

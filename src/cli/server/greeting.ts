@@ -1,9 +1,9 @@
-import { VERSION } from '../http/version.ts';
-import { asCalled, facts } from './output.ts';
+import { VERSION } from '../../http/version.ts';
+import { asCalled, facts } from '../output.ts';
 
 interface Started {
   readonly url: string;
-  /** Where the status page is. Null: nowhere. */
+  /** The URL of the status page. Null: it is off. */
   readonly status: string | null;
   /** Address of the store, as in `--store`. */
   readonly store: string;

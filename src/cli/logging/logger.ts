@@ -1,9 +1,9 @@
 import { write } from 'node:fs';
 import { Socket } from 'node:net';
 import { type Logger, pino } from 'pino';
-import type { LogLevel } from './config.ts';
-import { LogStream, type Sink } from './log-stream.ts';
-import { type LoggedError, loggedError } from './logged-error.ts';
+import type { LogLevel } from '../config/settings.ts';
+import { LineBuffer, type Sink } from './line-buffer.ts';
+import { type SerializedError, serializeError } from './serialize-error.ts';
 
 /** The server's log. */
 export interface ProgramLog {
@@ -17,18 +17,18 @@ export interface ProgramLog {
 }
 
 /**
- * The server's log: JSON lines on standard output, or readable lines if that is a terminal. It has names, counts and
- * times. It never has payloads, results, metadata, message ids or secrets, nor the text of an error that may quote one.
+ * Creates the server's logger: JSON lines on standard output, or readable lines on a terminal. The log never contains
+ * payloads, results, metadata, message ids or secrets, nor error messages that may quote them.
  *
- * The server never waits for its log. If nobody reads standard output, or the disk is full, the log keeps some lines and
- * drops the others. A line says so as soon as there is room. (A terminal that is stopped does block the process.)
+ * Logging never blocks the server, except on a stopped terminal. If the reader is slow or the disk is full, the logger
+ * drops lines, and later logs how many.
  */
-export function createLog(level: LogLevel): ProgramLog {
-  const stream = new LogStream(standardOutput(), (lines) => {
-    told.warn({ lines }, 'dropped lines of this log: they were not read in time, or could not be written');
+export function createLogger(level: LogLevel): ProgramLog {
+  const stream = new LineBuffer(standardOutput(), (lines) => {
+    dropLog.warn({ lines }, 'dropped lines of this log: they were not read in time, or could not be written');
   });
   const isTerminal = process.stdout.isTTY === true;
-  // No `flushSync`: pino would call it for a fatal line, and wait.
+  // Omits `flushSync`, because pino would call it after a fatal line, and block.
   const destination = { write: (line: string) => stream.write(isTerminal ? readable(line) : line) };
   const log = pino(
     {
@@ -36,12 +36,12 @@ export function createLog(level: LogLevel): ProgramLog {
       base: null,
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
-      serializers: { err: (error: unknown) => loggedError(error) },
+      serializers: { err: (error: unknown) => serializeError(error) },
     },
     destination,
   );
-  // At any level: readers must know that the log is incomplete.
-  const told = log.child({}, { level: level === 'silent' ? 'silent' : 'warn' });
+  // This child logs dropped lines even at the levels `error` and `fatal`.
+  const dropLog = log.child({}, { level: level === 'silent' ? 'silent' : 'warn' });
   const greet = (text: string): boolean => {
     if (!isTerminal || !log.isLevelEnabled('info')) return false;
     stream.write(text);
@@ -51,8 +51,8 @@ export function createLog(level: LogLevel): ProgramLog {
 }
 
 /**
- * Node.js writes to pipes and sockets without blocking. To files it would write on the main thread, and throw if the disk
- * is full, so this writes to them itself.
+ * Returns a non-blocking sink for standard output. For a file it uses `fs.write`, because `process.stdout` would block,
+ * and throw on a full disk.
  */
 function standardOutput(): Sink {
   const { stdout } = process;
@@ -67,7 +67,7 @@ function standardOutput(): Sink {
       rest(0);
     };
   }
-  // When the reader has gone, a command ends (cli.ts), but a server goes on. Each write reports the error, too.
+  // Removes the EPIPE handler of cli.ts, because a server must outlive the reader of its log.
   stdout.removeAllListeners('error').on('error', () => {});
   return (text, done) => void stdout.write(text, done);
 }
@@ -77,13 +77,13 @@ function readable(line: string): string {
   const { level, time, msg, ...fields } = JSON.parse(line) as Record<string, unknown>;
   const rest = Object.entries(fields).map(([name, value]) =>
     name === 'err'
-      ? readableError(value as LoggedError)
+      ? readableError(value as SerializedError)
       : ` ${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`,
   );
   return `${String(time).slice(11, 19)} ${String(level).padEnd(5)} ${String(msg)}${rest.join('')}\n`;
 }
 
-function readableError({ type, code, message, stack, cause }: LoggedError): string {
+function readableError({ type, code, message, stack, cause }: SerializedError): string {
   const what = `\n  ${type}${code === undefined ? '' : ` (${code})`}: ${message}`;
   return `${what}${stack === undefined ? '' : `\n${stack}`}${cause === undefined ? '' : readableError(cause)}`;
 }

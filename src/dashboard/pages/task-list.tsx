@@ -30,7 +30,7 @@ export function Tasks(props: {
   const fullest = find === null ? (COUNTED.find((one) => counts[one] > 0) ?? 'done') : null;
   const state = (query.get('state') as TaskState | null) ?? fullest;
   const tasks = path('topics', topic, 'tasks');
-  // Of ready tasks, the oldest comes next, so it is shown first. Of others, the newest are most useful.
+  // Ready tasks are listed in lease order, and all others newest first.
   const order = state === 'ready' ? 'oldest' : 'newest';
   const asked = { state, order, contains: find, after: query.get('after'), limit: LIMIT, preview: 'true' };
   const live = useLive<Page>(withQuery(tasks, asked));
@@ -63,7 +63,7 @@ export function Tasks(props: {
 }
 
 function Find({ topic, find }: { readonly topic: string; readonly find: string }) {
-  // Text that the user is typing must stay when the page is drawn again.
+  // Local state keeps the user's typing across re-renders.
   const [text, setText] = useState(find);
   useLayoutEffect(() => setText(find), [find]);
   return (

@@ -1,10 +1,10 @@
-/** Finds a topic among millions: by prefix, by folder, or by what hurts. */
+/** The list of topics: browse by prefix, or rank by a problem such as the backlog. */
 import type { ComponentChildren } from 'preact';
 import type { Blocker, TopicCounts, TopicInfo, TopicPage, TopicSort, TopTopics } from '../../api/queue.ts';
 import { path, useLive, withQuery } from '../api.ts';
-import { brief, COUNTED, Count, count, Missing, size, TopicLink, useReach, useSight } from '../parts.tsx';
-import { to, toFolder } from '../route.ts';
-import { Pause, Purge, Redrive, Resume } from './change.tsx';
+import { brief, COUNTED, Count, count, Missing, size, TopicLink, useCoversPrefix, useMayObserve } from '../parts.tsx';
+import { to, toPrefix } from '../route.ts';
+import { Pause, Purge, Redrive, Resume } from './actions.tsx';
 import { Settings } from './settings.tsx';
 
 const SORTS: readonly (readonly [TopicSort | 'name', string])[] = [
@@ -20,17 +20,17 @@ const SORTS: readonly (readonly [TopicSort | 'name', string])[] = [
 ];
 const LIMIT = 100;
 
-/** A topic is stuck if it has had ready tasks for this time, and workers got none of them. */
+/** A topic is stuck if it has had ready tasks for this long without a lease. */
 const STUCK_MS = 300_000;
 export const isStuck = ({ stuckMs }: TopTopics['topics'][number]): boolean => (stuckMs ?? 0) > STUCK_MS;
 
 export function Topics({ query }: { readonly query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
-  const isSorted = useSight();
+  const isSorted = useMayObserve();
   const sort = isSorted ? ((query.get('sort') ?? 'ready') as TopicSort | 'name') : 'name';
   const title = (
     <h1>
-      <Folders prefix={prefix} />
+      <Breadcrumbs prefix={prefix} />
     </h1>
   );
   const tabs = (
@@ -42,7 +42,7 @@ export function Topics({ query }: { readonly query: URLSearchParams }) {
       ))}
     </nav>
   );
-  // The key drops the counts of the last prefix, so no dialog shows them for this prefix.
+  // `key` resets the component, so that no dialog shows the counts of the previous prefix.
   if (sort !== 'name') return <Sorted key={prefix} prefix={prefix} sort={sort} title={title} tabs={tabs} />;
   return (
     <>
@@ -53,18 +53,18 @@ export function Topics({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-/** The path to a prefix, folder by folder. */
-export function Folders({ prefix }: { readonly prefix: string }) {
+/** Breadcrumbs for a prefix, with a link to each of its ancestors. */
+export function Breadcrumbs({ prefix }: { readonly prefix: string }) {
   const steps = prefix.match(/[^/]*\/|[^/]+$/g) ?? [];
   return (
     <>
-      <a href={toFolder('')}>Topics</a>
+      <a href={toPrefix('')}>Topics</a>
       {steps.map((step, index) => {
         const path = steps.slice(0, index + 1).join('');
         return (
           <span key={path}>
             <span class="quiet"> › </span>
-            {index === steps.length - 1 ? step : <a href={toFolder(path)}>{step}</a>}
+            {index === steps.length - 1 ? step : <a href={toPrefix(path)}>{step}</a>}
           </span>
         );
       })}
@@ -119,7 +119,7 @@ function Sorted(props: {
   readonly tabs: ComponentChildren;
 }) {
   const { prefix, sort, title, tabs } = props;
-  const isFolder = useReach(prefix) && (prefix === '' || prefix.endsWith('/'));
+  const isFolder = useCoversPrefix(prefix) && (prefix === '' || prefix.endsWith('/'));
   const live = useLive<TopTopics>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
   const below = useLive<TopicInfo>(isFolder ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
@@ -138,13 +138,13 @@ function Sorted(props: {
       </p>
       {prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
         <ul class="prefixes">
-          {prefixes.map((folder) => (
-            <li key={folder.prefix}>
-              <a class="name" href={toFolder(folder.prefix)}>
-                {folder.prefix.slice(prefix.length)}
+          {prefixes.map((child) => (
+            <li key={child.prefix}>
+              <a class="name" href={toPrefix(child.prefix)}>
+                {child.prefix.slice(prefix.length)}
               </a>
               <span class="quiet">
-                {count(folder.topics)} {folder.topics === 1 ? 'topic' : 'topics'}, {count(folder.counts.ready)} ready
+                {count(child.topics)} {child.topics === 1 ? 'topic' : 'topics'}, {count(child.counts.ready)} ready
               </span>
             </li>
           ))}
@@ -154,7 +154,7 @@ function Sorted(props: {
         <Settings topic={`${prefix}*`} topics={total} settings={below.settings} sources={below.sources} />
       )}
       {tabs}
-      {topics.length > 0 ? <SurveyTable topics={topics} /> : <p class="quiet">No topic matches.</p>}
+      {topics.length > 0 ? <TopTopicsTable topics={topics} /> : <p class="quiet">No topic matches.</p>}
       {topics.length === LIMIT && (
         <p class="quiet">These are the first {LIMIT}. To find another one, type the beginning of its name above.</p>
       )}
@@ -162,7 +162,7 @@ function Sorted(props: {
   );
 }
 
-/** What can be done with all topics below a prefix at once. Each dialog tells how much that is. */
+/** The actions on all topics below a prefix. Each dialog shows how many it affects. */
 function All(props: {
   readonly prefix: string;
   readonly total: number;
@@ -201,7 +201,7 @@ function All(props: {
   );
 }
 
-export function SurveyTable({ topics }: { readonly topics: TopTopics['topics'] }) {
+export function TopTopicsTable({ topics }: { readonly topics: TopTopics['topics'] }) {
   return (
     <table>
       <thead>
@@ -255,7 +255,7 @@ const BRIEFLY: Partial<Record<Blocker['code'], string>> = {
 
 /** Why a topic is not served, in a few words. */
 export function Reason({ of }: { readonly of: TopTopics['topics'][number] }) {
-  // A limit is normal until the topic is stuck.
+  // A limit is highlighted only once the topic is stuck.
   if (of.blocker !== null && of.blocker.code !== 'paused') {
     return (
       <span class={isStuck(of) ? 'held' : 'quiet'} title={of.blocker.detail}>

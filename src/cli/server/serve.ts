@@ -4,41 +4,32 @@ import { createServer as createSocketServer } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
-import type { Keyring } from '../api/keys.ts';
-import { QueueError } from '../core/errors.ts';
-import type { HttpLogger } from '../http/app.ts';
-import { inputShareOf, limitsFrom } from '../http/overload/budgets.ts';
-import { createServer, createStatusServer, type HttpServer } from '../http/server.ts';
-import { VERSION } from '../http/version.ts';
-import { openLocalQueue } from '../open.ts';
-import { StoreInUseError } from '../storage/store.ts';
+import type { Keyring } from '../../api/keys.ts';
+import { QueueError } from '../../core/errors.ts';
+import type { HttpLogger } from '../../http/app.ts';
+import { inputShareOf, limitsFrom } from '../../http/overload/budgets.ts';
+import { createServer, createStatusServer, type HttpServer } from '../../http/server.ts';
+import { VERSION } from '../../http/version.ts';
+import { openLocalQueue } from '../../open.ts';
+import { StoreInUseError } from '../../storage/store.ts';
+import type { ListenAddress, StoreAddress } from '../config/parsers.ts';
+import { isGiven, needsKeys, readServerSettings, storeOptionsOf, unknownSettings } from '../config/read.ts';
+import { type Environment, type Flags, SETTINGS } from '../config/settings.ts';
+import { CommandError, noKey, storeFailure } from '../failure.ts';
+import { createLogger } from '../logging/logger.ts';
 import { Certificates } from './certificates.ts';
-import {
-  type Environment,
-  type Flags,
-  isGiven,
-  type ListenAddress,
-  needsKeys,
-  readServerSettings,
-  SETTINGS,
-  type StoreAddress,
-  storeOptionsOf,
-  unknownSettings,
-} from './config.ts';
-import { CommandError, noKey, storeFailure } from './failure.ts';
 import { greeting } from './greeting.ts';
-import { createLog } from './log.ts';
-import { readServerRecord, writeServerRecord } from './server-record.ts';
+import { readServerRecord, writeServerRecord } from './pid-file.ts';
 
-/** Time from the signal to the end. Running requests may finish; long polls end at once. */
+/** The time limit of a shutdown. Running requests may finish; long polls end at once. */
 const STOP_MS = 4_500;
-/** The part of it for requests. The rest is for the queue, which closes its store. */
+/** The part of STOP_MS for running requests. The rest is for closing the store. */
 const REQUESTS_MS = 3_000;
-/** If Cassandra does not answer within this time, the server opens its port and goes on trying; /readyz says so. */
+/** If Cassandra does not answer within this time, the server listens anyway, and /readyz reports the outage. */
 const REACH_MS = 15_000;
-/** Time for the last lines of the log. */
+/** The time limit for flushing the log at a shutdown. */
 const FLUSH_MS = 500;
-/** Signals after which nothing useful can run. */
+/** These signals get no graceful shutdown. */
 const CRASHES = ['SIGILL', 'SIGTRAP', 'SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGSEGV', 'SIGUSR2'] as const;
 
 /**
@@ -50,7 +41,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   const settings = readServerSettings(flags, env);
   const { options } = storeOptionsOf(settings, flags);
   const certificates = new Certificates(settings, flags);
-  const { log, dropped, flush, greet } = createLog(settings.logLevel);
+  const { log, dropped, flush, greet } = createLogger(settings.logLevel);
   certificates.warn(log);
   for (const name of unknownSettings(env)) log.warn({ name }, 'unknown setting in the environment; is it misspelt?');
   const asksForKeys = needsKeys(settings);
@@ -74,7 +65,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   }
 
   const { host, port } = settings.listen;
-  // Before the store opens: a start that fails here has created and changed nothing.
+  // Checks the port before opening the store, so that a failed start leaves no new file behind.
   await mustBeFree(host, port).catch((error: unknown) => {
     throw isServerOf(settings.store, port)
       ? storeFailure(new StoreInUseError(), settings.store, 'serve')
@@ -92,7 +83,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     migrate: settings.migrate,
     reachMs: REACH_MS,
     scanner: { rowsPerSecond: settings.scannerRowsPerSecond },
-    tls: () => certificates.toShow,
+    tls: () => certificates.forPeers,
     log,
     ...(settings.maxStoreBytes === null ? {} : { maxStoreBytes: settings.maxStoreBytes }),
     ...(settings.maxPayloadBytes === null ? {} : { maxPayloadBytes: settings.maxPayloadBytes }),
@@ -107,7 +98,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   try {
     if (asksForKeys) await mustHaveKey(queue, options.store, log);
     server = await createServer(queue, {
-      // As base64, a payload takes a third more.
+      // Base64 makes a payload a third larger.
       maxBodyBytes: Math.max(settings.maxBodyBytes, 1.5 * (settings.maxPayloadBytes ?? 0)),
       budgets: {
         memoryBytes: settings.maxMemoryBytes,
@@ -115,7 +106,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
         connections: settings.maxConnections,
       },
       leasesHeld: () => queue.leasesHeld,
-      // The check of host names stops web pages whose name points here. They have no key, so it is not needed then.
+      // The Host check prevents DNS rebinding. API keys prevent that too, so they make the check unnecessary.
       anyHost: settings.allowPublic || asksForKeys,
       log,
       keys: asksForKeys ? queue.keys : undefined,
@@ -171,7 +162,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     async ({ signal, err }) => {
       if (err) log.fatal({ err }, 'uncaught error; stopping');
       else log.info({ signal }, 'stopping');
-      // Together: other servers take over the shards while requests here finish.
+      // Stops all parts in parallel, so that other servers take over the shards while requests finish here.
       await Promise.all(open.map((one) => one.stop(REQUESTS_MS)));
       forget();
       log.info({}, 'stopped');
@@ -183,7 +174,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   if (!greet(greeting({ ...facts, status, needsKeys: asksForKeys }))) log.info(facts, 'listening');
 }
 
-/** Warnings about settings of memory that do not fit the machine, or each other. */
+/** Warns about memory settings that conflict with the machine, or with each other. */
 function memoryWarnings(
   { maxMemoryBytes, maxBodyBytes }: { readonly maxMemoryBytes: number; readonly maxBodyBytes: number },
   isGiven: boolean,
@@ -205,7 +196,7 @@ function memoryWarnings(
   ].filter(({ holds }) => holds);
 }
 
-/** The URL for other servers. If this one listens on all addresses, it names an address of the machine. */
+/** The URL that other servers use for this one. It replaces a wildcard address with an address of the machine. */
 function advertised(url: string): string {
   const { protocol, hostname, port } = new URL(url);
   if (hostname !== '0.0.0.0' && hostname !== '[::]') return url;
@@ -215,8 +206,8 @@ function advertised(url: string): string {
 }
 
 /**
- * Refuses to start a server that needs keys and has none: nobody could call it. While the store is out of reach the
- * server cannot tell, so it starts, and refuses calls until it can.
+ * Fails the start if the store has no valid API key. If the store is unreachable, the server starts, and rejects calls
+ * until it can read the keys.
  * @throws CommandError
  */
 async function mustHaveKey(
@@ -232,7 +223,7 @@ async function mustHaveKey(
   if (!hasKey) throw noKey(store);
 }
 
-/** Listens on an address for a moment. @throws the error of the system if that fails */
+/** Checks that an address is free, by listening on it briefly. @throws the system's error */
 async function mustBeFree(host: string, port: number): Promise<void> {
   if (port === 0) return;
   const probe = createSocketServer().listen(port, host);
@@ -241,7 +232,7 @@ async function mustBeFree(host: string, port: number): Promise<void> {
   await once(probe, 'close');
 }
 
-/** Why the server cannot listen on an address, and which flag changes that. */
+/** Explains why the server cannot listen on an address, and names the flag to change. */
 function addressFailure(error: unknown, { host, port }: ListenAddress, setting: 'listen' | 'statusListen'): unknown {
   const { flag } = SETTINGS[setting];
   const at = `${host.includes(':') ? `[${host}]` : host}:${port}`;

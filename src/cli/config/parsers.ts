@@ -1,0 +1,107 @@
+/** The shape of a setting, and the parsers of its values. */
+import { BlockList, isIP, isIPv6 } from 'node:net';
+import { QueueError } from '../../core/errors.ts';
+import { parseCassandraAddress } from '../../storage/cassandra/address.ts';
+
+/**
+ * The result of parsing a setting. `fault` replaces the words "is not RULE" in the error, and `''` keeps them.
+ * `message` replaces the whole error.
+ */
+type Read<T> = { readonly value: T } | { readonly fault: string } | { readonly message: string };
+
+export interface Setting<T> {
+  readonly env: string;
+  /** Without dashes. Secrets have none (null), because every user of a machine can read its command lines. */
+  readonly flag: string | null;
+  /** The name of the flag's value in the help. A flag without it takes no value and means `on`. */
+  readonly placeholder?: string;
+  /** The default, written like a value in the environment. `''` means no value. */
+  readonly fallback: string;
+  readonly about: string;
+  /** Completes the sentence "VALUE is not …" in errors. */
+  readonly rule: string;
+  readonly example: string;
+  readonly read: (text: string) => Read<T>;
+}
+
+export type StoreAddress =
+  | {
+      readonly kind: 'sqlite';
+      readonly path: string;
+      /** The address as the user wrote it. */
+      readonly text: string;
+    }
+  | { readonly kind: 'cassandra'; readonly text: string };
+
+export interface ListenAddress {
+  readonly host: string;
+  readonly port: number;
+  readonly loopback: boolean;
+}
+
+/** Where the status page is: on the main port, nowhere, or on a port of its own. */
+export type StatusAddress = 'main' | 'off' | ListenAddress;
+
+/** Types one entry of the table of settings. */
+export const one = <T>(setting: Setting<T>): Setting<T> => setting;
+
+export function readStore(text: string): Read<StoreAddress> {
+  if (/^cassandra:/i.test(text)) return readCassandra(text);
+  const path = text.startsWith('sqlite:') ? text.slice('sqlite:'.length) : '';
+  if (path === '' || path.includes('\0')) return { fault: '' };
+  return { value: { kind: 'sqlite', path, text } };
+}
+
+export function readCassandra(text: string): Read<StoreAddress> {
+  try {
+    // The part before an @ may be a secret, so no message shows it.
+    parseCassandraAddress(text.includes('@') ? 'cassandra://@' : text);
+    return { value: { kind: 'cassandra', text } };
+  } catch (error) {
+    if (!(error instanceof QueueError)) throw error;
+    return { message: error.issues[0]!.message };
+  }
+}
+
+export function readOptional(text: string): Read<string | null> {
+  return { value: text === '' ? null : text };
+}
+
+const LOOPBACK = new BlockList();
+LOOPBACK.addSubnet('127.0.0.0', 8);
+LOOPBACK.addAddress('::1', 'ipv6');
+
+export function readListen(text: string): Read<ListenAddress> {
+  const match = /^(?:\[([^\]]+)\]|([^:[\]]+)):(\d{1,5})$/.exec(text);
+  const port = Number(match?.[3]);
+  if (!match || port > 65_535) return { fault: '' };
+  const host = match[1] ?? (match[2]!.toLowerCase() === 'localhost' ? '127.0.0.1' : match[2]!);
+  if (match[1] !== undefined ? !isIPv6(host) : isIP(host) !== 4) return { fault: '' };
+  return { value: { host, port, loopback: LOOPBACK.check(host, isIPv6(host) ? 'ipv6' : 'ipv4') } };
+}
+
+export function readSwitch(text: string): Read<boolean> {
+  return text === 'on' || text === 'off' ? { value: text === 'on' } : { fault: '' };
+}
+
+const UNITS: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3 };
+
+export function readSize(text: string, min: number, max: number): Read<number> {
+  const match = /^(\d{1,16})([bkmg]?)$/i.exec(text);
+  if (!match) return { fault: '' };
+  const value = Number(match[1]) * UNITS[match[2]!.toLowerCase()]!;
+  return Number.isSafeInteger(value) && value >= min && value <= max ? { value } : { fault: '' };
+}
+
+export function readCount(text: string, max: number): Read<number> {
+  const value = /^\d{1,16}$/.test(text) ? Number(text) : 0;
+  return value >= 1 && value <= max ? { value } : { fault: '' };
+}
+
+export function readUrl(text: string): Read<string> {
+  if (!URL.canParse(text)) return { fault: '' };
+  const url = new URL(text);
+  if (!/^https?:$/.test(url.protocol) || url.search !== '' || url.hash !== '' || url.username !== '')
+    return { fault: '' };
+  return { value: url.href.replace(/\/+$/, '') };
+}
