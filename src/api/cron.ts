@@ -1,22 +1,26 @@
-import { Cron } from 'croner';
+/** Turns a cron pattern and a time zone into a timetable. */
+import { Cron, CronPattern } from 'croner';
 import { LRUCache } from 'lru-cache';
 import { SCHEDULE_PATTERN_CHARACTERS } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
 import type { Timetable } from '../core/schedule.ts';
+import { checkTimeZone, inTimeZone } from './time-zones.ts';
 
-/** A date falls on the same weekday again within 40 years, even February 29. */
+/** Each date falls on the same weekday again within 40 years, even February 29. */
 const HORIZON_YEARS = 40;
+const HORIZON_MS = HORIZON_YEARS * 366 * 86_400_000;
+const OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true } as const;
 
-/** Parsed patterns. Schedules with the same pattern share one. */
-const timetables = new LRUCache<string, Timetable>({ max: 1_000 });
+/** Schedules with the same pattern and time zone share a timetable. The parser keeps 10,000 numbers for each. */
+const timetables = new LRUCache<string, Timetable>({ max: 256 });
 
 /**
- * The times at which a cron pattern fires in a time zone. Changes of summer time matter only for fixed times, such as 2:30:
+ * Returns the times at which a cron pattern fires in a time zone. Daylight saving time moves only fixed times, such as 2:30:
  *
  * - If the clock skips the time, the schedule fires right after the gap.
  * - If the time comes twice, the schedule fires the first time.
  *
- * Patterns with a wildcard or a step in seconds, minutes or hours go on: every half hour stays every half hour.
+ * A pattern with a wildcard or a step in its seconds, minutes or hours fires whenever the local clock matches it.
  *
  * @throws QueueError `invalid-input` if the pattern or the time zone is invalid, or the pattern never fires
  */
@@ -35,33 +39,35 @@ function parse(pattern: unknown, timezone: string): Timetable {
   if (pattern.length > SCHEDULE_PATTERN_CHARACTERS) {
     throw notAPattern(pattern, `it has more than ${SCHEDULE_PATTERN_CHARACTERS} characters`);
   }
-  let cron: Cron;
+  let local: Cron;
   try {
-    cron = new Cron(pattern, { timezone, mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true });
+    local = new Cron(pattern, { ...OPTIONS, utcOffset: 0 });
   } catch (error) {
     throw notAPattern(pattern, (error as Error).message.replace(/^CronPattern: /, ''));
   }
   // The parser also accepts a date.
-  if (cron.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  if (!firesSoon(pattern, timezone)) throw notAPattern(pattern, `there is no such day within ${HORIZON_YEARS} years`);
-  return {
-    next: (after) => cron.nextRun(new Date(after))?.getTime() ?? null,
-    previous: (before) => cron.previousRuns(1, new Date(before))[0]?.getTime() ?? null,
-  };
+  if (local.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
+  // The library would try each matching second of a daylight saving gap, which took 190 ms for `* * * * * *`.
+  const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
+    ? timetableFrom(new Cron(pattern, { ...OPTIONS, timezone }))
+    : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);
+  if (hasMatchingDay(pattern) && timetable.next(Date.now()) !== null) return timetable;
+  throw notAPattern(pattern, `there is no such day within ${HORIZON_YEARS} years`);
 }
 
-/**
- * Whether a valid pattern fires within the horizon. The library alone would search up to the year 3000, and try each second
- * that summer time skips. So this tries one second of each minute, in few years.
- */
-function firesSoon(pattern: string, timezone: string): boolean {
+const timetableFrom = (cron: Cron): Timetable => ({
+  next: (after) => cron.nextRun(new Date(after))?.getTime() ?? null,
+  previous: (before) => cron.previousRuns(1, new Date(before))[0]?.getTime() ?? null,
+});
+
+/** Whether a day within the horizon matches a valid pattern. Without a range of years, the library searches 400 years. */
+function hasMatchingDay(pattern: string): boolean {
   const fields = pattern.trim().split(/\s+/);
-  // A nickname, such as `@daily`.
-  if (fields.length === 1) return true;
-  const second = fields.length === 6 && /[*/?]/.test(fields[0]!) ? '*/60' : '0';
+  const isNickname = fields.length === 1;
+  if (isNickname) return true;
   const year = new Date().getUTCFullYear();
-  const probe = [second, ...fields.slice(-5), `${year - 1}-${year + HORIZON_YEARS}`].join(' ');
-  return new Cron(probe, { timezone, mode: '7-part', fixedTimeRule: 'no-wildcard', paused: true }).nextRun() !== null;
+  const midnights = `0 0 0 ${fields.slice(-3).join(' ')} ${year - 1}-${year + HORIZON_YEARS}`;
+  return new Cron(midnights, { ...OPTIONS, mode: '7-part', utcOffset: 0 }).nextRun() !== null;
 }
 
 const notAPattern = (pattern: unknown, why: string) =>
@@ -71,16 +77,3 @@ const notAPattern = (pattern: unknown, why: string) =>
     `a cron pattern of five fields (minute, hour, day, month, weekday), or six with seconds first (${why})`,
     '"30 8 * * MON-FRI"',
   );
-
-/** Refuses offsets such as `+02:00`, because only some versions of Node accept them as time zones. */
-function checkTimeZone(timeZone: unknown): string {
-  if (typeof timeZone === 'string' && /^[A-Za-z]/.test(timeZone)) {
-    try {
-      new Intl.DateTimeFormat('en', { timeZone });
-      return timeZone;
-    } catch {
-      // The error follows below.
-    }
-  }
-  throw invalid('/timeZone', timeZone, 'the IANA name of a time zone', '"Europe/Berlin"');
-}

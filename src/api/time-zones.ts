@@ -1,0 +1,77 @@
+/** Maps a timetable of local times to a time zone. A change of the zone's UTC offset costs one binary search. */
+import { invalid } from '../core/errors.ts';
+import type { Timetable } from '../core/schedule.ts';
+
+const SECOND_MS = 1_000;
+/** No zone changes its offset twice within this time. */
+const DAY_MS = 86_400_000;
+
+/** By the canonical name of the zone, so the number of zones bounds this cache. */
+const formats = new Map<string, Intl.DateTimeFormat>();
+
+/**
+ * Refuses offsets such as `+02:00`, because only some versions of Node accept them as time zones.
+ * @returns the canonical name of the zone
+ * @throws QueueError `invalid-input`
+ */
+export function checkTimeZone(timeZone: unknown): string {
+  if (typeof timeZone === 'string' && /^[A-Za-z]/.test(timeZone)) {
+    try {
+      const format = formats.get(timeZone) ?? new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' });
+      const name = format.resolvedOptions().timeZone;
+      formats.set(name, format);
+      return name;
+    } catch {
+      // Intl does not know the zone.
+    }
+  }
+  throw invalid('/timeZone', timeZone, 'the IANA name of a time zone', '"Europe/Berlin"');
+}
+
+/**
+ * Returns a timetable that fires whenever the zone's clock shows a time of `local`: never in a gap, and twice in an overlap.
+ * @param local whole seconds of local time, written as if they were UTC
+ * @param timeZone a name from `checkTimeZone`
+ * @param horizonMs how far one search goes
+ */
+export function inTimeZone(local: Timetable, timeZone: string, horizonMs: number): Timetable {
+  const format = formats.get(timeZone)!;
+
+  const search = (start: number, direction: 1 | -1): number | null => {
+    for (let from = start; Math.abs(from - start) < horizonMs; ) {
+      const offset = offsetAt(format, from);
+      const match = direction === 1 ? local.next(from + offset - SECOND_MS) : local.previous(from + offset + SECOND_MS);
+      if (match === null) return null;
+      const candidate = match - offset;
+      const isNear = Math.abs(candidate - from) <= DAY_MS;
+      const probe = isNear ? candidate : from + direction * DAY_MS;
+      if (offsetAt(format, probe) !== offset) from = offsetChange(format, from, probe);
+      else if (isNear) return candidate;
+      else from = candidate - direction * DAY_MS;
+    }
+    return null;
+  };
+
+  return {
+    next: (after) => search((Math.floor(after / SECOND_MS) + 1) * SECOND_MS, 1),
+    previous: (before) => search((Math.ceil(before / SECOND_MS) - 1) * SECOND_MS, -1),
+  };
+}
+
+/** The UTC offset of a zone at a time, in milliseconds. */
+function offsetAt(format: Intl.DateTimeFormat, at: number): number {
+  const [, sign, hours = 0, minutes = 0, seconds = 0] = /GMT(\D)(\d+):(\d+)(?::(\d+))?/.exec(format.format(at)) ?? [];
+  return (sign === '+' ? 1 : -1) * (3600 * Number(hours) + 60 * Number(minutes) + Number(seconds)) * SECOND_MS;
+}
+
+/** Finds the first second on the way from `from` to `to` with another offset than `from`. */
+function offsetChange(format: Intl.DateTimeFormat, from: number, to: number): number {
+  const offset = offsetAt(format, from);
+  let [same, changed] = [from, to];
+  while (Math.abs(changed - same) > SECOND_MS) {
+    const middle = same + Math.trunc((changed - same) / 2 / SECOND_MS) * SECOND_MS;
+    if (offsetAt(format, middle) === offset) same = middle;
+    else changed = middle;
+  }
+  return changed;
+}

@@ -1,0 +1,30 @@
+/** Timetables around changes of the UTC offset. `test/queue/schedules.test.ts` has the cases that users read about. */
+import { Cron } from 'croner';
+import { expect, it } from 'vitest';
+import { timetableOf } from '../../src/api/cron.ts';
+
+it.each([
+  ['Europe/Berlin', '2027-03-28T01:00Z'],
+  ['Europe/Berlin', '2027-10-31T01:00Z'],
+  ['America/New_York', '2027-03-14T07:00Z'],
+  ['America/New_York', '2027-11-07T06:00Z'],
+  ['Australia/Lord_Howe', '2027-04-03T15:00Z'],
+  ['Australia/Lord_Howe', '2027-10-02T15:30Z'],
+])('agrees with the cron library in %s around %s', (timezone, change) => {
+  for (const pattern of ['*/20 * * * *', '*/30 1,2 * * *', '7 */30 2 * * SUN', '*/30 2 * 3,4,10,11 0#L', '0 */5 1 * *']) {
+    const library = new Cron(pattern, { timezone, mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true });
+    const { next, previous } = timetableOf(pattern, timezone);
+    for (const minutes of [-3000, -1440, -61, -30, -0.01, 0, 0.01, 20, 45, 60, 1440, 3000]) {
+      const at = new Date(Date.parse(change) + minutes * 60_000);
+      const expected = [library.nextRun(at)?.getTime(), library.previousRuns(1, at)[0]?.getTime()];
+      expect([next(at.getTime()), previous(at.getTime())], `${pattern} at ${at.toISOString()}`).toEqual(expected);
+    }
+  }
+});
+
+// A search that tries each second of the gap needs minutes for this loop.
+it('crosses a daylight saving gap in one step (Q10)', () => {
+  const gap = Date.parse('2027-03-28T01:00Z');
+  const { next, previous } = timetableOf('* * * * * *', 'Europe/Berlin');
+  for (let ms = 1; ms <= 1_000; ms++) expect([next(gap - ms), previous(gap)]).toEqual([gap, gap - 1_000]);
+});
