@@ -73,6 +73,11 @@ export const KEY_TIME = {
   /** A key may owe this much pause before it has to wait. So a garbage collection during a call pauses no key. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
+  /** During a pause, a lane of the key rests this many milliseconds for each millisecond of a call or a refusal. */
+  restFactor: 50,
+  longestRestMs: 5_000,
+  /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */
+  refusalDelayMs: 1_000,
   /** This many bytes of a body or an answer count as one millisecond. */
   bytesPerMs: 100_000,
 } as const;

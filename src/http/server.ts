@@ -20,11 +20,12 @@ import { readStatus, StatusDesk } from './observability/status-page.ts';
 import { traceRequests } from './observability/tracing.ts';
 import { describeApi } from './openapi.ts';
 import { Accounts } from './overload/accounts.ts';
-import { admitRequests, limitPipelining } from './overload/admission.ts';
+import { admitRequests, skipClosedConnections } from './overload/admission.ts';
 import { type BudgetLimits, Budgets, limitsFrom, REFUSALS } from './overload/budgets.ts';
 import { Connections } from './overload/connections.ts';
 import { KeyScheduler } from './overload/key-scheduler.ts';
 import { LongPolls } from './overload/long-polls.ts';
+import { limitPipelining } from './overload/pipelining.ts';
 import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
 import { parseQuery } from './parsing/query.ts';
@@ -159,7 +160,8 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     }),
   };
 
-  limitPipelining(app, context);
+  limitPipelining(app.server, budgets, waits);
+  skipClosedConnections(app);
   measureRequests(app, context);
   traceRequests(app);
   for (const schema of COMPONENTS) app.addSchema(schema);

@@ -11,7 +11,13 @@ it.each([
   ['Australia/Lord_Howe', '2027-04-03T15:00Z'],
   ['Australia/Lord_Howe', '2027-10-02T15:30Z'],
 ])('agrees with the cron library in %s around %s', (timezone, change) => {
-  for (const pattern of ['*/20 * * * *', '*/30 1,2 * * *', '7 */30 2 * * SUN', '*/30 2 * 3,4,10,11 0#L', '0 */5 1 * *']) {
+  for (const pattern of [
+    '*/20 * * * *',
+    '*/30 1,2 * * *',
+    '7 */30 2 * * SUN',
+    '*/30 2 * 3,4,10,11 0#L',
+    '0 */5 1 * *',
+  ]) {
     const library = new Cron(pattern, { timezone, mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true });
     const { next, previous } = timetableOf(pattern, timezone);
     for (const minutes of [-3000, -1440, -61, -30, -0.01, 0, 0.01, 20, 45, 60, 1440, 3000]) {

@@ -6,31 +6,52 @@ import { QueueError } from '../../core/errors.ts';
 import { parseHistory } from '../../core/history.ts';
 import { messageIdKey } from '../../core/message.ts';
 import { checkTopic } from '../../core/names.ts';
+import { contentBytes } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { decode, metadataOf, valueIn } from '../state/large-content.ts';
 import type { State } from '../state/state.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, follow, isForgotten, stateOf } from '../state/transitions.ts';
+import { largeRead } from './large-reads.ts';
+
+/** Up to this size of its payload, progress and result, a task is described without `largeRead`. */
+const SMALL_BYTES = 16 * 1024;
 
 /** @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
-  engine.execute(() => {
-    const topic = engine.state.topic(checkTopic(name));
-    const now = engine.env.now();
-    return describe(engine.state, find(engine.state, topic, id, now), now);
-  });
+  readTask(engine, name, (topic, now) => find(engine.state, topic, id, now));
 
 /** The task that owns a message id. @throws QueueError `task-not-found` */
 export function taskByMessageId(engine: Engine, name: string, messageId: string): Promise<TaskInfo> {
   checkMessageId(messageId, '/messageId');
-  return engine.execute(() => {
-    const topic = engine.state.topic(checkTopic(name));
-    const now = engine.env.now();
+  return readTask(engine, name, (topic, now) => {
     const found = follow(engine.state, topic, messageIdKey(messageId), null);
     if (found === null || isForgotten(found, now)) throw new QueueError('task-not-found');
-    return describe(engine.state, found, now);
+    return found;
   });
+}
+
+async function readTask(
+  engine: Engine,
+  name: string,
+  locate: (topic: Topic, now: number) => AnyTask,
+): Promise<TaskInfo> {
+  const { state, env } = engine;
+  const current = (now: number): AnyTask => locate(state.topic(checkTopic(name)), now);
+  const infoOrBytes = await engine.execute(() => {
+    const now = env.now();
+    const task = current(now);
+    const bytes = contentBytes(task.payload) + contentBytes(task.progress) + contentBytes(task.result);
+    return bytes > SMALL_BYTES ? bytes : describe(state, task, now);
+  });
+  if (typeof infoOrBytes !== 'number') return infoOrBytes;
+  return largeRead(engine, infoOrBytes, () =>
+    engine.execute(() => {
+      const now = env.now();
+      return describe(state, current(now), now);
+    }),
+  );
 }
 
 /** Returns the task with its large payload and result in place of their references. @throws CacheMiss */

@@ -11,7 +11,7 @@ import { topic } from './topic-info.ts';
 /** A task id begins with the task's ULID. */
 const ULID_LENGTH = 26;
 
-export function waitForTask(
+export async function waitForTask(
   engine: Engine,
   events: EventWaits,
   name: string,
@@ -19,8 +19,11 @@ export function waitForTask(
   { waitMs, signal }: { readonly waitMs?: number; readonly signal?: AbortSignal },
 ): Promise<TaskInfo> {
   const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
-  const read = () => getTask(engine, name, id);
-  return events.until(String(id).slice(0, ULID_LENGTH), ms, signal, read, ({ settledAt }) => settledAt !== null);
+  if (ms === 0) return getTask(engine, name, id);
+  // Returns null for an unsettled task, so that a wait keeps no copy of the payload.
+  const readSettled = () => getTask(engine, name, id).then((task) => (task.settledAt === null ? null : task));
+  const settled = await events.until(String(id).slice(0, ULID_LENGTH), ms, signal, readSettled, Boolean);
+  return settled ?? getTask(engine, name, id);
 }
 
 /** @returns false if the time-out or the signal ended the wait first */

@@ -1,6 +1,5 @@
 /** Admits requests within the budgets, before their bodies are read. */
 import type { IncomingMessage } from 'node:http';
-import type { Socket } from 'node:net';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
@@ -9,42 +8,20 @@ import type { Budgets } from './budgets.ts';
 import { dropRest } from './lingering-close.ts';
 import { Admission, type Budget } from './route-budgets.ts';
 
-/** Honest clients send far fewer. Node silently drops headers above 2,000. */
+/** Honest clients send far fewer headers. */
 const MAX_HEADERS = 100;
-/** Unanswered requests on one connection. Node goes on reading while the first one waits. */
-const MAX_PIPELINED = 64;
 /** A peer writes an admitted body anew, and it may grow: `1e20` becomes 21 digits. */
 const PEER_GROWTH = 5;
-/** While this many requests on all connections wait behind others, a connection may have only a few. Each takes memory. */
-const CROWDED = { all: 1_024, each: 4 };
 
-/** Closes connections with too many unanswered requests. Call this before adding other hooks: their refusals count as well. */
-export function limitPipelining(app: App, { budgets, waits }: RouteContext): void {
-  const unanswered = new WeakMap<Socket, number>();
-  let behindOthers = 0;
-
+/** Ends requests whose connection takes no further answer. Call this before adding other hooks. */
+export function skipClosedConnections(app: App): void {
   app.addHook('onRequest', ({ raw }, reply, done) => {
-    const pending = (unanswered.get(raw.socket) ?? 0) + 1;
-    const isOver = pending > (behindOthers < CROWDED.all ? MAX_PIPELINED : CROWDED.each);
-    if (isOver && !raw.socket.destroyed) budgets.countRefusal('pipelining');
-    // An answer would have to wait for the others, and use memory until then.
-    if (isOver) raw.socket.destroy();
-    unanswered.set(raw.socket, pending);
-    behindOthers += Number(pending > 1);
-    waits.whenOver(reply.raw, () => {
-      unanswered.set(raw.socket, unanswered.get(raw.socket)! - 1);
-      behindOthers -= Number(pending > 1);
-    });
-    // Node also hands over the requests that it had read before the connection closed.
-    if (raw.socket.destroyed || raw.socket.writableEnded) ignore(reply);
+    if (raw.socket.destroyed || raw.socket.writableEnded) {
+      reply.hijack();
+      raw.resume();
+    }
     done();
   });
-}
-
-/** Ends a request whose connection takes no further answer. */
-function ignore(reply: FastifyReply): void {
-  reply.hijack();
-  reply.request.raw.resume();
 }
 
 /**
@@ -53,6 +30,8 @@ function ignore(reply: FastifyReply): void {
  */
 export function admitRequests(app: App, context: RouteContext, maxBodyBytes: number): void {
   const { budgets, waits, answers, connections } = context;
+  // Node drops further headers while it parses, so they take no memory while the request is queued.
+  app.server.maxHeadersCount = MAX_HEADERS + 1;
   app.decorateRequest('admission');
   app.addHook('onRoute', (route) => {
     const { handler } = route;
@@ -67,8 +46,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const isProbe = budget === 'service' && access === 'open';
     if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
     // The route for peers checks their secret later, and admits their connections then.
-    if (access !== 'servers' && !connections.admit(raw.socket, isProbe ? 'probe' : caller.account)) {
-      ignore(reply);
+    if (access !== 'servers' && !connections.admit(raw, isProbe ? 'probe' : caller.account)) {
+      reply.hijack();
       done();
       return;
     }
@@ -95,8 +74,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 
   app.addHook('preParsing', ({ raw, admission, routeOptions: { config } }, reply, _payload, done) => {
     if (config.access === 'servers') {
-      if (connections.admit(raw.socket, 'peer')) admit(raw, admission, budgets, config.budget);
-      else ignore(reply);
+      if (connections.admit(raw, 'peer')) admit(raw, admission, budgets, config.budget);
+      else reply.hijack();
     }
     done();
   });

@@ -4,9 +4,10 @@
  * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full server.
  * A guest with a valid key takes the place of the oldest connection without a key. Other guests get `busy`, and are closed.
  */
-import type { Server } from 'node:http';
+import type { IncomingMessage, Server } from 'node:http';
 import type { Socket } from 'node:net';
 import { Server as TlsServer } from 'node:tls';
+import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { otherEnd } from '../auth/tls.ts';
 import type { Account } from './accounts.ts';
@@ -24,6 +25,8 @@ interface Connection {
   account: Account | null;
   /** Whether the connection is within the limit. */
   isCounted: boolean;
+  /** Whether the connection has its last answer, or waits for it. */
+  isRefused: boolean;
   guestTimer?: NodeJS.Timeout;
 }
 
@@ -52,14 +55,18 @@ export class Connections {
    * @param caller `probe`: a health check. `peer`: another server, which has shown its secret
    * @returns false: the connection is refused. It has its last answer, so the request must not get one
    */
-  admit(socket: Socket, caller: Account | 'probe' | 'peer'): boolean {
-    const connection = this.#byAddress.get(otherEnd(socket));
+  admit(request: IncomingMessage, caller: Account | 'probe' | 'peer'): boolean {
+    const connection = this.#byAddress.get(otherEnd(request.socket));
     // The connection is closed already, or the request did not come from the network.
     if (connection === undefined) return true;
+    if (connection.isRefused) {
+      request.resume();
+      return false;
+    }
     clearTimeout(connection.guestTimer);
     const refusal = this.#refusalOf(connection, caller);
     if (refusal === null) return true;
-    this.#refuse(connection, refusal, socket);
+    this.#refuse(connection, refusal, request);
     return false;
   }
 
@@ -111,7 +118,7 @@ export class Connections {
 
   #accept(socket: Socket): void {
     const address = otherEnd(socket);
-    const connection: Connection = { socket, account: null, isCounted: false };
+    const connection: Connection = { socket, account: null, isCounted: false, isRefused: false };
     this.#byAddress.set(address, connection);
     socket.once('close', () => {
       this.#release(connection);
@@ -126,11 +133,18 @@ export class Connections {
     }, GUEST_MS);
   }
 
-  /** A refused connection stays open until its client has the answer. Meanwhile it counts as a guest. */
-  #refuse(connection: Connection, refusal: QueueError, socket: Socket): void {
+  /** A refused connection counts as a guest until its client has the answer. */
+  #refuse(connection: Connection, refusal: QueueError, request: IncomingMessage): void {
     this.#release(connection);
     this.#addGuest(connection);
-    if (socket.writable) endWith(socket, lastAnswer(refusal));
+    connection.isRefused = true;
+    const answer = (): void => {
+      request.resume();
+      if (request.socket.writable) endWith(request.socket, lastAnswer(refusal));
+    };
+    // A key over its share waits for the refusal. Otherwise it could reconnect in a busy loop, outside of the key scheduler.
+    if (refusal === this.#busy) answer();
+    else connection.guestTimer = setTimeout(answer, refusalDelayOf(request));
   }
 
   #addGuest(connection: Connection): void {
@@ -154,4 +168,10 @@ export class Connections {
     this.#anonymous.delete(connection);
     this.#guests.delete(connection);
   }
+}
+
+/** The delay grows with the body, because the server must read and discard it after the refusal. */
+function refusalDelayOf({ headers }: IncomingMessage): number {
+  const { refusalDelayMs, bytesPerMs, restFactor, longestRestMs } = KEY_TIME;
+  return refusalDelayMs + Math.min((Number(headers['content-length'] ?? 0) / bytesPerMs) * restFactor, longestRestMs);
 }

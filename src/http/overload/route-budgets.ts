@@ -77,11 +77,12 @@ export class Admission {
     if (turns === null || this.#budget === 'service') goOn();
     else if (this.#isGone) refuse(clientGone());
     else {
-      const { 'content-length': announced } = this.#response.req.headers;
-      const isUrgent = this.#budget === 'settle' && Math.max(Number(announced), this.#bodyBytes) <= URGENT_BYTES;
+      const announced = Number(this.#response.req.headers['content-length']);
+      const isUrgent = this.#budget === 'settle' && Math.max(announced, this.#bodyBytes) <= URGENT_BYTES;
+      const bytes = this.#bodyBytes > 0 ? 0 : announced || 0;
       // A promise keeps the asynchronous context of the request, which traces need.
       void new Promise<Error | null>((begin) => {
-        const leave = turns.queue(this.#account, isUrgent, begin);
+        const leave = turns.queue(this.#account, { isUrgent, bytes, begin });
         this.#leaveLine = () => leave() && begin(clientGone());
       })
         .then((refusal) => (refusal === null ? goOn() : refuse(refusal)))

@@ -1,4 +1,6 @@
 const BAD = Symbol('bad query');
+/** No route has this many parameters, so validation refuses such a query. A queued request keeps all that are parsed. */
+const MAX_PARAMETERS = 32;
 
 /**
  * Parses a query string. It marks a string that is not valid percent-encoded UTF-8, and validation refuses it later
@@ -8,7 +10,7 @@ export function parseQuery(text: string): Record<string, unknown> {
   const query: Record<string, unknown> = Object.create(null);
   if (text === '') return query;
   try {
-    for (const pair of text.split('&')) {
+    for (const pair of text.split(/&+/, MAX_PARAMETERS)) {
       if (pair === '') continue;
       const at = pair.indexOf('=');
       const name = decode(at < 0 ? pair : pair.slice(0, at));

@@ -1,0 +1,41 @@
+/**
+ * Limits the bytes of payloads and results that queries decode at the same time (Q10). Each caller gets its own copy, so
+ * a thousand waits for one large result would otherwise hold a thousand copies until their commit.
+ */
+import type { Engine } from '../engine.ts';
+
+/** Parsed JSON can take 20 times the bytes of its text. */
+const MAX_RUNNING_BYTES = 1024 * 1024;
+
+interface Reads {
+  runningBytes: number;
+  /** The oldest first. */
+  readonly queued: { readonly bytes: number; readonly start: () => void }[];
+}
+
+const readsOfEngine = new WeakMap<Engine, Reads>();
+
+/** Runs a read once the running reads leave room for its bytes. A single read may exceed the limit. */
+export async function largeRead<T>(engine: Engine, bytes: number, read: () => Promise<T>): Promise<T> {
+  const reads = readsOfEngine.get(engine) ?? { runningBytes: 0, queued: [] };
+  readsOfEngine.set(engine, reads);
+  await new Promise<void>((start) => {
+    reads.queued.push({ bytes, start });
+    startQueued(reads);
+  });
+  try {
+    return await read();
+  } finally {
+    reads.runningBytes -= bytes;
+    startQueued(reads);
+  }
+}
+
+function startQueued(reads: Reads): void {
+  for (let next = reads.queued[0]; next !== undefined; next = reads.queued[0]) {
+    if (reads.runningBytes > 0 && reads.runningBytes + next.bytes > MAX_RUNNING_BYTES) return;
+    reads.queued.shift();
+    reads.runningBytes += next.bytes;
+    next.start();
+  }
+}

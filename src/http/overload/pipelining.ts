@@ -1,0 +1,53 @@
+/**
+ * Pipelining: a client sends further requests on a connection before it has the answer to the first. Node parses all of them
+ * at once and keeps them in memory, so the server closes a connection with too many.
+ */
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import type { Budgets } from './budgets.ts';
+import type { LongPolls } from './long-polls.ts';
+
+/** The most unanswered requests on one connection. */
+const MAX_UNANSWERED = 64;
+/** While `total` pipelined requests wait in the whole server, each connection may have only `unanswered` requests. */
+const CROWDED = { total: 1_024, unanswered: 2 };
+/** This result of Node's `parser.onIncoming` makes the parser ignore the rest of its buffer. */
+const STOP_PARSING = 2;
+
+/** Listens on the Node server, because Fastify's hooks do not see requests with a malformed URL. */
+export function limitPipelining(server: Server, budgets: Budgets, waits: LongPolls): void {
+  const unanswered = new WeakMap<Socket, number>();
+  let pipelined = 0;
+
+  const count = ({ socket }: IncomingMessage, response: ServerResponse): void => {
+    const pending = (unanswered.get(socket) ?? 0) + 1;
+    if (pending > (pipelined < CROWDED.total ? MAX_UNANSWERED : CROWDED.unanswered)) {
+      if (!socket.destroyed) budgets.countRefusal('pipelining');
+      // An error answer would have to wait behind the earlier answers, and use memory until then.
+      socket.destroy();
+    }
+    if (socket.destroyed) return void stopParser(socket);
+    unanswered.set(socket, pending);
+    pipelined += Number(pending > 1);
+    waits.whenOver(response, () => {
+      unanswered.set(socket, unanswered.get(socket)! - 1);
+      pipelined -= Number(pending > 1);
+    });
+  };
+
+  server.prependListener('request', count);
+  // Without a listener, Node would answer an unknown `Expect` header itself, and bypass the count.
+  server.on('checkExpectation', (request, response) => {
+    count(request, response);
+    response.writeHead(417).end();
+  });
+}
+
+/**
+ * Node goes on parsing the bytes that it has read from a destroyed socket: up to 3,400 requests in 64 KiB. On 1,200 connections,
+ * those exhausted a heap of 256 MB. Node has no public way to stop its parser.
+ */
+function stopParser(socket: Socket): void {
+  const { parser } = socket as Socket & { readonly parser?: { onIncoming: () => number } | null };
+  if (parser) parser.onIncoming = () => STOP_PARSING;
+}

@@ -1,0 +1,93 @@
+/** A server survives floods and a full disk (Q10). Most tests run the built server in its own process, with a small heap. */
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { expect, it, onTestFinished } from 'vitest';
+import { parseQuery } from '../../src/http/parsing/query.ts';
+import { connectRaw, eventually, startServer } from './support/server.ts';
+
+const CLI = join(import.meta.dirname, '../../dist/cli.js');
+
+async function spawnServer() {
+  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-exhaustion-'));
+  const options = ['--store', `sqlite:${join(directory, 'queue.db')}`, '--listen', '127.0.0.1:0'];
+  const child = spawn(process.execPath, ['--max-old-space-size=128', CLI, 'serve', ...options]);
+  const exited = once(child, 'exit');
+  onTestFinished(async () => {
+    child.kill('SIGKILL');
+    await exited;
+    await rm(directory, { recursive: true });
+  });
+  const url = await new Promise<string>((resolve) => {
+    for (const input of [child.stdout, child.stderr]) {
+      createInterface({ input }).on('line', (line) => line.includes('"listening"') && resolve(JSON.parse(line).url));
+    }
+  });
+  const call = async (path: string, body?: object) => {
+    const headers = { accept: 'application/json', ...(body && { 'content-type': 'application/json' }) };
+    const answer = await fetch(url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) });
+    return { status: answer.status, ...JSON.parse(await answer.text()) };
+  };
+  return { call, pid: child.pid! };
+}
+
+it('answers many waits for one large task without a copy for each', async () => {
+  const { call } = await spawnServer();
+  // Each parsed copy takes several megabytes.
+  const large = Array(60_000).fill({});
+  const [{ id }] = (await call('/v1/topics/t/tasks', { tasks: [{ payload: large }] })).tasks;
+  const [{ leaseId }] = (await call('/v1/leases', {})).tasks;
+  const wait = async () => (await call(`/v1/topics/t/tasks/${encodeURIComponent(id)}?waitMs=60000`)).result.length;
+  const waits = Promise.all(Array.from({ length: 50 }, wait));
+  await eventually(async () => (await call('/status')).budgets?.tasks.now === 51);
+  await call('/v1/leases/settle', { ack: [{ leaseId, result: large }] });
+  expect(await waits).toEqual(Array(50).fill(large.length));
+}, 60_000);
+
+it.each([
+  ['without a key', 'GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n'],
+  ['with a malformed URL', 'GET /% HTTP/1.1\r\nHost: localhost\r\n\r\n'],
+])('stops parsing a flood of pipelined requests %s', async (_title, request) => {
+  const { server, port, close } = await startServer({ needsKeys: true });
+  onTestFinished(close);
+  let parsed = 0;
+  server.app.server.on('request', () => parsed++);
+  const raw = await connectRaw(port);
+  raw.socket.write(request.repeat(1_000));
+  await raw.closed;
+  expect(parsed).toBe(65);
+});
+
+it('keeps only a few parameters of a huge query', () => {
+  const query = Array.from({ length: 3_000 }, (_, index) => index).join('&');
+  expect(Object.keys(parseQuery(query))).toHaveLength(32);
+});
+
+// A limit on the size of files makes each write fail, as a full disk does, and needs no privileges.
+it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, and recovers', async () => {
+  const { call, pid } = await spawnServer();
+  const limitFiles = (bytes: string) => execFileSync('prlimit', ['--pid', String(pid), `--fsize=${bytes}:`]);
+  const enqueue = (payload: string) => call('/v1/topics/t/tasks', { tasks: [{ payload }] });
+  await enqueue('leased');
+  await enqueue('ready');
+  const [{ id, leaseId }] = (await call('/v1/leases', { leaseMs: 600_000 })).tasks;
+  const ack = () => call('/v1/leases/settle', { ack: [{ leaseId }] });
+
+  limitFiles('0');
+  const refused = { status: 503, code: 'store-unavailable' };
+  expect(await enqueue('refused')).toMatchObject(refused);
+  expect(await call('/v1/leases', {})).toMatchObject(refused);
+  expect(await ack()).toMatchObject(refused);
+  expect(await call('/readyz')).toMatchObject({ status: 503, reasons: [expect.stringContaining('store')] });
+  expect(await call('/healthz')).toEqual({ status: 'ok' });
+  expect(await call(`/v1/topics/t/tasks/${encodeURIComponent(id)}`)).toMatchObject({ state: 'leased' });
+
+  limitFiles('unlimited');
+  await eventually(async () => (await call('/readyz')).ready);
+  expect((await ack()).ack).toEqual([{ leaseId, ok: true }]);
+  await enqueue('later');
+  expect((await call('/v1/leases', { max: 10 })).tasks).toMatchObject([{ payload: 'ready' }, { payload: 'later' }]);
+});

@@ -1,0 +1,75 @@
+/** The key scheduler shares the event loop among API keys (Q10). */
+import { expect, it } from 'vitest';
+import type { ApiKey } from '../../src/core/api-key.ts';
+import { KEY_TIME } from '../../src/core/bounds.ts';
+import { Accounts } from '../../src/http/overload/accounts.ts';
+import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
+
+/** An answer of this size pauses a key for the longest time. */
+const HUGE_BYTES = 1024 ** 3;
+
+function setUp() {
+  const [accounts, scheduler] = [new Accounts(true), new KeyScheduler(() => {})];
+  const begun: string[] = [];
+  const keyFor = (id: string, prefixes: readonly string[] | null) => {
+    const account = accounts.of({ id, prefixes } as ApiKey);
+    const call = (name: string, { isUrgent = false, bytes = 0, workMs = 0 } = {}) =>
+      new Promise<string>((resolve) => {
+        scheduler.queue(account, {
+          isUrgent,
+          bytes,
+          begin: (refusal) => {
+            begun.push(name);
+            for (const until = performance.now() + workMs; performance.now() < until; );
+            resolve(refusal?.code ?? 'served');
+          },
+        });
+      });
+    return { call, stall: () => scheduler.chargeBytes(account, HUGE_BYTES) };
+  };
+  return { begun, keyFor, evil: keyFor('evil', ['evil/']), good: keyFor('good', ['good/']) };
+}
+
+it('alternates between keys, however many calls one of them has queued', async () => {
+  const { begun, evil, good } = setUp();
+  const slice = { workMs: KEY_TIME.sliceMs };
+  const flood = Array.from({ length: 10 }, () => evil.call('evil', slice));
+  await Promise.all([...flood, good.call('good', slice), good.call('good', slice)]);
+  expect(begun.slice(0, 5)).toEqual(['evil', 'good', 'evil', 'good', 'evil']);
+});
+
+it('runs the urgent calls of a key first', async () => {
+  const { begun, good } = setUp();
+  await Promise.all([good.call('normal'), good.call('urgent', { isUrgent: true })]);
+  expect(begun).toEqual(['urgent', 'normal']);
+});
+
+it('pauses a key after a stall, but serves its urgent calls and other tenants', async () => {
+  const { begun, evil, good } = setUp();
+  await Promise.all([evil.call('first'), good.call('first')]);
+  evil.stall();
+  const calls = [evil.call('normal'), evil.call('urgent', { isUrgent: true }), good.call('other')];
+  expect(await Promise.all(calls)).toEqual(['busy', 'served', 'served']);
+  expect(begun.at(-1)).toBe('normal');
+});
+
+it('paces the urgent calls of a paused key by their cost', async () => {
+  const { begun, evil, good } = setUp();
+  await Promise.all([evil.call('first'), good.call('first')]);
+  evil.stall();
+  const costly = { isUrgent: true, bytes: 20 * KEY_TIME.bytesPerMs };
+  await evil.call('costly', costly);
+  await Promise.all([evil.call('paced', costly), good.call('other')]);
+  expect(begun.slice(2)).toEqual(['costly', 'other', 'paced']);
+});
+
+it.each([
+  ['shares its topics with the other key', ['good/sub/']],
+  ['is for all topics', null],
+])('never pauses a key that %s', async (_title, prefixes) => {
+  const { keyFor, good } = setUp();
+  const key = keyFor('third', prefixes);
+  await Promise.all([key.call('first'), good.call('first')]);
+  key.stall();
+  expect(await key.call('next')).toBe('served');
+});
