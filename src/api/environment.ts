@@ -5,7 +5,7 @@ import { encodeTime, ulid } from 'ulid';
 export interface Environment {
   /** The time by the clock of the store, in milliseconds since 1970. It never goes back. */
   now(): number;
-  /** Milliseconds since an arbitrary moment. Nobody can set this clock. So leases and limits use it to measure time. */
+  /** Milliseconds since an arbitrary moment. Clock corrections do not affect it, so limits use it to measure durations. */
   monotonic(): number;
   /** A number from 0 up to 1, for jitter. */
   random(): number;
@@ -16,13 +16,13 @@ export interface Environment {
   /**
    * Calls back after `ms` milliseconds. The returned function cancels the timer.
    *
-   * Timers stand still while a machine sleeps, and `now` does not. So a caller that waits for a time of day sets
-   * `mayBeEarly`. Then it checks the clock at each call, and sets the timer again.
+   * Timers stop while a machine sleeps, but `now` goes on. A caller that waits for a time of day therefore sets
+   * `mayBeEarly`. The timer may then fire early, and the caller must check the clock and set it again.
    */
   timer(ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }): () => void;
   /**
-   * Called at the end of each call. If calls have blocked the event loop for too long, the promise resolves after
-   * timers, signals and I/O had their turn. Else null.
+   * Returns a promise if calls have blocked the event loop for too long, and null otherwise. The promise resolves after
+   * the event loop has run timers, signals and I/O.
    */
   readonly yieldToEventLoop?: () => Promise<void> | null;
 }
@@ -38,8 +38,8 @@ export interface ScannerOptions {
 export type Clock = Pick<Environment, 'now' | 'monotonic'>;
 
 /**
- * Converts the times in topic settings to the monotonic clock. Limits use that clock, because a correction of the other
- * clock would shorten a cooldown.
+ * Converts `blockedUntil` to the monotonic clock. Limits use that clock, because a correction of the wall clock would
+ * shorten a cooldown.
  */
 export const settingsBy = <S extends { readonly blockedUntil: number | null }>(clock: Clock, settings: S): S =>
   settings.blockedUntil === null
@@ -49,7 +49,11 @@ export const settingsBy = <S extends { readonly blockedUntil: number | null }>(c
 export const pause = ({ timer }: Pick<Environment, 'timer'>, ms: number): Promise<void> =>
   new Promise((resolve) => timer(ms, resolve));
 
-/** Calls back when the time is over or the caller has gone. @param ms null: no end @returns cancels that */
+/**
+ * Calls back when the time is over or the signal is aborted.
+ * @param ms null: no time limit
+ * @returns a function that cancels the callback
+ */
 export function whenOver(
   { timer }: Pick<Environment, 'timer'>,
   ms: number | null,
@@ -65,7 +69,7 @@ export function whenOver(
   };
 }
 
-/** The result of some work, or `late` if the work takes longer than `ms`. */
+/** Returns the result of `work`, or `late` if the work takes longer than `ms`. */
 export async function within<T>(
   { timer }: Pick<Environment, 'timer'>,
   ms: number,
@@ -88,7 +92,7 @@ const LONGEST_TIMER_MS = 2 ** 31 - 1;
 const CHECK_CLOCK_MS = 1_000;
 /** How long calls may block the event loop, in milliseconds. */
 const HOLD_MS = 5;
-/** A larger jump of the machine's clock counts only after it has lasted for JUMP_LASTS_MS. */
+/** `steadyClock` accepts a larger jump of the wall clock only after the jump has lasted for JUMP_LASTS_MS. */
 const JUMP_MS = 2_000;
 const JUMP_LASTS_MS = 10_000;
 
@@ -131,7 +135,10 @@ export function systemEnvironment(): Environment {
   };
 }
 
-/** Ids of one millisecond share 60 random bits, and end in a count. The library would encode each id anew. */
+/**
+ * Makes ascending ULIDs. The ids of one millisecond share 60 random bits and end in a counter, so each needs little
+ * encoding.
+ */
 function risingUlids(random: () => number): (at: number) => string {
   let [time, start, count] = [0, '', IDS_PER_MS];
   return (at) => {
@@ -144,9 +151,7 @@ function risingUlids(random: () => number): (at: number) => string {
   };
 }
 
-/**
- * A SQLite store answers without waiting for I/O. So a loop of awaited calls would block timers and signals for ever.
- */
+/** Implements `yieldToEventLoop`. SQLite answers without I/O, so a loop of awaited calls would starve timers and signals. */
 function eventLoopYielder(): () => Promise<void> | null {
   let turn: { readonly since: number; readonly over: Promise<void> } | null = null;
   return () => {
@@ -164,9 +169,9 @@ function eventLoopYielder(): () => Promise<void> | null {
 }
 
 /**
- * A clock that follows the machine's clock, but never goes back. It accepts a jump only after ten seconds. So a clock that is
- * wrong for a moment ends no lease. If the machine's clock is set back, this one runs at half speed until they agree. If it
- * stood still instead, no lease would run out and no retry would be due meanwhile.
+ * Makes a clock that follows the wall clock, but never goes back. It accepts a jump only after ten seconds, so a brief error
+ * of the wall clock ends no lease. After the wall clock is set back, this clock runs at half speed until they agree.
+ * A stopped clock would delay all lease expiries and retries.
  *
  * @param wall the machine's clock, in milliseconds since 1970
  * @param monotonic milliseconds since an arbitrary moment

@@ -1,17 +1,15 @@
 /**
- * Creates, lists, revokes and checks API keys.
+ * The keyring creates, lists, revokes and checks API keys.
  *
- * A key has 256 random bits, and the store has their SHA-256. Passwords need a slow hash, because attackers guess likely ones
- * first. Random keys do not. A slow hash would also let anybody keep the server busy.
+ * A key has 256 random bits, and the store holds its SHA-256. Random keys need no slow password hash, and a slow hash would
+ * let any caller keep the server busy.
  *
- * Every server has all keys in memory, so a check costs no read. When does a server learn about a revoked key?
+ * Each server caches all keys, so a check needs no read. A revocation reaches the cache as follows:
  *
- * - The server that revokes a key applies the change before it answers.
- * - Other servers read the version of the table during calls, once in REFRESH_MS. Meanwhile they use the keys that they know,
- *   up to an age of STALE_MS. After that, calls wait for the store. So no server accepts a revoked key for longer than that.
- *   This needs no background loop, and it also holds for a server that was paused.
- * - If the store cannot be read, servers accept the keys that they know for OUTAGE_MS. So a short outage locks nobody out.
- *   After that, every call fails with `store-unavailable`.
+ * - The revoking server updates its cache before it answers.
+ * - Other servers read the version of the key table once in REFRESH_MS, triggered by calls. A cache older than STALE_MS
+ *   makes calls wait for that read. So the bound needs no background job, and holds also after a pause of the process.
+ * - If the store is unavailable, a server uses its cache for up to OUTAGE_MS. After that, calls fail with `store-unavailable`.
  */
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import {
@@ -46,14 +44,12 @@ import { checkCount } from './validate.ts';
 
 /** How often a server checks whether the keys have changed. */
 const REFRESH_MS = 2_000;
-/**
- * Keys of this age are no longer used, unless the store cannot be read. So a revocation takes effect within this time.
- */
+/** Calls wait for a refresh of a cache this old. So a revocation takes effect within this time. */
 const STALE_MS = 5_000;
 /** How long a call waits for the store before it uses older keys. */
 const STORE_TIMEOUT_MS = 2_000;
 const OUTAGE_MS = 300_000;
-/** How often a change is tried if other servers change the keys at the same time. */
+/** The most attempts of a change that conflicts with changes of other servers. */
 const ATTEMPTS = 20;
 /** One change deletes at most this many ended keys. */
 const DROPPED_AT_ONCE = 100;
@@ -90,7 +86,7 @@ export interface KeyStore {
   changeKeys(change: KeysChange): Promise<boolean>;
 }
 
-/** The keys as this server knows them. */
+/** The cached keys. */
 interface Snapshot {
   readonly version: number;
   readonly byId: ReadonlyMap<string, KeyRow>;
@@ -98,7 +94,7 @@ interface Snapshot {
   readonly asOf: number;
 }
 
-/** Stands in for the hash of an unknown key, so that the check takes the same time. */
+/** A dummy hash for an unknown key, so that its check takes as long as any other. */
 const NO_HASH = Buffer.alloc(32);
 
 export class Keyring implements KeyCalls {
@@ -186,7 +182,7 @@ export class Keyring implements KeyCalls {
     );
   }
 
-  /** Tries a change until it succeeds. `decide` returns a key instead of a change if nothing is left to do. */
+  /** Retries a conditional change until it succeeds. If no change is needed, `decide` returns the stored key. */
   async #change(decide: (stored: StoredKeys) => KeysChange | KeyRow): Promise<KeyRow> {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
       const decision = decide(await this.#store.readKeys());
@@ -204,7 +200,7 @@ export class Keyring implements KeyCalls {
     if (age < REFRESH_MS) return this.#known!;
     const refreshing = this.#refresh();
     if (age < STALE_MS) {
-      // If the read fails, the error matters only once the keys are too old.
+      // A failed refresh matters only once the cache is stale.
       refreshing.catch(() => {});
       return this.#known!;
     }
@@ -244,7 +240,7 @@ export class Keyring implements KeyCalls {
     this.#learn({ version, byId: new Map(keys.map((row) => [row.id, row])), asOf });
   }
 
-  /** Keeps the latest keys. Reads may end out of order, so an older version is ignored. */
+  /** Updates the cache. Reads may finish out of order, so it ignores an older version. */
   #learn(found: Snapshot): void {
     const known = this.#known;
     if (known === null || found.version > known.version) this.#known = found;
@@ -259,10 +255,7 @@ const shown = ({ hash: _hash, ...key }: KeyRow): ApiKey => key;
 const notFound = (id: string): QueueError =>
   new QueueError('key-not-found', `There is no key with the id ${JSON.stringify(id)}`);
 
-/**
- * Ended keys to delete: those that ended more than KEY_KEPT_MS ago. If the store is full, also later ones, oldest
- * first.
- */
+/** Selects revoked or expired keys to delete, the oldest first. They are kept for KEY_KEPT_MS unless the store is full. */
 function endedKeys(keys: readonly KeyRow[], now: number): readonly string[] {
   const kept = keys.length >= KEYS ? 0 : KEY_KEPT_MS;
   return keys

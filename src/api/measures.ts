@@ -5,9 +5,9 @@
 
 /** A histogram. */
 export class Distribution {
-  /** Upper bounds of the classes, in rising order. One more class has the values above all bounds. */
+  /** The upper bounds of the buckets, in ascending order. A last bucket holds the values above all bounds. */
   readonly bounds: readonly number[];
-  /** The number of values in each class. */
+  /** The number of values in each bucket. */
   readonly counts: number[];
   sum = 0;
   count = 0;
@@ -17,7 +17,7 @@ export class Distribution {
     this.counts = new Array<number>(bounds.length + 1).fill(0);
   }
 
-  /** @param by -1 takes a value back */
+  /** @param by -1 removes the value again, for a rollback */
   observe(value: number, by: 1 | -1 = 1): void {
     let at = 0;
     while (at < this.bounds.length && value > this.bounds[at]!) at++;
@@ -42,7 +42,7 @@ export interface QueueMeasures {
   readonly lease: Distribution;
   /** The duration of settle calls in seconds. */
   readonly settle: Distribution;
-  /** How long each leased task was ready before, in seconds. */
+  /** How long each task was ready before its lease, in seconds. */
   readonly wait: Distribution;
   /** The time from the enqueue of each completed task to its completion, in seconds. */
   readonly ageAtSuccess: Distribution;

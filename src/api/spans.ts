@@ -56,7 +56,7 @@ const enqueued = (results: readonly EnqueueResult[]): Outcome => {
   return results.length === 1 ? { id: first.id ?? undefined } : {};
 };
 
-/** An error if all items were refused. */
+/** The span gets an error only if the queue refused all items. */
 const settled = (items: SettleResult['ack']): Outcome => {
   const [first] = items;
   const isRefused = first !== undefined && !first.ok && items.every(({ ok }) => !ok);

@@ -1,4 +1,4 @@
-/** Checks the input of callers against the rules and the settings of the topic, and prepares it for the store. */
+/** Validates tasks, schedules and lease requests, and converts them to the form that the engine stores. */
 import {
   CATCH_UP_MS,
   DELAY_MS,
@@ -68,7 +68,7 @@ export function checkTask(
   };
 }
 
-/** The task would expire before it is due. */
+/** The error for a task that would expire before it is due. */
 export const ttlTooShort = (path: string, ttlMs: number, delayMs: number): QueueError =>
   invalid(`${path}/ttlMs`, ttlMs, `longer than the delay (${delayMs} ms)`, String(delayMs + 60_000));
 
@@ -102,7 +102,7 @@ export function checkMessageId(value: unknown, path: string): string {
   return value;
 }
 
-/** A payload as it is stored: JSON text, or a copy of the bytes. */
+/** Converts a payload to its stored form: JSON text, or a copy of the bytes. */
 export function encodePayload(value: unknown, path: string, maxBytes: number): Payload {
   if (value instanceof Uint8Array) {
     if (value.byteLength > maxBytes) throw tooLarge(path, value.byteLength, maxBytes);
@@ -182,7 +182,7 @@ const SCHEDULE_FIELDS = new Set([
   'catchUpMs',
   'paused',
 ]);
-/** Metadata names that begin with this belong to the queue. */
+/** The queue reserves metadata names with this prefix. */
 const OWN_METADATA = 'ebbmark-';
 
 /** Checks the topic of a schedule. The other fields are checked against the settings of that topic. */
@@ -278,7 +278,7 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   const max = optionalInteger(request.max, '/max', 1, LEASE_TASKS) ?? 1;
   const ahead = optionalInteger(request.ahead, '/ahead', 0, LEASE_TASKS) ?? 0;
   const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
-  // Each task that cannot be leased ahead would wake such a call in vain (Q10).
+  // Otherwise each task of a limited topic would wake the call, although the call may not lease it (Q10).
   if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),

@@ -8,12 +8,12 @@ const TOPICS = 256;
 const WORKERS_PER_TOPIC = 256;
 const SELECTORS = 10_000;
 
-/** Remembers which workers got tasks of which topics, and who asked for which topics. Only the latest are kept. */
+/** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */
 export class Workers {
-  /** Each map has the latest worker at its end. An LRUCache for each topic would take ten times as long to create. */
+  /** For each topic, when each worker last got a task. A plain Map is ten times faster to create than an LRUCache. */
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
 
-  /** When a worker last asked for a topic, or for a prefix that ends with `*`. With `max`, the cache would take all its room at once. */
+  /** When a lease call last named each topic or prefix. The option `max` would preallocate the cache, so it uses `maxSize`. */
   readonly #asked = new LRUCache<string, number>({ maxSize: SELECTORS, sizeCalculation: () => 1 });
 
   noteRequest({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {
@@ -29,7 +29,7 @@ export class Workers {
     return false;
   }
 
-  /** The same for very many topics. The caller asks for them in the order of their names. */
+  /** Returns a faster `hasAsked` for a scan. The caller must pass the topics in ascending order. */
   inOrder(now: number): (topic: string) => boolean {
     const recent = [...this.#asked].flatMap(([selector, at]) => (now - at < SEEN_MS ? [selector] : []));
     const names = new Set(recent);

@@ -46,14 +46,14 @@ export const endOf = ({ revokedAt, expiresAt }: ApiKey): number | null =>
 export const mayUse = (prefixes: readonly string[], topic: string): boolean =>
   prefixes.some((prefix) => topic.startsWith(prefix));
 
-/** Sorts prefixes and removes those that another prefix covers: `a/b` goes if there is `a/`. */
+/** Sorts prefixes, and removes each prefix that another one covers: `a/` covers `a/b`. */
 export function minimalPrefixes(prefixes: readonly string[]): readonly string[] {
   const kept: string[] = [];
   for (const one of [...prefixes].sort()) if (kept.length === 0 || !one.startsWith(kept.at(-1)!)) kept.push(one);
   return kept;
 }
 
-/** The part of a prefix that a key may see: of `mail/`, a key for `mail/eu/` sees `mail/eu/`. */
+/** Intersects a prefix with the prefixes of a key: for `mail/`, a key for `mail/eu/` gets `mail/eu/`. */
 export const narrowPrefix = (prefixes: readonly string[], asked: string): readonly string[] =>
   mayUse(prefixes, asked) ? [asked] : prefixes.filter((prefix) => prefix.startsWith(asked));
 

@@ -1,6 +1,6 @@
 /** The limits of the system. `assertBounds` below checks how they depend on each other. */
 
-/** Tasks in one segment of a log. On Cassandra, a segment is a partition. It cannot change once a store has tasks. */
+/** The number of tasks in one segment of a log, which is a partition on Cassandra. A store with tasks cannot change it. */
 export const SEGMENT_SIZE = 10_000;
 /** The most tasks that the client sends in one call. */
 export const BATCH_ENTRIES = 200;
@@ -11,17 +11,17 @@ export const ANSWER_BYTES = 4 * 1024 * 1024;
 
 /** The most bytes in one payload on Cassandra. */
 export const PAYLOAD_BYTES = 256 * 1024;
-/** The most bytes in one payload or result on SQLite. A setting changes it. */
+/** The range and the default of the server setting that limits one payload or result. */
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;
 export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
 export const MESSAGE_ID_BYTES = 2048;
 export const TOPIC_BYTES = 255;
-/** Prefixes with more slashes have no settings or counts. Each prefix of a topic costs memory, and a write at each completion. */
+/** The most slashes in a prefix with settings or counts. Each prefix of a topic costs memory, and a write at each completion. */
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
 export const REASON_BYTES = 1024;
-/** A task remembers this many earlier attempts. */
+/** The history of a task keeps this many attempts. */
 export const HISTORY_ATTEMPTS = 20;
 
 export const ENQUEUE_TASKS = 1_000;
@@ -29,7 +29,7 @@ export const LEASE_TASKS = 1_000;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
 export const PAGE_TASKS = 1_000;
-/** A redrive names at most this many of the dead letters that it has refused. */
+/** The answer to a redrive lists at most this many refused dead letters. */
 export const REFUSALS_SHOWN = 1_000;
 export const WAIT_MS = 60_000;
 
@@ -41,16 +41,13 @@ export const DUE_TICK_MS = 25;
 
 export const SCHEDULE_PATTERN_CHARACTERS = 256;
 export const SCHEDULE_PAGE = 1_000;
-/** A run of a schedule that is late by at most this time is always made up for. */
+/** The range and the default of `catchUpMs`: a schedule still enqueues firings that are late by this time. */
 export const CATCH_UP_MS = { min: 0, max: 86_400_000, default: 60_000 } as const;
-/** Runs of one schedule that are enqueued in one step. */
+/** The most firings of one schedule in one enqueue. */
 export const FIRINGS_AT_ONCE = 20;
-/** Missed runs are counted one by one, about 60 µs each. So at most this many are counted at a time. */
+/** The most missed firings that one step counts. Each costs a search in the timetable. */
 export const MISSED_COUNTED = 100;
-/**
- * The message id of a scheduled run is kept for at least this time after its task is settled, even if the topic has a
- * shorter window. A server that repeats the run must find the id.
- */
+/** The shortest dedup window for the message id of a firing. A server that repeats the firing must find the id. */
 export const FIRING_WINDOW_MS = 86_400_000;
 
 /** The most API keys in one store. Every server holds all of them in memory, about 500 bytes each. */
@@ -60,7 +57,7 @@ export const KEY_NAME_BYTES = 128;
 export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
-/** The part of each budget that one key may hold, of the room that other keys leave. A confined key has prefixes. */
+/** The fraction of a budget that one key may hold, after subtracting the holdings of other keys. A confined key has prefixes. */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
 export const KEY_TIME = {
@@ -68,9 +65,9 @@ export const KEY_TIME = {
   sliceMs: 1,
   /** A call that takes longer than this is a stall. */
   freeMs: 4,
-  /** Each further millisecond pauses the key for this many. */
+  /** Each millisecond of a stall beyond `freeMs` adds this many milliseconds of pause. */
   pauseFactor: 200,
-  /** A key may owe this much pause before it has to wait. So a garbage collection during a call pauses no key. */
+  /** A pause begins only when the key owes more than this. So a garbage collection during a call pauses no key. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
   /** During a pause, a lane of the key rests this many milliseconds for each millisecond of a call or a refusal. */
@@ -81,9 +78,9 @@ export const KEY_TIME = {
   /** This many bytes of a body or an answer count as one millisecond. */
   bytesPerMs: 100_000,
 } as const;
-/** The most schedules below the prefixes of a confined key, and the most of them that have a field for seconds. */
+/** The most schedules of a confined key: in all, and with a field for seconds. */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
-/** The most disconnected workers whose return a server waits for. */
+/** The most disconnected workers for which a server runs a timer. */
 export const ABSENT_WORKERS = 10_000;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;

@@ -1,6 +1,6 @@
 /**
- * All error codes, each with its title. Codes and titles are stable. The `detail` of an error, and its `errors` for bad
- * input, say what happened in the case at hand. `src/http/errors/status-codes.ts` gives each code its HTTP status.
+ * All error codes, each with its title. Both are stable. The `detail` and the `issues` of an error describe the single case.
+ * `http/errors/status-codes.ts` maps each code to its HTTP status.
  */
 export const ERROR_CODES = {
   'invalid-input': 'The input breaks a rule.',
@@ -80,15 +80,15 @@ export function show(value: unknown): string {
 }
 
 /**
- * The text of anything that was thrown: the message of an error, or the value itself.
- * Never throws. An error's message may be a number, an object may have no text form, and a proxy may throw on any access.
+ * Returns the message of an error, or the text of any other thrown value. Never throws, even for a proxy that throws on
+ * access.
  */
 export function textOfError(error: unknown): string {
   const message = isInstance(error, Error) ? messageOf(error) : error;
   return typeof message === 'string' ? message : jsonOrText(message);
 }
 
-/** `instanceof` for any value. A proxy may throw when it is asked. Then the answer is false. */
+/** Like `instanceof`, but returns false if a proxy throws. */
 export function isInstance<T>(value: unknown, type: abstract new (...args: never[]) => T): value is T {
   try {
     return value instanceof type;

@@ -33,7 +33,7 @@ export function checkFields(
   }
 }
 
-/** Whether an object has only known fields. A loop over many objects asks this first, and so builds no texts for errors. */
+/** Whether an object has only known fields. Unlike `checkFields`, it needs no path, so a hot loop builds no strings. */
 export function hasOnly(value: object, known: ReadonlySet<string>): boolean {
   for (const field in value) if (!known.has(field)) return false;
   return true;

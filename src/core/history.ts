@@ -15,7 +15,7 @@ export interface PastAttempt {
 export const parseHistory = (text: string | null): readonly PastAttempt[] =>
   text === null ? [] : (JSON.parse(text) as PastAttempt[]);
 
-/** Adds the attempt that has just ended to the history of its task. Only the latest attempts are kept. */
+/** Appends an ended attempt to the JSON history of its task, and drops the oldest attempts beyond HISTORY_ATTEMPTS. */
 export function withAttempt(
   history: string | null,
   delivery: Pick<PastAttempt, 'attempt' | 'worker'> & { readonly leasedAt: number | null },

@@ -1,23 +1,22 @@
 import { QueueError, show, textOfError } from './errors.ts';
 
 /**
- * The JSON text of a value. Throws if JSON would lose a part of it: `JSON.stringify` writes NaN as null and a Map as {}, and
- * drops functions. `undefined` is allowed. It is a field without a value.
+ * Returns the JSON text of a value. Throws if JSON would lose data: `JSON.stringify` writes NaN as null and a Map as {}, and
+ * drops functions. A field with the value `undefined` counts as absent.
  *
- * @param path where the value is in the input. An error names this path, and the place inside the value
+ * @param path the JSON pointer of the value in the input, for errors
  * @throws QueueError `invalid-input`
  */
 export function jsonText(value: unknown, path: string): string {
   let text: string | undefined;
   let fault: Fault | null = null;
   try {
-    // This comes first, because it throws if a value contains itself. The search for faults would never end.
+    // JSON.stringify runs first because it throws on a cycle. `faultOf` would never return.
     text = JSON.stringify(value);
     fault = faultOf(value);
   } catch (error) {
     const [message = ''] = textOfError(error).split('\n');
-    // JSON.stringify and the search visit values in the same order. So the search stops at the BigInt that made it
-    // throw.
+    // `faultOf` visits values in the same order as JSON.stringify, so it stops at the BigInt before any cycle.
     if (message.includes('BigInt')) fault = faultOf(value);
     if (fault === null) throw refusal(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }
@@ -46,10 +45,7 @@ const inside = (name: string | number, { path, ...rest }: Fault): Fault => ({
   ...rest,
 });
 
-/**
- * Keys come from Object.prototype.toString. It also knows objects of other realms, and Jest has a realm for each test
- * file.
- */
+/** Types that JSON loses, by their `Object.prototype.toString` tag. Unlike `instanceof`, the tag works across Jest's realms. */
 const LOST: Readonly<Record<string, Fault>> = {
   '[object Map]': fault('a Map', 'Object.fromEntries(map)'),
   '[object Set]': fault('a Set', '[...set]'),

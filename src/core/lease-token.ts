@@ -5,10 +5,7 @@ interface Place {
   readonly id: number;
 }
 
-/**
- * What a lease token contains: the id of the lease and the position of the task. So a settlement finds the task at
- * once.
- */
+/** A lease token holds the id of the lease and the position of the task. So a settlement needs no index to find the task. */
 export interface LeaseToken {
   readonly leaseId: string;
   readonly place: Place;
@@ -23,7 +20,7 @@ export const keyOfLease = (leaseId: string): string | null => leaseId.slice(RAND
 /** The lease id, the tier, the id and the topic. */
 const TOKEN = /^([A-Za-z0-9_-]{22}(?:[0-9a-f]{12})?)\.(0|[1-9]\d?)\.(0|[1-9]\d{0,14})\.(.+)$/s;
 
-/** Makes the token of a lease. Callers must not read it, because its format may change. */
+/** Makes the token of a lease. The token is opaque to workers, so its format may change. */
 export const formatLeaseToken = (leaseId: string, place: Place): string =>
   `${leaseId}.${place.tier}.${place.id}.${place.topic}`;
 

@@ -1,4 +1,4 @@
-/** The limits of a topic. They decide how many of its tasks can be leased now, and when to check again. */
+/** The limits of a topic yield an allowance: how many tasks workers may lease now, and when that number grows. */
 import type { TopicSettings } from './settings.ts';
 
 type LimitSettings = Pick<
@@ -6,7 +6,7 @@ type LimitSettings = Pick<
   'maxInFlight' | 'minIntervalMs' | 'cooldownMs' | 'rate' | 'blockedUntil' | 'paused'
 >;
 
-/** What limits remember about a topic. Times are in milliseconds. The caller chooses the clock. -Infinity: never. */
+/** The state of a topic's limits. Times are in milliseconds on the caller's clock; -Infinity means never. */
 export interface LimitState {
   readonly lastLeaseAt: number;
   readonly lastSettledAt: number;
@@ -18,7 +18,7 @@ export interface LimitState {
 export interface Allowance {
   /** How many tasks may be leased now. */
   readonly allowed: number;
-  /** When `allowed` grows by itself. Null: it does not. Only a settlement or new settings change it. */
+  /** When `allowed` grows with time. Null: only a settlement or new settings can raise it. */
   readonly nextAt: number | null;
 }
 
@@ -79,7 +79,7 @@ const OPEN: LimitSettings = {
 };
 export type Limit = keyof LimitSettings;
 
-/** The limits that prevent a lease now, each with the time at which it ends by itself. Null: it does not. */
+/** Lists the limits that prevent a lease now. `until` is null if a limit does not end with time. */
 export function closedBy(
   state: LimitState,
   inFlight: number,
@@ -93,9 +93,8 @@ export function closedBy(
 }
 
 /**
- * The state after `count` tasks were leased.
- *
- * @param at when they were leased. These times may come out of order
+ * Returns the state after `count` tasks were leased.
+ * @param at the time of the lease. Calls may pass their times out of order
  */
 export function afterLease(state: LimitState, settings: LimitSettings, count: number, at: number): LimitState {
   if (count === 0) return state;
@@ -109,7 +108,7 @@ export function afterLease(state: LimitState, settings: LimitSettings, count: nu
   };
 }
 
-/** The state after a lease has ended: the task was settled, or the lease ran out. */
+/** Returns the state after a lease was settled or has expired. */
 export const afterSettle = (state: LimitState, at: number): LimitState => ({
   ...state,
   lastSettledAt: Math.max(state.lastSettledAt, at),

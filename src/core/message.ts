@@ -2,14 +2,13 @@ import { FIRING_WINDOW_MS } from './bounds.ts';
 import { isFiringId } from './schedule.ts';
 import type { TopicSettings } from './settings.ts';
 
-/** Keys of the table `message`. It finds a task by its message id, or by its uid after it has moved. */
+/** The two kinds of keys in the table `message`: the uid of a moved task, and a message id. */
 export const uidKey = (uid: string): string => `u${uid}`;
 export const messageIdKey = (messageId: string): string => `m${messageId}`;
 
 /**
- * How long a message id stays taken after its task was settled. Null: for ever. Ids that Ebbmark makes itself, for
- * schedules and outboxes, stay taken for at least a day. Otherwise a repeated run or publish could create a second
- * task.
+ * How long a message id stays taken after its task is settled. Null: for ever. The ids of firings and outbox rows stay
+ * taken for at least a day, so that a repeated firing or publish creates no second task.
  */
 export const dedupWindowOf = (messageId: string, { dedupWindowMs }: TopicSettings): number | null =>
   dedupWindowMs === null || !(isFiringId(messageId) || messageId.startsWith('outbox:'))
@@ -19,12 +18,13 @@ export const dedupWindowOf = (messageId: string, { dedupWindowMs }: TopicSetting
 const FROM_KEY = 'idempotency-key:';
 
 /**
- * The message id of a task without one, if its call has an idempotency key. A retry of the call finds the task by it.
+ * Derives a message id from the idempotency key of a call and the index of the task. A retry of the call derives the
+ * same id.
  */
 export const messageIdFromKey = (key: string, index: number): string => `${FROM_KEY}${key}:${index}`;
 export const isFromKey = (messageId: string): boolean => messageId.startsWith(FROM_KEY);
 
-/** Undoes `messageIdFromKey`. Null: the message id comes from no key. */
+/** The inverse of `messageIdFromKey`. Returns null for any other message id. */
 export function keyIn(messageId: string): { readonly key: string; readonly index: number } | null {
   const parts = isFromKey(messageId) ? /^(.*):(\d{1,3})$/.exec(messageId.slice(FROM_KEY.length)) : null;
   return parts && { key: parts[1]!, index: Number(parts[2]) };

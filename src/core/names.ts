@@ -25,7 +25,7 @@ export const utf8Bytes = (text: string): number => {
   return bytes;
 };
 
-/** The rule that a topic name breaks, or null. */
+/** Returns the rule that a topic name breaks, or null if the name is valid. */
 export function topicNameFault(name: unknown): string | null {
   if (typeof name !== 'string') return 'a string';
   if (name.length === 0) return 'at least one character long';

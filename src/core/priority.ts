@@ -1,7 +1,7 @@
 import { DEFAULT_PRIORITY, TIERS } from './bounds.ts';
 import type { TopicSettings } from './settings.ts';
 
-/** The rule that a priority breaks in this topic, or null. */
+/** Returns the rule that a priority breaks in this topic, or null if the priority is valid. */
 export function priorityFault(priority: unknown, settings: Pick<TopicSettings, 'bands'>): string | null {
   if (!Number.isSafeInteger(priority)) return 'an integer';
   const value = priority as number;
@@ -16,12 +16,13 @@ export function defaultPriority(settings: Pick<TopicSettings, 'bands'>): number 
 }
 
 /**
- * The tier of a task.
+ * Returns the tier of a new task.
  *
- * - With bands: the last band that begins at or below the priority. If there is none, because the bands have changed, the
- *   lowest tier.
- * - With buckets: `turn` selects the tier, and priorities do not count.
- * - In an ordered topic, all tasks are in one tier.
+ * - With bands: the last band that begins at or below the priority, or tier 0 if the bands have changed and none does.
+ * - With buckets: the tiers are used round robin, and the priority is ignored.
+ * - An ordered topic has a single tier.
+ *
+ * @param turn a counter that grows with each task
  */
 export function tierOf(
   priority: number,

@@ -1,6 +1,6 @@
-/** Status codes of HTTP and SMTP, or else addresses, ids and other numbers. `451 ms` is no status code. */
+/** Matches numbers, addresses and ids. Group 1 captures an HTTP or SMTP status code, but no duration such as `451 ms`. */
 const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:[.:]\d+)*/gi;
 
-/** A reason without the parts that differ from task to task. `550 mailbox 7 is full` becomes `550 mailbox … is full`. */
+/** Masks the parts of a failure reason that differ between tasks: `550 mailbox 7 is full` becomes `550 mailbox … is full`. */
 export const reasonKind = (reason: string | null): string =>
   (reason ?? '').replace(NUMBERS, (_, status?: string) => status ?? '…');

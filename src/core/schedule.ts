@@ -1,7 +1,7 @@
 import { FIRINGS_AT_ONCE, MISSED_COUNTED } from './bounds.ts';
 import type { Payload } from './json.ts';
 
-/** A schedule as its owner defined it. Each run of it is called a firing, and enqueues one task. */
+/** The definition of a schedule. Each run of a schedule is called a firing, and enqueues one task. */
 export interface ScheduleDefinition {
   readonly topic: string;
   /** A cron pattern of five fields, or of six with seconds first. */
@@ -15,9 +15,9 @@ export interface ScheduleDefinition {
   readonly priority: number | null;
   readonly ttlMs: number | null;
   readonly maxAttempts: number | null;
-  /** A firing that is late by more than this is skipped if a later one is due. In milliseconds. */
+  /** The schedule skips a firing that is late by more than this many milliseconds, if a later firing is due. */
   readonly catchUpMs: number;
-  /** 1: the schedule enqueues nothing. It does not make up for the firings in between. */
+  /** 1: the schedule is paused. After it resumes, it does not catch up on the skipped firings. */
   readonly paused: number;
 }
 
@@ -34,7 +34,7 @@ interface ShownSchedule<P> {
   readonly catchUpMs: number;
 }
 
-/** The input that sets a schedule again as it is. */
+/** Converts a schedule from an answer into the input that would define it. */
 export function scheduleInputOf<P>(schedule: ShownSchedule<P>) {
   const { topic, pattern, timeZone, payload, metadata, catchUpMs, priority, ttlMs, maxAttempts } = schedule;
   const limits = Object.entries({ priority, ttlMs, maxAttempts }).filter(([, value]) => value !== null);
@@ -43,7 +43,7 @@ export function scheduleInputOf<P>(schedule: ShownSchedule<P>) {
 
 /** The progress of a schedule. */
 export interface ScheduleState {
-  /** A ULID. It tells a schedule from an earlier, deleted one of the same name. */
+  /** A ULID that distinguishes this schedule from a deleted schedule of the same name. */
   readonly incarnation: string;
   /** Counts the changes of the row. A write succeeds only if incarnation and version are still the same. */
   readonly version: number;
@@ -52,15 +52,15 @@ export interface ScheduleState {
   readonly updatedAt: number;
   /** All firings up to this time were enqueued or skipped. */
   readonly firedUpTo: number;
-  /** The next firing after `firedUpTo`, by the time zone rules of when it was stored. Null: there is none. */
+  /** The next firing after `firedUpTo`, computed when the row was stored. Null: the schedule is paused, or never fires again. */
   readonly nextAt: number | null;
   /** The time of the last firing that was enqueued. `lastTask` is the id of its task. */
   readonly lastFiredFor: number | null;
   readonly lastTask: string | null;
-  /** Firings that were enqueued. `missed` counts those that were skipped. */
+  /** The number of enqueued firings. `missed` counts the skipped firings. */
   readonly fired: number;
   readonly missed: number;
-  /** Why the last firing was refused. Null: it was not. */
+  /** Why the topic refused the last firing. Null: the topic accepted it. */
   readonly refusal: string | null;
 }
 
@@ -97,14 +97,11 @@ export interface DueFirings {
   readonly times: readonly number[];
   /** Skipped firings. They are counted only up to MISSED_COUNTED. */
   readonly missed: number;
-  /** The firing after these. It may be due as well. */
+  /** The firing after the last of `times`. It may be due as well. */
   readonly nextAt: number | null;
 }
 
-/**
- * Decides which firings to enqueue: all that are late by at most `catchUpMs`. If all are later than that, only the last
- * one.
- */
+/** Selects the firings to enqueue: all that are late by at most `catchUpMs`. If all are later, it selects only the latest. */
 export function dueFirings(
   { firedUpTo, catchUpMs }: Pick<ScheduleRow, 'firedUpTo' | 'catchUpMs'>,
   timetable: Timetable,

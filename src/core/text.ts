@@ -7,7 +7,7 @@ export const SHOWN_NAME = 128;
 // Variation selectors are harmless: they choose among pictures.
 const UNSAFE = /(?![\ufe0e\ufe0f])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{Co}\p{Cn}\p{Default_Ignorable_Code_Point}]/u;
 const MARK = /\p{M}/u;
-/** Languages put up to three marks on one character. More of them would cover the lines above. */
+/** Real languages stack up to three combining marks on a character. More marks could cover the lines above. */
 const MARKS = 3;
 
 const escaped = (char: string): string => `\\u{${char.codePointAt(0)!.toString(16)}}`;
@@ -16,7 +16,7 @@ const escaped = (char: string): string => `\\u{${char.codePointAt(0)!.toString(1
 export function safeText(text: string, max = SHOWN_NAME): string {
   const pieces: string[] = [];
   let length = 0;
-  // A mark at the beginning would stand on a character outside this text.
+  // Escapes a leading combining mark, which would attach to a character outside this text.
   let marks = MARKS;
   for (const char of text.slice(0, max * 2 + 2)) {
     const isMark = MARK.test(char);

@@ -42,7 +42,7 @@ export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
 export interface PeerAnswers {
   /** The names of the workers that are connected to this server, once for each connection. */
   readonly present: string[];
-  /** Whether the secret is the one that the database has for this server. Peers read it there. */
+  /** Whether the secret matches this server's secret. Peers read the secret from the database. */
   knows(secret: string): boolean;
   /** @returns the answer, and a function to call if the answer cannot be sent */
   answer(

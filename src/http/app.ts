@@ -21,7 +21,7 @@ export interface HttpLogger {
   readonly level?: string;
 }
 
-/** Shared parts of the server that routes use. */
+/** The parts of the server that routes and hooks share. */
 export interface RouteContext {
   readonly waits: LongPolls;
   readonly budgets: Budgets;
@@ -39,7 +39,7 @@ export interface RouteContext {
 
 /** What the OpenAPI document says about a route, in addition to its schemas. */
 export interface RouteDocs {
-  /** Error codes of this call. Those of all calls are added. */
+  /** The error codes specific to this route. The document adds the codes that all routes share. */
   readonly codes?: readonly ErrorCode[];
   /** Whether the body is optional. */
   readonly optionalBody?: boolean;

@@ -43,17 +43,17 @@ export interface ServerOptions {
   readonly maxBodyBytes?: number;
   /** Limits of what the server works on at once. Defaults: those of the settings. */
   readonly budgets?: Partial<BudgetLimits>;
-  /** A cheaper way than `queue.status()` to tell how many tasks are leased. */
+  /** Returns the number of leased tasks, faster than `queue.status()`. */
   readonly leasesHeld?: () => number;
   readonly timeouts?: Timeouts;
   /**
-   * Whether to accept requests for any host name. Default: only for those of loopback. That protects against DNS rebinding: a web
-   * page could point its own name to this address, and its scripts could then call the server.
+   * Whether to accept requests for any host name. Default: only loopback names. That prevents DNS rebinding, in which a web
+   * page points its own name to this address so that its scripts can call the server.
    */
   readonly anyHost?: boolean;
-  /** Gets failures, but never payloads. At the level `debug` it also gets a line for each request. */
+  /** The server logs failures, but never payloads. At the level `debug`, it also logs each request. */
   readonly log?: HttpLogger;
-  /** The API keys of the store. Without this, the server requires no keys, and everybody who reaches it can do everything. */
+  /** The API keys of the store. Without them, the server requires no keys, and allows every call. */
   readonly keys?: Keyring | undefined;
   /** Answers other servers on the same store. */
   readonly peers?: PeerAnswers;
@@ -61,9 +61,9 @@ export interface ServerOptions {
   readonly logLinesDropped?: () => number;
   /** Whether to serve the status page. Default: true. */
   readonly statusPage?: boolean;
-  /** A path such as `/ebbmark` that requests may begin with, because a proxy passes it on. */
+  /** A path prefix such as `/ebbmark` that a proxy leaves in its requests. The server strips it. */
   readonly basePath?: string;
-  /** Whether /metrics includes those of the process. Only one server in a process can do that. */
+  /** Whether /metrics includes process metrics. Only one server in a process can enable this. */
   readonly processMetrics?: boolean;
   /** Serves HTTPS only (TLS 1.2 or newer). Default: plain HTTP. */
   readonly tls?: ServerTls;
@@ -84,7 +84,7 @@ export interface Timeouts {
 export interface HttpServer {
   /** The Fastify server. Add your own routes before calling `listen`. */
   readonly app: App;
-  /** What the server works on, and what it has refused. */
+  /** The usage of the server's budgets, and its refusals. */
   readonly budgets: Budgets;
   /** @returns the address. If `port` is 0, the system chooses a free one. */
   listen(host: string, port: number): Promise<string>;
@@ -273,7 +273,7 @@ function guard(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, anyHo
     } else if (!anyHost && headers.host !== undefined && !isLoopbackHost(headers.host)) {
       done(new QueueError('forbidden', FOREIGN_HOST));
     } else if (!isSafe(request.method) && isFromElsewhere(headers)) {
-      // A browser sends calls without a body for pages of any site, without asking first.
+      // Prevents CSRF: a browser sends a cross-origin POST without a body, and without a preflight.
       done(new QueueError('forbidden', 'The server refuses changes from web pages of other origins'));
     } else if (isStopping() && request.url.startsWith('/v1/')) {
       done(new QueueError('shutting-down'));
@@ -281,7 +281,7 @@ function guard(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, anyHo
   });
 }
 
-/** Keeps browsers from showing a payload as a page, caches from storing it, and links from telling its address. */
+/** These headers disable content sniffing, caching and the Referer header, so that payloads and URLs do not leak. */
 const EVERY_ANSWER = {
   'x-content-type-options': 'nosniff',
   'cache-control': 'no-store',
@@ -299,7 +299,7 @@ const withoutBase = (url: string, base: string): string =>
 
 const isSafe = (method: string): boolean => method === 'GET' || method === 'HEAD' || method === 'OPTIONS';
 
-/** Browsers say whether a page of another origin makes the call. Old ones only name the origin, and a proxy may have changed the host. */
+/** Prefers Sec-Fetch-Site, because a proxy may have changed the Host header. Old browsers send only Origin. */
 function isFromElsewhere({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): boolean {
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';
   return origin !== undefined && origin.slice(origin.indexOf('://') + 3) !== host;
@@ -339,8 +339,7 @@ async function stopServer(
 
 async function closeApp(app: App, handshakes: Handshakes | null, graceMs: number): Promise<void> {
   const { server } = app;
-  // Node closes only the connections that are idle now. Those that become idle later, or have sent nothing yet, would stay open
-  // for as long as their clients like.
+  // Node closes only the connections that are idle now. Without this sweep, clients could keep the other connections open.
   const sweep = setInterval(() => {
     server.closeIdleConnections();
     handshakes?.close();

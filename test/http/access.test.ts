@@ -1,7 +1,4 @@
-/**
- * Every route with every kind of key. The routes are those of the OpenAPI document: one that the table below doesn't know
- * fails, and so does one that the document doesn't have.
- */
+/** Calls every route with every kind of key. The table below must list exactly the routes of the OpenAPI document. */
 import { randomBytes } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import type { NewKey } from '../../src/api/keys.ts';
@@ -24,16 +21,16 @@ interface Call {
   readonly body?: object;
 }
 
-/** What is expected of a route that needs a key. */
+/** The expected behaviour of a route that needs a key. */
 interface Keyed {
   readonly roles: readonly Role[];
   /** Only for keys that are for all topics. */
   readonly allTopics?: true;
-  /** The status of a right call. */
+  /** The status of a valid call. */
   readonly right: number;
-  /** What it is about, made ready for one right call: about something in this topic, which begins with `mine/`. */
+  /** Prepares a valid call on this topic, whose name begins with `mine/`. */
   readonly call: (topic: string) => Promise<Call>;
-  /** What a key for other topics gets: a status, and what the body says. */
+  /** The status and the body that a key for other topics gets. */
   readonly outside: readonly [status: number, body: object];
 }
 
@@ -120,7 +117,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
     },
     outside: [200, { ack: [{ ok: false, code: 'lease-invalid' }] }],
   },
-  // A right call is answered when the server stops; test/client/presence.test.ts has those.
+  // A valid call ends only when the server stops. test/client/presence.test.ts covers valid calls.
   presence: {
     roles: ['consume'],
     right: 400,
@@ -279,7 +276,7 @@ interface Operation {
   readonly responses: Readonly<Record<string, unknown>>;
 }
 
-/** The operations of the document, which is made without a server that listens: tests are told before any begins. */
+/** The operations of the OpenAPI document. Vitest collects the tests before any server listens. */
 const operations = await (async (): Promise<readonly Operation[]> => {
   const probe = await startServer({ needsKeys: true });
   try {
@@ -313,7 +310,7 @@ afterAll(() => server.close());
 
 const keyOf = (name: string): string => keys.get(name)!.key;
 
-/** What is no key, or no good one, each in its own way. */
+/** Missing, malformed and invalid keys. */
 const notGood = (): Readonly<Record<string, string | null>> => {
   const good = keyOf('admin for all');
   const { id } = keys.get('admin for all')!;
@@ -354,7 +351,7 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
     for (const status of ['401', '403', '429']) expect(Object.keys(responses)).toContain(status);
   });
 
-  it('refuses whatever is no good key, always in the same way, and does nothing', async () => {
+  it('refuses each invalid key with the same answer, and changes nothing', async () => {
     const request = await call(newTopic());
     const before = await snapshot();
     const answers = await Promise.all(
@@ -397,7 +394,7 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
   });
 });
 
-/** What calls could have changed. */
+/** A snapshot of the state that a call could change. */
 const snapshot = async () => ({
   counts: { ...server.queue.status(), waiting: 0, oldestReadyMs: 0, space: null },
   keys: await server.queue.keys.listKeys({ limit: 1000 }),
@@ -410,13 +407,13 @@ const PEERS: PeerAnswers = {
   answer: async () => ({ body: new Uint8Array(), unsent: () => {} }),
 };
 
-describe('besides', () => {
+describe('access control', () => {
   it('HEAD needs what GET needs', async () => {
     expect((await server.call('HEAD', '/v1/topics')).status).toBe(401);
     expect((await send('HEAD', { path: '/v1/topics' }, keyOf('produce inside'))).status).toBe(200);
   });
 
-  it('other servers are asked for their own secret, which no key is', async () => {
+  it('the peer route needs the server secret, and accepts no API key', async () => {
     const peers = await startServer({ needsKeys: true });
     const second = await createServer(peers.queue, { keys: peers.queue.keys, peers: PEERS });
     const url = await second.listen('127.0.0.1', 0);
@@ -426,7 +423,7 @@ describe('besides', () => {
         const answer = await fetch(`${url}/internal/peers/look`, { method: 'POST', headers: { authorization } });
         expect(answer.status).toBe(403);
       }
-      // Nor does it wait for a body of theirs.
+      // The server also refuses before it reads the body.
       const raw = await connectRaw(Number(new URL(url).port));
       onTestFinished(() => void raw.socket.destroy());
       const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n';
@@ -446,10 +443,10 @@ describe('besides', () => {
     await stop(0);
   });
 
-  it('addresses that are not there are told without a key', async () => {
+  it('an unknown path gets 404 without a key', async () => {
     expectProblem(await server.get('/v1/nothing'), 404, 'not-found');
     expectProblem(await server.call('POST', '/healthz'), 405, 'method-not-allowed');
-    // And before a body is there, which nobody would read.
+    // The server answers without waiting for the body.
     const raw = await connectRaw(server.port);
     onTestFinished(() => void raw.socket.destroy());
     raw.socket.write('POST /v1/nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n');
@@ -461,7 +458,7 @@ describe('besides', () => {
     expectProblem(answer, 401, 'unauthenticated');
   });
 
-  it('who shows no key takes no memory: addresses where nobody reads a body are answered without it', async () => {
+  it('a caller without a key cannot reserve memory by announcing a body', async () => {
     const guarded = await startServer({ needsKeys: true });
     const second = await createServer(guarded.queue, { keys: guarded.queue.keys, peers: PEERS });
     const port = Number(new URL(await second.listen('127.0.0.1', 0)).port);
@@ -497,7 +494,7 @@ describe('besides', () => {
     }
   });
 
-  it('where no keys are asked for, none are made', async () => {
+  it('a server that requires no keys creates none', async () => {
     const open = await startServer();
     try {
       expectProblem(await open.post('/v1/admin/keys', { name: 'x', roles: ['admin'] }), 403, 'forbidden');

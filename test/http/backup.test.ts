@@ -9,7 +9,7 @@ const GET = 'GET /v1/admin/backup HTTP/1.1\r\nHost: localhost\r\n\r\n';
 async function filledServer() {
   const server = await startServer();
   onTestFinished(() => server.close());
-  // More than what lies between the server and a reader who reads nothing.
+  // The backup is larger than the socket buffers.
   for (let n = 0; n < 24; n++) {
     await server.queue.enqueue(
       't',
@@ -19,7 +19,7 @@ async function filledServer() {
   return server;
 }
 
-it('is a SQLite file of the length that was said, one at a time, and ends with its reader', async () => {
+it('a backup is a SQLite file of the announced length; only one runs, and it ends with its reader', async () => {
   const server = await filledServer();
   const reader = await connectRaw(server.port);
   reader.socket.write(GET);
@@ -30,7 +30,7 @@ it('is a SQLite file of the length that was said, one at a time, and ends with i
   const second = await server.get('/v1/admin/backup');
   expectProblem(second, 503, 'busy');
   expect(second.headers['retry-after']).toBe('1');
-  // It reads no further than its reader, and the queue goes on.
+  // The backup applies backpressure, and the queue keeps working.
   await server.expectAlive();
   reader.socket.destroy();
   let response: Response | null = null;
@@ -42,11 +42,11 @@ it('is a SQLite file of the length that was said, one at a time, and ends with i
   const bytes = Buffer.from(await response!.arrayBuffer());
   expect(bytes.length).toBe(Number(response!.headers.get('content-length')));
   expect(bytes.toString('latin1', 0, 15)).toBe('SQLite format 3');
-  // Nor is one begun for somebody who would not read it.
+  // The server starts no backup for a request that would not read it.
   expect((await server.call('HEAD', '/v1/admin/backup')).status).toBe(405);
 });
 
-it('is broken off by a stop of the server, which does not wait for it', async () => {
+it('a stop of the server aborts a backup', async () => {
   const server = await filledServer();
   const reader = await connectRaw(server.port);
   reader.socket.write(GET);
@@ -57,7 +57,7 @@ it('is broken off by a stop of the server, which does not wait for it', async ()
   expect(performance.now() - at).toBeLessThan(10_000);
 });
 
-it('is taken from a reader that takes next to nothing', async () => {
+it('a backup is aborted if its reader is too slow', async () => {
   let isClosed = false;
   const backup: Backup = {
     bytes: 10_000_000,

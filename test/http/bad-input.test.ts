@@ -1,4 +1,4 @@
-/** Wrong types, unknown fields, numbers out of range, and addresses that are none: every call, every kind. */
+/** Each call refuses wrong types, unknown fields, numbers out of range and invalid paths. */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { expectProblem, startServer, type TestServer, tasksPath } from './support/server.ts';
 
@@ -11,8 +11,8 @@ afterAll(() => server.close());
 
 const PATH = tasksPath('bad');
 
-describe('a task that breaks a rule of its shape refuses the call, and says what is wrong', () => {
-  // The task, where the fault is, and what the message says.
+describe('a task that violates the schema fails the call, with an explanation', () => {
+  // Each row has a task, the path of its mistake, and the expected message.
   const TASKS: readonly (readonly [unknown, string, string])[] = [
     [{}, '', 'must have either a payload or a payloadBase64'],
     [{ payload: 1, payloadBase64: 'AA==' }, '', 'must have either a payload or a payloadBase64'],
@@ -56,7 +56,7 @@ describe('a task that breaks a rule of its shape refuses the call, and says what
     expect(server.queue.status().enqueued).toBe(before);
   });
 
-  it('lists all that is wrong with a small body', async () => {
+  it('lists all mistakes of a small body', async () => {
     const answer = await server.post(PATH, { tasks: [{ payload: 1, priority: 'x', ttlMs: -1, foo: 1 }, {}], more: 1 });
     expectProblem(answer, 400, 'invalid-input');
     expect(answer.json.errors.map((issue: { path: string }) => issue.path).sort()).toEqual(
@@ -64,7 +64,7 @@ describe('a task that breaks a rule of its shape refuses the call, and says what
     );
   });
 
-  it('names the first of what is wrong with a large one, in a short answer', async () => {
+  it('names only the first mistake of a large body', async () => {
     const metadata = Object.fromEntries(Array.from({ length: 140_000 }, (_, at) => [`k${at}`, at]));
     const answer = await server.post(PATH, { tasks: [{ payload: 1, metadata }] });
     expectProblem(answer, 400, 'invalid-input');
@@ -84,7 +84,7 @@ describe('an Idempotency-Key', () => {
     const headers = { 'idempotency-key': Buffer.from(key, 'utf8').toString('latin1') };
     expectProblem(await server.post(PATH, { tasks: [{ payload: 1 }] }, headers), 400, 'invalid-input');
   });
-  it('of 255 visible characters is taken', async () => {
+  it('of 255 visible characters is accepted', async () => {
     const answer = await server.post(
       PATH,
       { tasks: [{ payload: 1 }] },
@@ -188,7 +188,7 @@ describe('addresses and methods', () => {
     '/healthz/',
     '/.env',
     '/docs/../healthz',
-  ])('there is nothing at %s', async (path) => expectProblem(await server.get(path), 404, 'not-found'));
+  ])('%s gets 404', async (path) => expectProblem(await server.get(path), 404, 'not-found'));
 
   it.each([
     ['GET', '/v1/leases', 'POST'],
@@ -201,7 +201,7 @@ describe('addresses and methods', () => {
     ['TRACE', '/healthz', 'GET, HEAD'],
     ['PROPFIND', '/healthz', 'GET, HEAD'],
     ['QUERY', '/healthz', 'GET, HEAD'],
-  ])('%s does not go with %s', async (method, path, allow) => {
+  ])('%s on %s gets 405', async (method, path, allow) => {
     const answer = await server.call(method, path);
     expectProblem(answer, 405, 'method-not-allowed');
     expect(answer.headers.allow).toBe(allow);
@@ -221,7 +221,7 @@ describe('addresses and methods', () => {
     expectProblem(await server.get(`${PATH}/`), 404, 'task-not-found');
   });
 
-  it('a part of the path may not be endless', async () => {
+  it('a part of the path has a limited length', async () => {
     expectProblem(await server.get(`${PATH}/${'x'.repeat(9000)}`), 400, 'invalid-input');
   });
 });
@@ -256,7 +256,7 @@ describe('names of other hosts', () => {
     },
   );
 
-  it('are taken where others may reach the server', async () => {
+  it('are accepted with anyHost', async () => {
     const open = await startServer({ anyHost: true });
     expect((await open.call('GET', '/healthz', { headers: { host: 'queue.example.org' } })).status).toBe(200);
     await open.close();

@@ -1,4 +1,4 @@
-/** What can be wrong with the bytes of a body, before its fields are looked at. */
+/** The checks on the bytes of a body, before validation sees its fields. */
 import { randomBytes } from 'node:crypto';
 import { brotliCompressSync, constants, deflateSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
@@ -130,7 +130,7 @@ describe('refused bodies', () => {
   });
 });
 
-describe('bodies that are taken', () => {
+describe('accepted bodies', () => {
   const TAKEN: Readonly<Record<string, CallOptions>> = {
     gzip: { raw: gzipSync(task('1')), headers: { 'content-encoding': 'gzip' } },
     GZIP: { raw: gzipSync(task('1')), headers: { 'content-encoding': ' GZIP ' } },
@@ -177,7 +177,7 @@ it('a compressed body may grow a hundredfold beyond 1 MiB, and no more', async (
   }
 });
 
-it('digits cost no more than other bytes: nobody else waits for them', async () => {
+it('long numbers take no longer to check than other bytes', async () => {
   const large = await startServer();
   try {
     const raw = task(`[${new Array(26_000).fill('9'.repeat(300)).join()}]`);
@@ -201,7 +201,7 @@ describe('bodies that never end', () => {
     raw.socket.destroy();
   });
 
-  it('forgets a body whose sender went away', async () => {
+  it('drops a body whose client has disconnected', async () => {
     for (const encoding of ['identity', 'gzip']) {
       const raw = await connectRaw(server.port);
       raw.socket.write(

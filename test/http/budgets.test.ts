@@ -1,4 +1,4 @@
-/** What is over budget is refused early and cheaply; what was taken is given back on every way out. */
+/** The server refuses requests over a budget early, and releases each reservation however its request ends. */
 import type { ServerResponse } from 'node:http';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -43,7 +43,7 @@ const connect = async (): Promise<RawConnection> => {
   return raw;
 };
 const usage = (): BudgetUsage => server.server.budgets.usage();
-/** Nothing is under way but leases that were given out. */
+/** Whether the budgets hold nothing but leases. */
 const isQuiet = (leases = 0): boolean => {
   const { tasks, memory } = usage();
   return tasks.now === leases && memory.input.now === 0 && memory.rest.now === 0;
@@ -61,7 +61,7 @@ const bodyOf = (bytes: number): string => {
 };
 const BUSY = /^HTTP\/1\.1 503 [\s\S]*retry-after: 1\r\n[\s\S]*"code":"busy"/i;
 
-describe('the memory that may be taken', () => {
+describe('the memory budget', () => {
   beforeEach(() => start({}));
   it('is half of what the machine, or its container, has', () => {
     expect(halfOfMemory(8 * MIB, 0)).toBe(4 * MIB);
@@ -76,13 +76,13 @@ describe('the memory that may be taken', () => {
   });
 });
 
-describe('memory for what is published', () => {
-  it('is three quarters, the rest for the rest', async () => {
+describe('memory for published payloads', () => {
+  it('is three quarters of the budget', async () => {
     await start({ memoryBytes: MIB });
     expect(usage().memory).toEqual({ input: { now: 0, limit: 768 * KIB }, rest: { now: 0, limit: 256 * KIB } });
   });
 
-  it('refuses with 413 what is larger than all of it, before any of it is sent', async () => {
+  it('refuses a body larger than the budget with 413, before it is sent', async () => {
     await start({ memoryBytes: MIB });
     const raw = await connect();
     raw.socket.write(withLength(PATH, 768 * KIB + 1));
@@ -92,7 +92,7 @@ describe('memory for what is published', () => {
     expect(usage().memory.input.now).toBe(0);
   });
 
-  it('refuses with 503 what finds no room, before any of it is sent, and goes on with what was there', async () => {
+  it('refuses a body that does not fit now with 503, before it is sent, and finishes admitted calls', async () => {
     await start({ memoryBytes: MIB });
     const first = await connect();
     first.socket.write(withLength(PATH, 500 * KIB));
@@ -101,18 +101,18 @@ describe('memory for what is published', () => {
     second.socket.write(withLength(PATH, 300 * KIB));
     expect(await second.until(/"busy"/)).toMatch(BUSY);
     expect(usage().refused.input).toBe(1);
-    // What fits goes in meanwhile, and so does what ends work.
+    // Meanwhile the server admits small enqueues and settlements.
     await server.expectAlive();
     first.socket.write(bodyOf(500 * KIB));
     expect(await first.until(/"id"/)).toMatch(/^HTTP\/1\.1 201 /);
     await eventually(isQuiet);
-    // On the same connection, once the body that nobody wanted is through.
+    // The connection stays usable after the server has discarded the refused body.
     second.socket.write(bodyOf(300 * KIB) + withLength(PATH, 300 * KIB) + bodyOf(300 * KIB));
     await second.until(/HTTP\/1\.1 201 /);
     await eventually(isQuiet);
   });
 
-  it('is all of it for a request that is alone', async () => {
+  it('can be filled by a single request', async () => {
     await start({ memoryBytes: MIB });
     const answer = await server.call('POST', PATH, { raw: bodyOf(768 * KIB) });
     expect(answer.status, answer.text).toBe(201);
@@ -134,7 +134,7 @@ describe('memory for what is published', () => {
     await eventually(isQuiet);
   });
 
-  it('refuses a body without an end once it is larger than all of it', async () => {
+  it('refuses an endless body once it exceeds the budget', async () => {
     await start({ memoryBytes: MIB });
     const raw = await connect();
     raw.socket.write(head(PATH, CHUNKED));
@@ -143,7 +143,7 @@ describe('memory for what is published', () => {
     await eventually(isQuiet);
   });
 
-  it('counts what comes out of gzip', async () => {
+  it('counts decompressed bytes', async () => {
     await start({ memoryBytes: MIB });
     const zeros = gzipSync(Buffer.alloc(4 * MIB));
     const headers = { 'content-encoding': 'gzip' };
@@ -159,7 +159,7 @@ describe('memory for what is published', () => {
     await eventually(isQuiet);
   });
 
-  it('lets those who wait for a word send only what is wanted', async () => {
+  it('sends 100 Continue only for an admitted body', async () => {
     await start({ memoryBytes: MIB });
     const expectHead = (bytes: number) => head(PATH, `Content-Length: ${bytes}`, 'Expect: 100-continue');
     const raw = await connect();
@@ -172,7 +172,7 @@ describe('memory for what is published', () => {
     await raw.until(/HTTP\/1\.1 201 /);
   });
 
-  it.each(['/v1/leases', '/v1/leases/settle', '/nowhere'])('%s takes none of it', async (path) => {
+  it.each(['/v1/leases', '/v1/leases/settle', '/nowhere'])('is not used by %s', async (path) => {
     await start({ memoryBytes: MIB });
     const raw = await connect();
     raw.socket.write(withLength(path, 200 * KIB));
@@ -186,14 +186,14 @@ describe('memory for what is published', () => {
 
 describe('memory for answers', () => {
   const FULL = 'full';
-  /** Tasks of 200 KiB each: more than what the system takes on for a reader who doesn't read. */
+  /** Tasks of 200 KiB each. Together they exceed the socket buffers. */
   const fill = async (tasks: number): Promise<void> => {
     for (let n = 0; n < tasks; n += 20) {
       const some = Array.from({ length: Math.min(20, tasks - n) }, () => ({ payload: 'x'.repeat(200 * KIB) }));
       await server.queue.enqueue(FULL, some);
     }
   };
-  /** Somebody asks for a page of them, of some 4 MB, several times, and reads nothing. */
+  /** Requests a page of about 4 MB several times, and reads nothing. */
   const dontRead = async (times: number): Promise<void> => {
     const raw = await connect();
     raw.socket.pause();
@@ -201,7 +201,7 @@ describe('memory for answers', () => {
     await eventually(() => usage().memory.rest.now > times * 4 * MIB);
   };
 
-  it('is given back once an answer was taken', async () => {
+  it('is released once the client has received the answer', async () => {
     await start({ memoryBytes: 64 * MIB });
     await fill(20);
     const answer = await server.get(`${tasksPath(FULL)}?limit=1000`);
@@ -209,14 +209,14 @@ describe('memory for answers', () => {
     await eventually(isQuiet);
   });
 
-  it('that nobody takes is bounded; what says how the server is, and what ends work, goes on', async () => {
+  it('is bounded if clients do not read; health checks and settlements go on', async () => {
     await start({ memoryBytes: 56 * MIB });
     await fill(40);
     const [held] = await server.lease(FULL);
     await dontRead(2);
     expectProblem(await server.get(`${tasksPath(FULL)}?limit=1000`), 503, 'busy');
     expectProblem(await server.call('POST', '/v1/leases', { body: { topics: [FULL], max: 100 } }), 503, 'busy');
-    // What was leased for an answer that there was no room for is back.
+    // The server has released the tasks of the refused answer.
     await eventually(() => server.queue.status().leased === 1);
     expect(usage().refused.rest).toBe(2);
     for (const path of ['/healthz', '/readyz', '/metrics', '/status'])
@@ -228,7 +228,7 @@ describe('memory for answers', () => {
     expect((await server.get(`${tasksPath(FULL)}?limit=10`)).status).toBe(200);
   });
 
-  it('lets an answer through that is larger than all of it, where nothing else is under way', async () => {
+  it('admits an answer larger than the budget if it is the only one', async () => {
     await start({ memoryBytes: MIB });
     await fill(2);
     expect((await server.get(`${tasksPath(FULL)}?limit=1000`)).json.tasks).toHaveLength(2);
@@ -236,7 +236,7 @@ describe('memory for answers', () => {
     await eventually(() => isQuiet(2));
   });
 
-  it('cuts off who reads nothing, and gives back what was leased for it', async () => {
+  it('disconnects a client that reads nothing, and releases its leases', async () => {
     await start({}, { timeouts: { answerMs: 100 } });
     await fill(20);
     const raw = await connect();
@@ -248,7 +248,7 @@ describe('memory for answers', () => {
     await eventually(() => server.queue.status().ready === 20 && isQuiet());
   });
 
-  it('looks after no answer that is over, whoever refused the request', async () => {
+  it('tracks no finished answer, whichever hook refused the request', async () => {
     const open = new Set<ServerResponse>();
     const { begins, ended } = SlowReaders.prototype;
     onTestFinished(() => void vi.restoreAllMocks());
@@ -273,9 +273,9 @@ describe('memory for answers', () => {
     expect(SlowReaders.prototype.begins).toHaveBeenCalledTimes(refusals.length);
   });
 
-  it('gives what is read as it is sent as long as all of it takes', async () => {
+  it('gives a streamed answer a time limit for its whole length', async () => {
     await start({}, { timeouts: { answerMs: 300 } });
-    // More than what lies between the server and a reader who reads nothing.
+    // The answer is larger than the socket buffers.
     for (let n = 0; n < 16; n++) {
       const tasks = Array.from({ length: 1_000 }, () => ({ payload: 'x'.repeat(1_000) }));
       await server.queue.enqueue('large', tasks);
@@ -291,7 +291,7 @@ describe('memory for answers', () => {
     await eventually(() => usage().refused['slow-reader'] === 1);
   });
 
-  it('does not count the time that an answer waits for its turn', async () => {
+  it('does not count the time that a pipelined answer waits', async () => {
     await start({}, { timeouts: { answerMs: 50 } });
     const raw = await connect();
     const wait = '{"topics":["quiet"],"waitMs":500}';
@@ -301,8 +301,8 @@ describe('memory for answers', () => {
   });
 });
 
-describe('tasks', () => {
-  it('are leases held: enqueues and leases are refused, settlements make room', async () => {
+describe('the task budget', () => {
+  it('counts leases: when it is full, enqueues and leases are refused until a settlement', async () => {
     await start({ tasks: 3 });
     await server.enqueue('held', { payload: 1 }, { payload: 2 }, { payload: 3 });
     await server.enqueue('held', { payload: 4 });
@@ -323,7 +323,7 @@ describe('tasks', () => {
     expectProblem(await server.post(PATH, { tasks: [{ payload: 1 }] }), 503, 'busy');
   });
 
-  it('are held until a lease lapses', async () => {
+  it('counts a lease until it expires', async () => {
     await start({ tasks: 1 });
     await server.enqueue('lapses', { payload: 1 });
     expect(await server.lease('lapses', { leaseMs: 100 })).toHaveLength(1);
@@ -332,7 +332,7 @@ describe('tasks', () => {
     await server.enqueue('lapses', { payload: 2 });
   });
 
-  it('are results that are awaited', async () => {
+  it('counts waits for results', async () => {
     await start({ tasks: 1 });
     const [id] = await server.enqueue('awaited', { payload: 1 });
     const path = `${tasksPath('awaited')}/${encodeURIComponent(id!)}`;
@@ -351,7 +351,7 @@ describe('tasks', () => {
     await eventually(() => usage().tasks.now === 0);
   });
 
-  it('are enqueues not yet answered', async () => {
+  it('counts unanswered enqueues', async () => {
     await start({ tasks: 3 });
     for (let n = 1; n <= 3; n++) {
       (await connect()).socket.write(withLength(PATH, 100));
@@ -362,7 +362,7 @@ describe('tasks', () => {
     expect(await raw.until(/"busy"/)).toMatch(BUSY);
   });
 
-  it('leave three quarters to others where they are enqueues', async () => {
+  it('gives enqueues at most a quarter', async () => {
     await start({ tasks: 80 });
     for (let n = 1; n <= 20; n++) (await connect()).socket.write(withLength(PATH, 100));
     await eventually(() => usage().tasks.now === 20);
@@ -378,7 +378,7 @@ describe('tasks', () => {
     expect(usage().tasks.now).toBe(80);
   });
 
-  it('leave next to nothing to enqueues while workers get less than they ask for', async () => {
+  it('throttles enqueues while lease calls lack capacity', async () => {
     await start({ tasks: 80 });
     const tasks = (count: number) => ({ tasks: Array.from({ length: count }, () => ({ payload: 1 })) });
     await server.queue.enqueue('short', tasks(100).tasks);
@@ -387,12 +387,12 @@ describe('tasks', () => {
     await server.settle({ ack: held.map(({ leaseId }) => ({ leaseId })) });
     expectProblem(await server.post(PATH, tasks(17)), 503, 'busy');
     expect((await server.post(PATH, tasks(16))).status).toBe(201);
-    // Once they have got all there was.
+    // Enqueues get their capacity back once workers have leased all tasks.
     expect(await server.lease('short', { max: 80 })).toHaveLength(20);
     expect((await server.post(PATH, tasks(60))).status).toBe(201);
   });
 
-  it('of one call are counted once they are known', async () => {
+  it('counts the tasks of a call once its body is parsed', async () => {
     await start({ tasks: 4 });
     const tasks = (count: number) => ({ tasks: Array.from({ length: count }, () => ({ payload: 1 })) });
     expectProblem(await server.post(PATH, tasks(5)), 413, 'body-too-large');
@@ -404,7 +404,7 @@ describe('tasks', () => {
     await eventually(() => isQuiet(2));
   });
 
-  it('that are too many for all who waited for them go back, and are delivered later', async () => {
+  it('releases the excess tasks of long polls, and delivers them later', async () => {
     await start({ tasks: 4 });
     await server.queue.enqueue(
       'burst',
@@ -436,7 +436,7 @@ describe('tasks', () => {
 });
 
 describe('connections', () => {
-  it('over the limit are told so before they ask, and closed; those within go on', async () => {
+  it('over the limit get busy and are closed; the others go on', async () => {
     await start({ connections: 2 });
     const first = await connect();
     const second = await connect();
@@ -463,7 +463,7 @@ describe('connections', () => {
     expect(await (await connect()).closed).toMatch(BUSY);
   });
 
-  it('that send requests without end, and wait for no answer, are closed', async () => {
+  it('with too many pipelined requests are closed', async () => {
     await start({});
     const raw = await connect();
     const wait = '{"topics":["quiet"],"waitMs":60000}';
@@ -473,7 +473,7 @@ describe('connections', () => {
     await eventually(() => server.queue.status().waiting === 0 && isQuiet());
   });
 
-  it('that send requests without end are closed also where nobody lets them in', async () => {
+  it('with too many pipelined requests are closed also without a key', async () => {
     server = await startServer({ needsKeys: true });
     const raw = await connect();
     raw.socket.write('GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n'.repeat(100));
@@ -482,7 +482,7 @@ describe('connections', () => {
   });
 });
 
-describe('requests that take their time', () => {
+describe('slow requests', () => {
   const timeouts = { headersMs: 150, requestMs: 300 };
   /** Sends something again and again until the connection is closed. */
   const trickle = async (raw: RawConnection, text: string): Promise<string> => {
@@ -507,7 +507,7 @@ describe('requests that take their time', () => {
     await eventually(() => isQuiet() && usage().connections.now === 0);
   });
 
-  it('leave others alone', async () => {
+  it('do not delay other requests', async () => {
     await start({ connections: 60 }, { timeouts });
     const slow = await Promise.all(Array.from({ length: 50 }, connect));
     for (const { socket } of slow) socket.write('POST /v1/leases HTTP/1.1\r\nHost: loc');
@@ -518,7 +518,7 @@ describe('requests that take their time', () => {
 });
 
 describe('headers', () => {
-  it('are 100 at the most', async () => {
+  it('are limited to 100', async () => {
     await start({});
     const headers = (count: number) => Object.fromEntries(Array.from({ length: count }, (_, n) => [`x-${n}`, 'y']));
     expect((await server.call('GET', '/healthz', { headers: headers(90) })).status).toBe(200);
@@ -530,7 +530,7 @@ describe('headers', () => {
   });
 });
 
-it('nothing is kept of calls that waited behind each other on a connection that was cut', async () => {
+it('pipelined calls hold nothing after a disconnect', async () => {
   const answers: WeakRef<ServerResponse>[] = [];
   server = await startServer({}, (app) => {
     app.addHook('onRequest', async (_request, reply) => {
@@ -552,17 +552,17 @@ it('nothing is kept of calls that waited behind each other on a connection that 
   });
 });
 
-describe('what was taken', () => {
-  /** Kinds of requests, and how a connection that sent one goes: after how much of it, and whether it reads. */
+describe('a reservation', () => {
+  /** Each case is a request, how much of it the client sends, and whether the client reads the answer. */
   const way = fc.record({
     kind: fc.constantFrom('enqueue', 'chunks', 'gzip', 'lease', 'poll', 'settle', 'await', 'list', 'broken', 'nowhere'),
-    /** Of the request's bytes. */
+    /** The part of the request that the client sends. */
     part: fc.constantFrom(0.2, 0.6, 0.9, 1, 1, 1),
     leaves: fc.constantFrom('resets', 'destroys', 'ends', 'answered'),
     again: fc.boolean(),
   });
 
-  it('is given back on every way out', async () => {
+  it('is released however its request ends', async () => {
     await start({ memoryBytes: 4 * MIB, tasks: 50 });
     const [id] = await server.queue.enqueue('kept', [{ payload: 'x'.repeat(100 * KIB), delayMs: 3_600_000 }]);
     const request = (path: string, body: string) => withLength(path, body.length) + body;
@@ -599,7 +599,7 @@ describe('what was taken', () => {
           }),
         );
         await eventually(() => usage().connections.now === 0 && isQuiet(server.queue.status().leased));
-        // Leases whose answers were taken are held; they must not be what fills the budget from run to run.
+        // Delivered leases stay held. They must not fill the budget from one run to the next.
         await server.queue.purge('budgets').catch(() => {});
         const { tasks } = await server.queue.tasks('budgets', { state: 'leased' }).catch(() => ({ tasks: [] }));
         for (const task of tasks) await server.queue.cancel('budgets', task.id).catch(() => {});

@@ -1,6 +1,6 @@
 /**
- * What a key sees is the same in a queue with topics of others as in one without them: two queues go through the same steps,
- * at the same times, but for what others do, which only one of them sees; the holder of a key compares all that he is told.
+ * A key cannot observe other tenants. Two queues go through the same steps at the same times, but only one has other tenants.
+ * The key must get the same answers from both.
  */
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -20,7 +20,7 @@ const newWorld = async (): Promise<World> => {
   return { env, server: await startServer({ needsKeys: true, environment: env }) };
 };
 
-/** With what others do, and without. */
+/** One queue with other tenants, and one without. */
 let both: World;
 let alone: World;
 let runs = 0;
@@ -52,11 +52,11 @@ const task = fc.record(
   },
   { requiredKeys: ['payload'] },
 );
-/** Whose lease or task: the key holder's own, or another's. */
+/** Whether a lease or task belongs to the key, or to another tenant. */
 const whose = fc.constantFrom('own', 'other');
 const kind = fc.constantFrom('ack', 'nack', 'extend', 'progress', 'release');
 
-/** What the holder of the key does; `name` may be that of a topic outside. */
+/** A call with the key. `name` may be a topic outside its prefixes. */
 const own = fc.oneof(
   fc.record({ do: fc.constant('enqueue'), name, tasks: fc.array(task, { minLength: 1, maxLength: 3 }) }),
   fc.record({
@@ -84,13 +84,13 @@ const own = fc.oneof(
   fc.record({
     do: fc.constant('topic'),
     name,
-    // Not what waits for the clock, which stands still: a purge, and a wait until a topic is drained.
+    // Leaves out purges and waits for a drain, because they need the clock to move.
     what: fc.constantFrom('get', 'set', 'cursors', 'why', 'pause', 'resume', 'redrive'),
   }),
   fc.record({ do: fc.constant('schedule'), schedule: name, name, method: fc.constantFrom('GET', 'PUT', 'DELETE') }),
   fc.record({ do: fc.constant('schedules'), limit, isNext: fc.boolean() }),
 );
-/** What others do, in topics that are not the key's. */
+/** A call of another tenant, outside the key's prefixes. */
 const other = fc.oneof(
   fc.record({ do: fc.constant('enqueue'), name, tasks: fc.array(task, { minLength: 1, maxLength: 20 }) }),
   fc.record({ do: fc.constant('lease'), max: fc.integer({ min: 1, max: 10 }) }),
@@ -107,9 +107,9 @@ type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
 type Own = Extract<Step, { by: 'own' }>['call'];
 type Other = Extract<Step, { by: 'other' }>['call'];
 
-// ── the one who holds the key ───────────────────────────────────────────────────────────────────────────────────────
+// ── the tenant with the key ─────────────────────────────────────────────────────────────────────────────────────────
 
-/** What others have, as their ids and lease tokens are known to whoever has spied them out. */
+/** The task ids and lease tokens of other tenants, as an attacker might have learnt them. */
 interface Loot {
   readonly ids: string[];
   readonly leases: string[];
@@ -229,7 +229,7 @@ class Holder {
 
 const pick = <T>(from: readonly T[], index: number): T | undefined => from[index % Math.max(1, from.length)];
 
-/** An answer without what is random, and the length of that. */
+/** An answer with its random parts masked, and its length. */
 function seen({ status, headers, text }: Answer): unknown {
   const { date, 'content-length': _length, ...rest } = headers;
   return { status, headers: rest, text: withoutRandom(text) };
@@ -243,20 +243,20 @@ function withoutRandom(text: string): string {
   };
   return (
     text
-      // The id of a task with a message id holds that.
+      // A task id contains the task's message id.
       .replace(/(?<=[0-9A-Z]{26}~)[\w-]+/g, (encoded) => Buffer.from(encoded, 'base64url').toString())
-      // Cut short in an error's detail.
+      // An error's detail may truncate the value.
       .replace(/(?<=idempotency-key:)[0-9a-f-]+/g, placeholder)
       .replace(/\b[0-9A-HJKMNP-TV-Z]{26}\b/g, placeholder)
       .replace(/(?<=")[\w-]{34}(?=\.\d+\.\d+\.)/g, placeholder)
-      // The cursor behind a delayed task holds its id.
+      // The cursor after a delayed task contains the task's id.
       .replace(/(?<="after":"\d+-\d+\.)[0-9A-Z]{27}(?=")/g, placeholder)
   );
 }
 
 // ── others ──────────────────────────────────────────────────────────────────────────────────────────────────────────
 
-/** Does something in the one queue, in topics and with schedules outside the key's prefixes. */
+/** Runs a call of another tenant, on the queue that has other tenants. */
 async function makeOther(
   queue: Queue,
   root: string,
@@ -296,13 +296,13 @@ async function makeOther(
 }
 
 describe('a key for some topics', () => {
-  it('is told the same whether or not there are others', { timeout: 120_000 }, async () => {
+  it('gets the same answers with and without other tenants', { timeout: 120_000 }, async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.uniqueArray(fc.constantFrom(...PREFIXES), { minLength: 1, maxLength: 3 }),
         fc.array(step, { minLength: 20, maxLength: 60 }),
         async (some, steps) => {
-          // Names of its own: what earlier runs have left is there in both, or is others'.
+          // Each run uses new names. Both queues have the same leftovers of earlier runs within the key's prefixes.
           const root = `run-${runs++}/`;
           const prefixes = some.map((prefix) => root + prefix);
           const input = { roles: ROLES, prefixes };

@@ -1,4 +1,4 @@
-/** What happens on a connection beneath HTTP's requests: reuse, pipelining, breaks, and what is no HTTP at all. */
+/** Connection reuse, pipelining, disconnects, and bytes that are not HTTP. */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { connectRaw, eventually, startServer, type TestServer, tasksPath } from './support/server.ts';
 
@@ -44,7 +44,7 @@ describe('a connection', () => {
     raw.socket.destroy();
   });
 
-  it('may break off anywhere', async () => {
+  it('may close at any byte of a request', async () => {
     const whole = enqueue('"abcdefghij"');
     for (const length of [1, 5, whole.indexOf('\r\n') + 1, whole.indexOf('\r\n\r\n') + 4, whole.length - 3]) {
       const raw = await connectRaw(server.port);
@@ -56,11 +56,11 @@ describe('a connection', () => {
     const raw = await connectRaw(server.port);
     raw.socket.write(whole);
     raw.socket.destroy();
-    // What arrived whole is done, though nobody hears of it.
+    // The server executes a complete request even if its client has disconnected.
     await eventually(() => server.queue.status().enqueued > before);
   });
 
-  it('may bring its request byte by byte', async () => {
+  it('may send its request byte by byte', async () => {
     const raw = await connectRaw(server.port);
     raw.socket.setNoDelay(true);
     for (const char of enqueue('"é"')) raw.socket.write(char);
@@ -78,8 +78,8 @@ describe('a connection', () => {
   });
 });
 
-describe('what is no request', () => {
-  it('behind a request that waits is not answered as if it were that one', async () => {
+describe('a malformed request', () => {
+  it('behind a long poll closes the connection without an answer', async () => {
     const raw = await connectRaw(server.port);
     raw.socket.write(request('POST', '/v1/leases', '{"topics":["before"],"waitMs":30000}'));
     await eventually(() => server.queue.status().waiting === 1);

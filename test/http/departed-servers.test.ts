@@ -4,7 +4,7 @@ import { DepartedServers } from '../../src/http/observability/departed-servers.t
 beforeEach(() => void vi.useFakeTimers({ now: 0 }));
 afterEach(() => void vi.useRealTimers());
 
-/** Shows a roster one list of addresses each second. */
+/** Feeds `DepartedServers` one list of addresses each second. */
 async function after(...lists: (readonly (string | null)[])[]): Promise<DepartedServers> {
   const roster = new DepartedServers({
     servers: async () => lists.shift()!.map((address) => ({ name: 'server', address, shards: [], status: null })),

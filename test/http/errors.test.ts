@@ -1,4 +1,4 @@
-/** What each code becomes on its way out, and that nothing of the inside goes with it. */
+/** The HTTP answer for each error code. No answer may reveal internals. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ERROR_CODES, type ErrorCode, QueueError } from '../../src/core/errors.ts';
 import type { HttpLogger } from '../../src/http/app.ts';
@@ -45,7 +45,7 @@ describe('every code', () => {
       detail: 'what happened',
       errors: [{ path: '/a', message: 'why' }],
     });
-    // Whatever may pass by itself says when to come again; a rate says it where it is counted.
+    // Each transient error has Retry-After. For `rate-limited`, the rate limiter sets it.
     const passes = [429, 503, 507].includes(STATUS_OF[code]) && code !== 'rate-limited';
     expect(answer.headers['retry-after'] !== undefined).toBe(passes);
     expect(answer.headers.connection).toBe(
@@ -54,8 +54,8 @@ describe('every code', () => {
   });
 });
 
-describe('what nobody foresaw', () => {
-  it.each(['thrown', 'text', 'status'])('%s: 500, logged, and nothing of it told', async (what) => {
+describe('an unexpected error', () => {
+  it.each(['thrown', 'text', 'status'])('%s: is logged, and answered with 500 without details', async (what) => {
     logged.length = 0;
     const answer = await server.get(`/test/${what}`);
     expectProblem(answer, 500, 'internal');

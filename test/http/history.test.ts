@@ -10,7 +10,7 @@ const server = (name: string, startedAt: number, status: Partial<QueueStatus> | 
   status: status && ({ startedAt, succeeded: 0, ready: 0, ...status } as QueueStatus),
 });
 
-it('adds up all servers, also if one does not answer, joins, or begins anew', async () => {
+it('sums all servers, also if one does not answer, joins or restarts', async () => {
   let servers = [server('a', 1, { ready: 3, succeeded: 100 }), server('b', 1, { ready: 4, succeeded: 50 })];
   const history = new History({ servers: async () => servers });
   const after = async (next: readonly ServerInfo[]) => {

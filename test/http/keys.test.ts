@@ -1,4 +1,4 @@
-/** Keys over HTTP: made, listed, revoked; rates; and what a key for some topics may do beyond one call. */
+/** API keys over HTTP: their creation and revocation, their rates, and their prefixes. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { RateLimits } from '../../src/http/overload/rate-limits.ts';
 import { type Answer, eventually, expectProblem, startServer, type TestServer, tasksPath } from './support/server.ts';
@@ -15,7 +15,7 @@ const send = (method: string, path: string, key: string, body?: object): Promise
   server.call(method, path, { body, headers: { authorization: `Bearer ${key}` } });
 
 describe('/v1/admin/keys', () => {
-  it('makes a key, tells it once, lists it without, and revokes it', async () => {
+  it('creates a key, shows its secret once, lists it, and revokes it', async () => {
     const input = { name: 'mailer', roles: ['produce'], prefixes: ['mail/'], rate: { perSecond: 5 }, ttlMs: 60_000 };
     const made = await send('POST', '/v1/admin/keys', admin, input);
     expect(made).toMatchObject({ status: 201, headers: { 'cache-control': 'no-store' } });
@@ -58,12 +58,12 @@ describe('the rate of a key', () => {
     expect(limits.take({ id: 'c', rate: null }, 5_000)).toBe(0);
   });
 
-  it('lets exactly so many through, at any rate', () => {
+  it('admits exactly the allowed number, for any rate', () => {
     for (const perSecond of [1, 3, 7, 1_000, 999_983]) {
       const limits = new RateLimits();
       const key = { id: 'a', rate: { perSecond, burst: 5 } };
       let taken = 0;
-      // Once as often as it may be, over a second, and all that is saved up at the start.
+      // The key gets its rate for one second, plus the initial burst.
       for (let index = 0; index <= 5 * perSecond && index < 100_000; index++) {
         const at = 1e9 + (index * 1000) / perSecond / 5;
         if (limits.take(key, at) === 0) taken++;
@@ -73,7 +73,7 @@ describe('the rate of a key', () => {
     }
   });
 
-  it('over it: 429 with Retry-After, for this key alone', async () => {
+  it('answers 429 with Retry-After when exceeded, for this key only', async () => {
     const { key } = await server.newKey({ rate: { perSecond: 1, burst: 2 } });
     const answers = [1, 2, 3].map(() => send('GET', '/v1/topics', key));
     const [first, second, third] = [await answers[0]!, await answers[1]!, await answers[2]!];
@@ -83,13 +83,13 @@ describe('the rate of a key', () => {
     expect(over.headers['retry-after']).toBe('1');
     expect(over.json.detail).toContain('1 requests a second');
     expect((await send('GET', '/v1/topics', admin)).status).toBe(200);
-    // What needs no key is not counted.
+    // Routes that need no key do not count.
     expect((await send('GET', '/healthz', key)).status).toBe(200);
   });
 });
 
 describe('a key that is revoked while its call waits', () => {
-  it('gets no task: it is given back', async () => {
+  it('gets no task: the server releases it', async () => {
     const { id, key } = await server.newKey({ roles: ['consume'], prefixes: ['wait/'] });
     const polling = send('POST', '/v1/leases', key, { waitMs: 60_000 });
     await eventually(() => server.queue.status().waiting === 1);
@@ -100,7 +100,7 @@ describe('a key that is revoked while its call waits', () => {
     expect(tasks).toMatchObject([{ topic: 'wait/a', attempt: 1 }]);
   });
 
-  it('is not told what came of it', async () => {
+  it('does not get the result', async () => {
     const { id, key } = await server.newKey({ roles: ['produce'] });
     const { id: task } = await server.queue.enqueue('result/a', { payload: 'secret' });
     const waiting = send('GET', `${tasksPath('result/a')}/${task}?waitMs=1100`, key);
@@ -113,7 +113,7 @@ describe('a key that is revoked while its call waits', () => {
 });
 
 describe('a key for some topics', () => {
-  it('leases from its own alone, whatever it asks for', async () => {
+  it('leases only from its own topics, whatever it asks for', async () => {
     const { key } = await server.newKey({ prefixes: ['l/a', 'l/b/'] });
     for (const topic of ['l/a', 'l/ab', 'l/b', 'l/b/1', 'l/c']) await server.queue.enqueue(topic, { payload: topic });
     const ask = async (topics?: readonly string[]) => {
@@ -130,14 +130,14 @@ describe('a key for some topics', () => {
     expect(await ask(['l/ab', 'l/c', 'l/b'])).toEqual(['l/ab']);
   });
 
-  it('is told so at once when none of the topics it leases from are its own', async () => {
+  it('is refused at once if a lease call names none of its topics', async () => {
     const { key } = await server.newKey({ prefixes: ['l/a', 'l/b/'] });
     const answer = await send('POST', '/v1/leases', key, { topics: ['l/c', 'm*'], waitMs: 60_000 });
     expectProblem(answer, 403, 'forbidden');
     expect(answer.json.detail).toMatch(/begin with "l\/a" or "l\/b\/", and none of \["l\/c","m\*"\] does/);
   });
 
-  it('is woken by its own topics alone', async () => {
+  it('is woken only by its own topics', async () => {
     const { key } = await server.newKey({ prefixes: ['w/'] });
     const polling = send('POST', '/v1/leases', key, { waitMs: 60_000 });
     await eventually(() => server.queue.status().waiting === 1);
@@ -146,7 +146,7 @@ describe('a key for some topics', () => {
     expect((await polling).json.tasks).toMatchObject([{ topic: 'w/1' }]);
   });
 
-  it('cannot settle, extend or save what others have leased, and they keep it', async () => {
+  it('cannot settle, extend or save the leases of other tenants', async () => {
     const { key } = await server.newKey({ prefixes: ['mine/'] });
     await server.queue.enqueue('theirs', [{ payload: 1 }, { payload: 2 }]);
     const [one, two] = await server.queue.lease({ topics: ['theirs'], max: 2 });
@@ -204,7 +204,7 @@ describe('a key for some topics', () => {
     ]);
   });
 
-  it('takes no schedule’s name that is not its own, and does not see what others have put under one that is', async () => {
+  it('cannot use schedule names outside its prefixes, or see foreign schedules inside them', async () => {
     const { key } = await server.newKey({ prefixes: ['s/'] });
     const schedule = { topic: 's/1', pattern: '0 0 1 1 *', payload: 1 };
     await server.queue.setSchedule('s/foreign', { ...schedule, topic: 'theirs' });

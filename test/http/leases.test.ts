@@ -32,7 +32,7 @@ describe('POST /v1/leases', () => {
     expect(low.payload).toBe('low');
   });
 
-  it('goes by prefix, by tiers and by topic', async () => {
+  it('selects by prefix, priority and topic', async () => {
     await server.enqueue('p/1', { payload: 1, priority: 2 }, { payload: 2, priority: 3 });
     await server.enqueue('p/2', { payload: 3, priority: 2 });
     const some = await server.lease('p/*', { max: 10, maxPerTopic: 1, priorities: [2] });
@@ -40,12 +40,12 @@ describe('POST /v1/leases', () => {
     expect((await server.lease('p/*', { max: 10 })).map((task) => task.payload)).toEqual([2]);
   });
 
-  it('goes by a prefix that is no name itself', async () => {
+  it('accepts a prefix that is not a valid topic name', async () => {
     await server.enqueue('.well-known', { payload: 1 });
     expect(await server.lease('.*')).toMatchObject([{ topic: '.well-known' }]);
   });
 
-  it('takes no body for all topics', async () => {
+  it('leases from all topics if the body is absent', async () => {
     await server.enqueue('any', { payload: 'any' });
     const answer = await server.call('POST', '/v1/leases');
     expect(answer.json.tasks).toHaveLength(1);
@@ -86,12 +86,12 @@ describe('POST /v1/leases', () => {
     expect(await server.lease('gone2')).toMatchObject([{ attempt: 1 }]);
   });
 
-  it('gives back at once what an answer could not bring to its caller', async () => {
+  it('releases tasks at once if their answer is lost', async () => {
     await server.enqueue('lost', { payload: 1 });
     const raw = await connectRaw(server.port);
     const lease = (body: string) =>
       `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
-    // The answer to the second waits behind that to the first, which waits for a task.
+    // The second answer is pipelined behind a long poll.
     raw.socket.write(lease('{"topics":["blocked"],"waitMs":30000}') + lease('{"topics":["lost"]}'));
     await eventually(async () => (await server.queue.topic('lost')).counts.leased === 1);
     raw.socket.destroy();

@@ -1,4 +1,4 @@
-/** What /metrics tells: by the conventions of Prometheus, of what really happened, and never of a topic. */
+/** /metrics follows the Prometheus conventions, counts correctly, and names no topic. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { Distribution } from '../../src/api/measures.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
@@ -18,13 +18,13 @@ const scrape = async (server: TestServer) => parseMetrics((await server.get('/me
 const ours = (families: ReadonlyMap<string, Family>) =>
   [...families.values()].filter(({ name }) => /^ebbmark_/.test(name));
 
-describe('by the conventions', () => {
-  test('no name, help text, type or label is found fault with', async () => {
+describe('the Prometheus conventions', () => {
+  test('all names, help texts, types and labels follow them', async () => {
     const server = await start({ processMetrics: true });
     await server.expectAlive();
     const families = await scrape(server);
     expect(ours(families).length).toBeGreaterThan(40);
-    // Those of the process are named by prom-client.
+    // prom-client names the process metrics.
     for (const family of ours(families)) {
       expect({ [family.name]: lint(family) }).toEqual({ [family.name]: [] });
       expect(family.help, family.name).toMatch(/^[A-Z].*\.$/);
@@ -32,7 +32,7 @@ describe('by the conventions', () => {
     expect(families.has('nodejs_eventloop_lag_p99_seconds')).toBe(true);
   });
 
-  test('what breaks a rule is found', () => {
+  test('the linter finds violations', () => {
     const family = (name: string, type: string, help = 'Help.'): Family => ({ name, type, help, samples: [] });
     expect(lint(family('a_requests', 'counter'))).toEqual(['counter metrics should have "_total" suffix']);
     expect(lint(family('a_requests_total', 'gauge'))).toEqual(['non-counter metrics should not have "_total" suffix']);
@@ -43,7 +43,7 @@ describe('by the conventions', () => {
     expect(lint(family('a', 'gauge', ''))).toEqual(['no help text']);
   });
 
-  test('classes of a histogram are cumulative, and the last one is its count', async () => {
+  test('buckets of a histogram are cumulative, and the last one is its count', async () => {
     const server = await start();
     await server.expectAlive();
     const histograms = ours(await scrape(server)).filter(({ type }) => type === 'histogram');
@@ -71,7 +71,7 @@ describe('by the conventions', () => {
     }
   });
 
-  test('nothing tells a topic, a task, a message id or a worker', async () => {
+  test('no metric names a topic, a task, a message id or a worker', async () => {
     const server = await start();
     const [id] = await server.enqueue('canary-topic', { payload: 'canary-payload', messageId: 'canary-message' });
     await server.get(`${tasksPath('canary-topic')}/${encodeURIComponent(id!)}`);
@@ -85,7 +85,7 @@ describe('by the conventions', () => {
 });
 
 describe('requests', () => {
-  test('are counted by route and class of their status; those to nowhere together', async () => {
+  test('are counted by route and status class; unknown paths share one route', async () => {
     const server = await start();
     for (const topic of ['a', 'b', 'c']) await server.enqueue(topic, { payload: 1 });
     await server.post('/v1/topics/a/tasks', { tasks: [{}] });
@@ -121,7 +121,7 @@ describe('the queue', () => {
     // 3 s, 7 s, and 1 s after it came back.
     expect(value('ebbmark_task_wait_seconds_sum')).toBeCloseTo(11);
     expect(value('ebbmark_task_wait_seconds_bucket', { le: '5' })).toBe(2);
-    // An ack that is repeated is none.
+    // A repeated ack does not count.
     expect(value('ebbmark_task_age_at_success_seconds_count')).toBe(1);
     expect(value('ebbmark_task_age_at_success_seconds_sum')).toBeCloseTo(7);
     for (const name of ['ebbmark_store_batch_rows', 'ebbmark_store_call_duration_seconds']) {
@@ -145,13 +145,13 @@ describe('the queue', () => {
     expect(queue.measures().lease.sum).toBeLessThan(1);
   });
 
-  test('one that has stopped is not ready', async () => {
+  test('a stopped queue is not ready', async () => {
     const { queue } = await testQueue();
     await queue.stop();
     expect(sampleOf(parseMetrics(await metricsOf(queue).read()), 'ebbmark_ready')).toBe(0);
   });
 
-  test('a classification: each value in the first class that it is not above', () => {
+  test('a histogram counts each value in the first bucket that holds it', () => {
     const distribution = new Distribution([1, 10]);
     for (const value of [0, 1, 1.5, 10, 11]) distribution.observe(value);
     expect(distribution).toMatchObject({ counts: [2, 2, 1], sum: 23.5, count: 5 });
@@ -160,7 +160,7 @@ describe('the queue', () => {
 
 const NOTHING_REFUSED = new Budgets(limitsFrom({}), () => 0).usage().refused;
 
-test('budgets are told where there are some, and not where there are none', async () => {
+test('budget metrics appear only if the process has budgets', async () => {
   const { queue } = await testQueue();
   const of = (now: number, limit: number) => ({ now, limit });
   const usage = () => ({

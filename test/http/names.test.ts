@@ -22,7 +22,7 @@ async function roundTrip(topic: string): Promise<void> {
   expect((await server.get(`/v1/admin/topics/${encodeURIComponent(topic)}/cursors`)).json).toMatchObject({ topic });
 }
 
-describe('names that are taken', () => {
+describe('accepted names', () => {
   it.each([
     'a',
     'mail.example.org',

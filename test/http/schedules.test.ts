@@ -12,7 +12,7 @@ const put = (name: string, body: unknown) => server.call('PUT', path(name), { bo
 const DAILY = { topic: 'reports', pattern: '30 8 * * MON-FRI', timeZone: 'Europe/Berlin', payload: { kind: 'daily' } };
 
 describe('PUT, GET and DELETE /v1/schedules/{name}', () => {
-  it('makes one, shows it, changes it as a whole, and deletes it', async () => {
+  it('creates, shows, replaces and deletes a schedule', async () => {
     const name = 'nightly/report ü';
     const made = await put(name, { ...DAILY, priority: 8, metadata: { a: 'b' } });
     expect(made.status, made.text).toBe(200);
@@ -44,7 +44,7 @@ describe('PUT, GET and DELETE /v1/schedules/{name}', () => {
     expectProblem(await server.call('DELETE', path(name)), 404, 'schedule-not-found');
   });
 
-  it('fires: a task a time, counted in /metrics and /status', async () => {
+  it('enqueues one task for each firing, counted in /metrics and /status', async () => {
     const made = await put('ticks', { topic: 'ticks', pattern: '* * * * * *', payload: null, ttlMs: 60_000 });
     expect(made.status, made.text).toBe(200);
     const times: string[] = [];
@@ -87,7 +87,7 @@ describe('PUT, GET and DELETE /v1/schedules/{name}', () => {
     expectProblem(await server.get(path('refused')), 404, 'schedule-not-found');
   });
 
-  it('refuses a topic that can be none, a payload too large, and names that can be none', async () => {
+  it('refuses an invalid topic, a payload that is too large, and invalid names', async () => {
     expectProblem(await put('refused', { ...DAILY, topic: 'a*' }), 400, 'topic-invalid');
     const large = await put('refused', { ...DAILY, payload: 'x'.repeat(256 * 1024) });
     expectProblem(large, 413, 'payload-too-large');

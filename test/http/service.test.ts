@@ -10,7 +10,7 @@ beforeAll(async () => {
 });
 afterAll(() => server.close());
 
-describe('what the server says of itself', () => {
+describe('the service routes', () => {
   it('/healthz', async () => {
     expect(await server.get('/healthz')).toMatchObject({ status: 200, json: { status: 'ok' } });
   });
@@ -57,7 +57,7 @@ describe('what the server says of itself', () => {
     });
   });
 
-  it('/metrics, all of one moment', async () => {
+  it('/metrics, from one snapshot', async () => {
     let looks = 0;
     const status = () => {
       looks++;
@@ -96,7 +96,7 @@ describe('what the server says of itself', () => {
 });
 
 describe('/docs', () => {
-  it('is a page, with what it needs', async () => {
+  it('serves a page and its assets', async () => {
     const page = await server.get('/docs');
     expect(page).toMatchObject({ status: 200, text: expect.stringContaining('swagger-ui') });
     expect(page.headers['content-security-policy']).not.toContain('upgrade-insecure-requests');
@@ -105,7 +105,7 @@ describe('/docs', () => {
     }
   });
 
-  it('explains every code where the type of a problem leads', async () => {
+  it('explains each error code at the URL in the type of a problem', async () => {
     const { text } = await server.get('/docs/errors');
     for (const [code, title] of Object.entries(ERROR_CODES)) {
       expect(text).toContain(`id="${code}"`);

@@ -1,4 +1,4 @@
-/** The status page, which is also asked by many at once, and when something is wrong; and what a full topic is answered. */
+/** The status page, also under load and failures; and the answers for a full topic. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { Client } from '../../src/client/index.ts';
 import { safeText, size } from '../../src/core/text.ts';
@@ -32,7 +32,7 @@ describe('the page', () => {
   });
   afterAll(() => server.close());
 
-  it('tells what the server has taken on, and who works on the busiest topics', async () => {
+  it('shows the budgets, and the workers of the busiest topics', async () => {
     await server.enqueue('mail', { payload: 'x'.repeat(880) }, { payload: 1, delayMs: 60_000 }, { payload: 2 });
     await server.enqueue('news', { payload: 1 });
     await server.queue.lease({ topics: ['mail'], worker: 'w1' });
@@ -77,7 +77,7 @@ describe('the page', () => {
   });
 });
 
-describe('who asks', () => {
+describe('a caller of the page', () => {
   const status = { version: '1.0.0' } as Status;
 
   it('gets the same answer for a second, and a failure only once', async () => {
@@ -91,7 +91,7 @@ describe('who asks', () => {
     expect(reads).toBe(2);
   });
 
-  it('is one of eight at the most', () => {
+  it('is one of at most eight', () => {
     const desk = new StatusDesk(async () => status);
     const leave = Array.from({ length: 8 }, () => desk.enter());
     expect(() => desk.enter()).toThrow('The server answers at most 8 requests for the status at once');
@@ -101,7 +101,7 @@ describe('who asks', () => {
     expect(() => desk.enter()).toThrow('busy');
   });
 
-  it('is told within two seconds that it takes too long, and the ninth at once; the others are answered', async () => {
+  it('gets busy after two seconds, or at once as the ninth caller', async () => {
     const queue = await openQueue({ store: 'sqlite::memory:' });
     const held = deferred<void>();
     let asked = 0;
@@ -138,7 +138,7 @@ describe('who asks', () => {
     for (const { socket } of early) socket.destroy();
   });
 
-  it('finds it at its own address alone, where it has one, and there nothing else', async () => {
+  it('finds only the page at the separate status address', async () => {
     const main = await startServer({ statusPage: false });
     const apart = createStatusServer(main.queue, {});
     const url = await apart.listen('127.0.0.1', 0);
@@ -188,7 +188,7 @@ describe('a topic that is full', () => {
   });
   afterAll(() => server.close());
 
-  it('answers 429 with Retry-After where nothing came in, and a result per task where some did', async () => {
+  it('answers 429 with Retry-After if it refuses all tasks, and otherwise a result for each', async () => {
     const set = await server.call('PUT', topicPath('full'), { body: { maxWaiting: 2, maxWaitingBytes: 10_000 } });
     expect(set.json.settings).toMatchObject({ maxWaiting: 2, maxWaitingBytes: 10_000 });
     const some = await server.post(tasksPath('full'), { tasks: [{ payload: 1 }, { payload: 2 }, { payload: 3 }] });
@@ -210,7 +210,7 @@ describe('a topic that is full', () => {
     expect(answer.json.errors[0].path).toBe(path);
   });
 
-  it('is told to a publisher at once, with one call for all that it had', async () => {
+  it('fails a publisher at once, with one call for its whole batch', async () => {
     await server.queue.configure('busy', { maxWaiting: 1 });
     await server.queue.enqueue('busy', { payload: 0 });
     let calls = 0;
@@ -226,7 +226,7 @@ describe('a topic that is full', () => {
     for (const one of published) {
       expect(one).toMatchObject({ status: 'rejected', reason: { name: 'QueueError', code: 'topic-full' } });
     }
-    // The first goes alone, the others together behind it.
+    // The client sends the first task alone, and the other tasks in one batch.
     expect(calls).toBeLessThanOrEqual(3);
   });
 });

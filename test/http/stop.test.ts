@@ -35,7 +35,7 @@ describe('stop', () => {
   it('refuses new work on connections that are open, and new connections', () =>
     withServer(async (server) => {
       const raw = await connectRaw(server.port);
-      // A body that is on its way keeps the connection busy, so that it outlives the beginning of the end.
+      // An unfinished body keeps the connection open while the server begins to stop.
       raw.socket.write(
         'POST /v1/topics/late/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 27\r\n\r\n{"tasks":',
       );
@@ -49,7 +49,7 @@ describe('stop', () => {
       await expect(connectRaw(server.port)).rejects.toThrow();
     }));
 
-  it('answers 503 shutting-down to what is pipelined behind', () =>
+  it('answers 503 shutting-down to pipelined requests', () =>
     withServer(async (server) => {
       const raw = await connectRaw(server.port);
       raw.socket.write(leaseRequest);
@@ -62,7 +62,7 @@ describe('stop', () => {
       await stopped;
     }));
 
-  it('cuts off who does not finish in time, and may be called twice', () =>
+  it('disconnects clients that do not finish in time, and may be called twice', () =>
     withServer(async (server) => {
       const raw = await connectRaw(server.port);
       raw.socket.write(

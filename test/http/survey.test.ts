@@ -1,4 +1,4 @@
-/** What the dashboard asks for: topics by what hurts, history, and who the caller is. */
+/** The dashboard's queries: top topics, dead letters, workers, history, and the caller's identity. */
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { expectProblem, startServer, type TestServer } from './support/server.ts';
 
@@ -36,11 +36,11 @@ it('sums up prefixes', async () => {
 it('tells which topics are stuck, and why', async () => {
   await server.lease('mail');
   await server.queue.configure('crawl/b', { blockedUntil: 4e12 });
-  // A worker asks for this one, too: it only waits for its turn.
+  // A worker also asks for this topic, so it is not stuck.
   await server.enqueue('turns/a', { payload: 1 }, { payload: 2 });
   await server.lease('turns/*');
   const { topics } = (await server.get('/v1/admin/topics?sort=stuck')).json;
-  // Somebody paused crawl/a on purpose.
+  // An operator has paused crawl/a.
   expect(topics).toMatchObject([
     {
       topic: 'crawl/b',
@@ -64,7 +64,7 @@ it('shows a key with a prefix nothing of other topics', async () => {
   }
 });
 
-it('sorts dead letters by why they died, and redrives those of one reason', async () => {
+it('groups dead letters by reason, and redrives those of one reason', async () => {
   const reasons = ['550 mailbox 7 is full', '550 mailbox 12 is full', 'connect ETIMEDOUT 10.0.0.1:25', undefined];
   for (const topic of ['bounce/a', 'bounce/b']) {
     await server.queue.enqueue(
@@ -123,7 +123,7 @@ it('lists the servers', async () => {
   expect(servers).toMatchObject([{ address: null, shards: [0], status: { shards: { owned: 1, total: 1 } } }]);
 });
 
-it('remembers the numbers of the server', async () => {
+it('records the history of the server', async () => {
   for (const span of ['hour', 'days']) {
     const { json } = await server.get(`/v1/admin/history?span=${span}`);
     expect(json.at.length).toBeGreaterThan(0);

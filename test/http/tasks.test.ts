@@ -328,7 +328,7 @@ describe('DELETE and PATCH /v1/topics/{topic}/tasks/{id}', () => {
     expectProblem(await server.call('PATCH', taskPath('c3', low!), { body: { priority: 1 } }), 409, 'task-leased');
   });
 
-  it('refuses an empty change, and both ways to say when', async () => {
+  it('refuses an empty change, and delayMs together with runAt', async () => {
     const [id] = await server.enqueue('c4', { payload: 1 });
     expectProblem(await server.call('PATCH', taskPath('c4', id!), { body: {} }), 400, 'invalid-input');
     const both = await server.call('PATCH', taskPath('c4', id!), { body: { delayMs: 1, runAt: 1 } });

@@ -1,4 +1,4 @@
-/** HTTP over TLS, on real sockets: who is admitted, what is answered to the others, and what a stop does with them. */
+/** HTTPS on real sockets: which clients the server admits, how it refuses the others, and how it stops. */
 import { once } from 'node:events';
 import { connect as connectPlain } from 'node:net';
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
@@ -45,7 +45,7 @@ function callsOf(server: TestServer, tls: TlsSource): HttpQueue {
   return queue;
 }
 
-/** Calls the server once, on a connection of its own. @returns the code of what went wrong; null where nothing did */
+/** Calls the server once, on a new connection. @returns the error code, or null after a success */
 async function failureOf(server: TestServer, tls: TlsCredentials): Promise<string | null> {
   try {
     await callsOf(server, tls).topics();
@@ -65,14 +65,14 @@ async function secureSocket(server: TestServer, options: ConnectionOptions = {})
 }
 
 describe('a server with a certificate', () => {
-  it('answers as it does without, by https', async () => {
+  it('serves the API over HTTPS', async () => {
     const server = await serve();
     expect(server.url).toMatch(/^https:\/\/127\.0\.0\.1:\d+$/);
     await server.expectAlive();
     expect(await failureOf(server, { ca: authority.ca })).toBeNull();
   });
 
-  it('is believed only by who knows its signer, and by its name', async () => {
+  it('is trusted only by clients that know its CA, and only under its name', async () => {
     const server = await serve();
     expect(await failureOf(server, {})).toBe('UNABLE_TO_VERIFY_LEAF_SIGNATURE');
     expect(await failureOf(server, { ca: stranger.ca })).toBe('UNABLE_TO_VERIFY_LEAF_SIGNATURE');
@@ -84,7 +84,7 @@ describe('a server with a certificate', () => {
 
   it.each(['TLSv1', 'TLSv1.1'] as const)('speaks no %s', async (version) => {
     const server = await serve();
-    // What Node refuses to speak by itself is allowed to this client, so that it is the server who refuses.
+    // The client enables these old versions, so that the refusal comes from the server.
     const options = { minVersion: version, maxVersion: version, ciphers: 'DEFAULT@SECLEVEL=0' } as const;
     await expect(secureSocket(server, options)).rejects.toMatchObject({
       code: expect.stringMatching(/PROTOCOL_VERSION|ECONNRESET/),
@@ -97,7 +97,7 @@ describe('a server with a certificate', () => {
     expect(socket.getProtocol()).toBe(version);
   });
 
-  it('tells a caller in plain text what it speaks, and logs it at debug', async () => {
+  it('tells a plain HTTP caller to use HTTPS, and logs it at debug', async () => {
     const server = await serve();
     const raw = await connectRaw(server.port);
     const body = 'x'.repeat(100_000);
@@ -114,7 +114,7 @@ describe('a server with a certificate', () => {
     await server.expectAlive();
   });
 
-  it('lives on after bytes that are no handshake, and after handshakes that break off', async () => {
+  it('survives invalid and aborted handshakes', async () => {
     const server = await serve();
     const hello = Buffer.from('1603010200010001fc0303', 'hex');
     for (const bytes of [hello, Buffer.concat([hello, Buffer.alloc(600, 7)]), Buffer.from('160000', 'hex')]) {
@@ -142,7 +142,7 @@ describe('a server with a certificate', () => {
     const raw = await connectRaw(server.port);
     raw.socket.write(bytes);
     expect(await raw.closed).toBe('');
-    // One that is secure has all the time that HTTP gives it.
+    // After the handshake, only the time limits of HTTP apply.
     secure.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n');
     expect(String(await once(secure, 'data'))).toMatch(/^HTTP\/1\.1 200 /);
   });
@@ -152,7 +152,7 @@ describe('a server with a certificate', () => {
     const silent = await connectRaw(server.port);
     const halfway = await connectRaw(server.port);
     halfway.socket.write(Buffer.from('16030102', 'hex'));
-    // Accepted, both, since a later one is.
+    // A later call succeeds, so the server has accepted both connections.
     await server.expectAlive();
     const at = performance.now();
     await server.server.stop(3_000);
@@ -160,7 +160,7 @@ describe('a server with a certificate', () => {
     await Promise.all([silent.closed, halfway.closed]);
   });
 
-  it('ends the wait of a caller who asks no longer', async () => {
+  it('ends the long poll of a disconnected caller', async () => {
     const server = await serve();
     const calls = callsOf(server, { ca: authority.ca });
     const gone = new AbortController();
@@ -173,7 +173,7 @@ describe('a server with a certificate', () => {
     await eventually(() => server.queue.status().waiting === 0);
   });
 
-  it('shows another certificate once it is renewed, and keeps the connections that there are', async () => {
+  it('presents a renewed certificate, and keeps open connections', async () => {
     const server = await serve();
     const before = await secureSocket(server);
     const other = await stranger.issue('renewed');
@@ -190,7 +190,7 @@ describe('a server with a certificate', () => {
 describe('a server that asks for client certificates', () => {
   const asking = (more: ServerOptions = {}) => serve({ tls: { ...own, clientCa: authority.ca }, ...more });
 
-  it('admits who shows a right one', async () => {
+  it('admits a client with a valid certificate', async () => {
     const server = await asking();
     await server.expectAlive();
     expect(await failureOf(server, { ca: authority.ca, ...client })).toBeNull();
@@ -207,7 +207,7 @@ describe('a server that asks for client certificates', () => {
       'CERT_NOT_YET_VALID',
     ],
     ['one of a server', () => authority.issue('client', { uses: ['server'] }), /ECONNRESET|EPIPE/, 'INVALID_PURPOSE'],
-  ])('admits nobody who shows %s, and logs why at debug', async (_name, issue, code, logged) => {
+  ])('refuses a client with %s, and logs why at debug', async (_name, issue, code, logged) => {
     const server = await asking();
     expect(await failureOf(server, { ca: authority.ca, ...(await issue()) })).toMatch(code);
     await eventually(() => server.logged.length > 0);
@@ -217,10 +217,10 @@ describe('a server that asks for client certificates', () => {
     await server.expectAlive();
   });
 
-  it('reads no request of who is not admitted', async () => {
+  it('reads no request of a refused client', async () => {
     const server = await asking();
     const before = server.queue.status().enqueued;
-    // In TLS 1.3 a client may send before it is told.
+    // In TLS 1.3, a client may send its request before it learns of the refusal.
     const socket = connect({ host: '127.0.0.1', port: server.port, ca: authority.ca, ...(await stranger.issue('x')) });
     socket.on('error', () => {});
     const body = '{"tasks":[{"payload":1}]}';
@@ -237,7 +237,7 @@ describe('a server that asks for client certificates', () => {
     expect(server.queue.status().enqueued).toBe(before + 1);
   });
 
-  it('admits by other signers once these are renewed', async () => {
+  it('trusts new CAs after a renewal', async () => {
     const server = await asking();
     const other = { ca: authority.ca, ...(await stranger.issue('client')) };
     expect(await failureOf(server, other)).toMatch(/ECONNRESET|EPIPE/);
@@ -247,7 +247,7 @@ describe('a server that asks for client certificates', () => {
     server.server.renewTls({ ...own, clientCa: authority.ca });
   });
 
-  it('admits nobody who speaks plain text', async () => {
+  it('refuses plain HTTP', async () => {
     const server = await asking();
     const socket = connectPlain(server.port, '127.0.0.1');
     socket.write('GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n');
@@ -256,33 +256,33 @@ describe('a server that asks for client certificates', () => {
 });
 
 describe('a caller', () => {
-  it('takes certificates that were renewed with its next connection, and goes on without one it was refused', async () => {
+  it('uses renewed certificates for its next connection, and recovers from a refusal', async () => {
     const server = await serve({ tls: { ...own, clientCa: authority.ca } });
     let tls: TlsCredentials = { ca: authority.ca, ...(await stranger.issue('client')) };
     const calls = callsOf(server, () => tls);
     await expect(calls.topics()).rejects.toThrow(ConnectionError);
     tls = { ca: authority.ca, ...client };
     await expect(calls.topics()).resolves.toMatchObject({ topics: [] });
-    // What cannot be used is told, and tried again with the next call.
+    // The client reports invalid certificates, and loads them again for the next call.
     tls = { ca: authority.ca, cert: client.cert, key: own.key };
     await expect(calls.topics()).rejects.toMatchObject({ name: 'ConnectionError', mayHaveArrived: false });
     tls = { ca: authority.ca, ...client };
     await expect(calls.topics()).resolves.toMatchObject({ topics: [] });
   });
 
-  it('knows that a call did not arrive where the server was not believed', async () => {
+  it('knows that a call did not arrive if the server was not trusted', async () => {
     const server = await serve();
     await expect(callsOf(server, {}).topics()).rejects.toMatchObject({ mayHaveArrived: false });
   });
 
-  it('is refused at once with certificates that are none, which are not shown', () => {
+  it('fails at once with invalid certificates, without showing them', () => {
     const wrong = { ca: 'canary-1', cert: 'canary-2', key: 'canary-3' };
     const make = () => new HttpQueue('https://127.0.0.1:1', { tls: wrong });
     expect(make).toThrow(/tls: "…" is not a certificate with its private key, as PEM text \(ERR_\w+\); for example/);
     expect(make).not.toThrow(/canary/);
   });
 
-  it('tells no password of an address, neither of one that does not answer nor of one that is none', async () => {
+  it('hides the password of an unreachable or invalid URL', async () => {
     const queue = new HttpQueue('http://me:canary@127.0.0.1:9/base');
     onTestFinished(() => queue.close());
     const failure = await queue.topics().catch((error: unknown) => error);

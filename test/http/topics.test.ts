@@ -23,7 +23,7 @@ describe('GET, PUT and DELETE /v1/topics/{topic}', () => {
     expect(answer.json).not.toHaveProperty('drained');
   });
 
-  it('answers 404 for a topic that never was', async () => {
+  it('answers 404 for an unknown topic', async () => {
     expectProblem(await server.get(topicPath('never')), 404, 'topic-not-found');
   });
 
@@ -91,7 +91,7 @@ describe('GET, PUT and DELETE /v1/topics/{topic}', () => {
     expect((await server.lease('t4', { max: 2 })).map((task) => task.payload)).toEqual(['high', 'low']);
   });
 
-  it('purges what waits', async () => {
+  it('purges waiting tasks', async () => {
     const [id] = await server.enqueue('t5', { payload: 1 });
     const answer = await server.call('DELETE', topicPath('t5'));
     expect(answer).toMatchObject({ status: 204, text: '' });
@@ -112,11 +112,11 @@ describe('GET, PUT and DELETE /v1/topics/{topic}', () => {
     expect(await isKnown()).toBe(false);
   });
 
-  it('answers 404 to a purge of a topic that never was', async () => {
+  it('answers 404 to a purge of an unknown topic', async () => {
     expectProblem(await server.call('DELETE', topicPath('never')), 404, 'topic-not-found');
   });
 
-  it('takes settings back as it gave them', async () => {
+  it('accepts the settings of its own answer', async () => {
     await server.enqueue('t7', { payload: 1 });
     for (const purge of [false, true]) {
       if (purge) await server.call('DELETE', topicPath('t7'));
@@ -176,7 +176,7 @@ describe('GET /v1/topics', () => {
 });
 
 describe('/v1/admin/topics/{topic}', () => {
-  it('shows both cursors, and what holds the one of completion', async () => {
+  it('shows both cursors, and the task that holds back the completion cursor', async () => {
     await server.enqueue('a1', ...Array.from({ length: 4 }, (_, payload) => ({ payload })));
     const tasks = await server.lease('a1', { max: 3 });
     await server.settle({ ack: [{ leaseId: tasks[0].leaseId }, { leaseId: tasks[2].leaseId }] });

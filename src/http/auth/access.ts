@@ -1,7 +1,6 @@
 /**
- * Access control. Each route declares in its `config.access` who can call it. Without this declaration, the server does
- * not start. Handlers reach the queue only through `request.caller`, which shows only the topics of the caller's key. So
- * a new route cannot forget either.
+ * Access control. Each route declares its allowed callers in `config.access`, or the server does not start. Handlers reach
+ * the queue only through `request.caller`, which is scoped to the key's prefixes. So a new route cannot skip either check.
  */
 import type { FastifyRequest } from 'fastify';
 import type { Keyring } from '../../api/keys.ts';
@@ -12,21 +11,21 @@ import type { Account } from '../overload/accounts.ts';
 import { RateLimits } from '../overload/rate-limits.ts';
 import { ScopedQueue, type TopicQueue } from './scoped-queue.ts';
 
-/** Who can call a route. */
+/** The allowed callers of a route. */
 export type Access =
-  /** Everybody. */
+  /** Any caller, also without a key. */
   | 'open'
   /** Other servers on the same store. The route itself checks their secret. */
   | 'servers'
   /** Callers with an API key. */
   | {
-      /** The key needs one of these. */
+      /** The key needs at least one of these roles. */
       readonly roles: readonly Role[];
       /** Whether the key must be for all topics, because the answer contains data about all of them. */
       readonly allTopics?: boolean;
     };
 
-/** Who sent a request. */
+/** The sender of a request. */
 export interface Caller {
   /** Null: neither the server nor the route requires a key. */
   readonly key: KeyRow | null;
@@ -46,17 +45,20 @@ declare module 'fastify' {
   }
   interface FastifyRequest {
     caller: Caller;
-    /** Why access is denied. `admitRequests` answers with it in the caller's turn, so that a flood of refusals delays nobody. */
+    /**
+     * The reason for denying access. `admitRequests` sends it in the caller's time slice, so a flood of denials delays
+     * no other key.
+     */
     denial: QueueError | null;
   }
 }
 
-/** If a read takes longer than this, its key is checked again before the answer: somebody may have revoked it. */
+/** After a read this long, the server checks the key again, because the key may have been revoked meanwhile. */
 const LONG_MS = 1_000;
 
 /**
- * Checks every request before its body is read. Call this before adding routes.
- * @param keys null: the server does not require keys, so everybody who can reach it can do everything
+ * Adds hooks that authenticate and authorize each request before its body is read. Call this before adding routes.
+ * @param keys null: the server requires no keys, and allows every call
  */
 export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQueue, keys: Keyring | null): void {
   const { accounts } = budgets;
@@ -110,7 +112,7 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
     if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
     request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
   });
-  // Only reads: a caller should learn that its change was made.
+  // Rechecks only reads. The caller of a write must learn that its change was made.
   app.addHook('preSerialization', async (request, reply, payload) => {
     const { key, account, since, recheck } = request.caller;
     const isLong = key !== null && performance.now() - since > LONG_MS;
@@ -119,7 +121,7 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
   });
 }
 
-/** Wrong addresses are open: everybody can read in the documentation which addresses exist. */
+/** Unknown paths need no key, because the documentation lists all paths anyway. */
 function accessOf({ is404, routeOptions: { url, config } }: FastifyRequest): Access {
   if (is404 || isDocs(url ?? '')) return config.access ?? 'open';
   if (config.access === undefined) throw new QueueError('forbidden');
@@ -129,10 +131,10 @@ function accessOf({ is404, routeOptions: { url, config } }: FastifyRequest): Acc
 /** Routes that the documentation package adds by itself. */
 const isDocs = (url: string): boolean => url === '/docs' || url.startsWith('/docs/');
 
-/** The key of a request, or ''. An empty key takes the same path as a wrong one. */
+/** Returns the bearer token, or ''. The empty token goes through the same check as a wrong key. */
 const bearerOf = (authorization = ''): string => /^Bearer +(\S+) *$/i.exec(authorization)?.[1] ?? '';
 
-/** The same text for each reason, so that nobody can find out which keys exist. */
+/** Has the same text for each reason, so that an attacker cannot find out which keys exist. */
 const unauthenticated = (): QueueError =>
   new QueueError(
     'unauthenticated',
@@ -154,8 +156,8 @@ function denialOf({ roles, prefixes }: KeyRow, access: Exclude<Access, string>):
 }
 
 /**
- * Refuses a lease for topics that the key may never see: it would wait for ever.
- * @param topics the topics that the caller asks for. Default: all that the key allows
+ * Refuses a lease call whose topics are all outside the key's prefixes. Such a call could never get a task.
+ * @param topics the requested topics and prefixes. Default: all topics of the key
  * @throws QueueError `forbidden`
  */
 export function mayLease(key: KeyRow | null, topics: readonly string[] | undefined): void {

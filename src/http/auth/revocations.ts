@@ -1,6 +1,6 @@
 /**
- * Releases everything that a revoked or expired API key holds: its connections, and with them its waits and its memory, and
- * its leases. The server polls, because another server or the command line can revoke a key too.
+ * A background job that releases the connections, long polls, memory and leases of revoked and expired API keys. It polls,
+ * because another server or the CLI can also revoke a key.
  */
 
 import type { Keyring } from '../../api/keys.ts';

@@ -1,11 +1,10 @@
 /**
- * TLS connections, until HTTP takes over. One time limit covers the steps up to the end of the handshake:
+ * Manages TLS connections until the end of their handshake, under one time limit:
  *
  *     accepted ──(the first byte is TLS)──▶ handshake ──▶ secure: HTTP takes over, with its own limits
  *         └─────(any other byte)────▶ 400 in plain text, and closed
  *
- * Only this file knows connections before the end of their handshake. `server.close()` would wait for them, and HTTP cannot
- * close them.
+ * Node's HTTP server cannot close such connections, but `server.close()` would wait for them. So this file tracks them.
  */
 import type { Server } from 'node:https';
 import type { Socket } from 'node:net';
@@ -73,7 +72,7 @@ export class Handshakes {
     });
   }
 
-  /** Closes all of them. */
+  /** Closes all connections that have not finished their handshake. */
   close(): void {
     for (const socket of this.#underWay.values()) socket.destroy();
   }
@@ -81,7 +80,7 @@ export class Handshakes {
   #accept(socket: Socket, begin: () => void): void {
     const end = otherEnd(socket);
     this.#underWay.set(end, socket);
-    // Nobody else listens yet, and an error without a listener would end the process.
+    // The socket has no other error listener yet, and an unhandled error would end the process.
     const ignore = (): void => {};
     socket.on('error', ignore);
     const timer = setTimeout(() => socket.destroy(), this.#handshakeMs);

@@ -1,13 +1,13 @@
 import { Readable } from 'node:stream';
 import type { Backup } from '../../api/queue.ts';
 
-/** A reader must receive this many bytes in each period, or its backup ends: there can be only one at a time. */
+/** The server aborts a backup whose reader receives fewer bytes in one period. A slow reader would block all other backups. */
 const LEAST_BYTES = 1024 * 1024;
 const EVERY_MS = 30_000;
 
 /**
- * Makes a backup a stream, which reads only as fast as its reader.
- * @param everyMs how often the progress of the reader is checked
+ * Wraps a backup in a stream with backpressure.
+ * @param everyMs how often the stream checks the progress of its reader
  */
 export function backupStream(backup: Backup, everyMs = EVERY_MS): Readable {
   let taken = 0;

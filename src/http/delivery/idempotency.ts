@@ -5,16 +5,16 @@ import { QueueError, show } from '../../core/errors.ts';
 import { messageIdFromKey } from '../../core/message.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
-/** Tasks that are looked up together. */
+/** The number of concurrent look-ups. */
 const TOGETHER = 50;
 
 /**
- * Refuses a call whose Idempotency-Key belongs to a call with other payloads. Without this, the caller would get the tasks
- * of that call, and the new payloads would be lost.
+ * Refuses a call whose Idempotency-Key was used before with other payloads. Otherwise the queue would deduplicate the
+ * call, and the new payloads would be lost.
  *
- * A new key costs one look-up. Tasks that were deleted after their retention are not compared.
+ * A new key costs one look-up. The check skips tasks that were deleted after their retention.
  *
- * @throws QueueError `idempotency-key-reused`; nothing is enqueued then
+ * @throws QueueError `idempotency-key-reused`, before anything is enqueued
  */
 export async function checkRepetition(
   queue: TopicQueue,
@@ -39,7 +39,7 @@ export async function checkRepetition(
     const answers = await Promise.all(some.map(differs));
     const different = some[answers.indexOf(true)];
     if (different !== undefined) throw reused(key, different.index);
-    // An embedded store answers without letting other calls in.
+    // Yields to the event loop, because SQLite answers without I/O.
     await setImmediate();
   }
 }
@@ -64,6 +64,6 @@ function isSame(stored: TaskPayload, sent: TaskPayload): boolean {
   if (stored instanceof Uint8Array || sent instanceof Uint8Array) {
     return stored instanceof Uint8Array && sent instanceof Uint8Array && Buffer.compare(stored, sent) === 0;
   }
-  // As it would be stored: JSON.stringify writes -0 as 0. The order of fields may differ between tries.
+  // Normalizes the payload as the store does (-0 becomes 0). A retry may order its fields differently.
   return isDeepStrictEqual(stored, JSON.parse(JSON.stringify(sent)));
 }

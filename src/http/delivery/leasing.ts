@@ -4,7 +4,7 @@ import type { RouteContext } from '../app.ts';
 import type { Caller } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
-/** Leases over HTTP. They stay within the budgets, and are released if the answer does not reach the client. */
+/** Runs lease calls within the server's task budget. Releases the leased tasks if the answer does not reach the client. */
 export class Leasing {
   readonly #waits: RouteContext['waits'];
   readonly #budgets: RouteContext['budgets'];
@@ -17,11 +17,11 @@ export class Leasing {
   }
 
   /**
-   * Leases without waiting.
-   * @param queue to release the tasks if the answer is lost
+   * Leases tasks without waiting.
+   * @param queue used to release the tasks if the answer is lost
    * @param max how many tasks the client wants
-   * @param lease is called with the number of tasks that there is room for
-   * @returns null if there is no room
+   * @param lease called with the number of tasks that fit into the budget
+   * @returns null if the budget is full
    */
   async now(
     reply: FastifyReply,
@@ -41,9 +41,8 @@ export class Leasing {
   }
 
   /**
-   * Leases ready tasks, or waits for some. A waiting call takes no room. If there is none left when it gets tasks, they are
-   * released.
-   * @throws QueueError `busy` if there is no room; `unauthenticated` if the key was revoked while the call waited
+   * Leases ready tasks, or waits for some. A waiting call reserves no budget, so it releases the tasks that no longer fit.
+   * @throws QueueError `busy` if the budget is full; `unauthenticated` if the key was revoked while the call waited
    */
   async lease(
     reply: FastifyReply,
@@ -82,7 +81,7 @@ export class Leasing {
     return tasks;
   }
 
-  /** Releases tasks that no worker has. Otherwise they would wait for their leases to end. */
+  /** Releases leased tasks that no worker received. Otherwise they would stay leased until their leases expire. */
   #giveBack(queue: TopicQueue, tasks: readonly LeasedTask[]): void {
     const release = () => queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
     this.#budgets.returning(tasks.length, release).catch((error: unknown) => {

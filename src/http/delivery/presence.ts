@@ -1,9 +1,8 @@
 /**
- * Workers that stay connected, so that the server notices when one dies. Its tasks need not wait for their leases to end then.
+ * Presence: a worker keeps one call open while it lives, so the server can end its leases soon after it dies.
  *
- * The answer to the worker's call does not end while the worker lives. If the connection breaks, and the worker does not connect
- * again to any server in time, its leases end. If a server stops or dies, it does not know whether the worker lives, so the
- * leases stay.
+ * If the connection breaks and the worker does not reconnect to any server in time, the server ends the worker's leases.
+ * A stopping server ends no leases, because the worker may still be alive.
  */
 import { once } from 'node:events';
 import type { OutgoingHttpHeaders } from 'node:http';
@@ -14,16 +13,16 @@ import type { TopicQueue } from '../auth/scoped-queue.ts';
 import type { Account } from '../overload/accounts.ts';
 import type { LongPolls } from '../overload/long-polls.ts';
 
-/** How often a byte is sent. Proxies close connections that are silent for a minute. */
+/** The interval of the heartbeat byte. Proxies close connections that are silent for a minute. */
 const BEAT_MS = 15_000;
 /** The first delay before the server tries again to end the leases of a worker. Each failure doubles it. */
 const AGAIN_MS = 1_000;
 
 /** The disconnected workers of one key. */
 interface Absences {
-  /** By worker, the oldest first. */
+  /** The timer of each disconnected worker, the oldest first. */
   readonly timers: Map<string, NodeJS.Timeout>;
-  /** The server ends the leases of one worker at a time, because it scans the topics of the key for each. */
+  /** The last queued `endLeases` call. The calls run in sequence, because each scans the topics of the key. */
   last: Promise<void>;
 }
 
@@ -34,7 +33,7 @@ export class Presence {
   readonly #absent = new Map<Account, Absences>();
   #isStopped = false;
 
-  /** @param present gets the name of each worker, once for each connection, and once while the server waits for its return */
+  /** @param present a list that this class maintains: it has a worker's name once for each connection or timer */
   constructor(waits: LongPolls, log: QueueLogger | null, present: string[]) {
     this.#waits = waits;
     this.#log = log;
@@ -47,10 +46,10 @@ export class Presence {
     { queue, account }: { readonly queue: TopicQueue; readonly account: Account },
     { worker, returnAfterMs }: { readonly worker: string; readonly returnAfterMs: number },
   ): Promise<void> {
-    // Other answers must reach their clients within a time limit.
+    // Hijacks the reply to bypass the time limit for answers.
     const { raw } = reply.hijack();
     raw.writeHead(200, reply.type('application/json').getHeaders() as OutgoingHttpHeaders);
-    // An answer that waits behind another one would collect the bytes in memory.
+    // Skips a heartbeat while earlier bytes are unsent. A pipelined answer would buffer them without a limit.
     const beat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), BEAT_MS);
     raw.write('\n');
     this.#present.push(worker);
@@ -78,7 +77,7 @@ export class Presence {
     this.#drop(account, worker);
     if (this.#isStopped) return;
     if (Math.min(account.room('absences', ABSENT_WORKERS), ABSENT_WORKERS - account.holds('absences')) < 1) {
-      // The tasks of a worker without a timer return when their leases end.
+      // Over the budget, the key's oldest timer is dropped. That worker's leases then expire normally.
       const [oldest] = this.#absent.get(account)?.timers.keys() ?? [];
       if (oldest === undefined) return;
       this.#drop(account, oldest);

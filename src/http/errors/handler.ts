@@ -13,13 +13,13 @@ export function handleErrors(app: App, log: HttpLogger | null): void {
   const answerMiss = missesOf(app);
   app.setNotFoundHandler(answerMiss);
   app.setErrorHandler((error, request, reply) => {
-    // If the address is wrong, other errors do not matter.
+    // An unknown path takes precedence over any other error.
     if (request.is404) answerMiss(request, reply);
     else answerError(error, request, reply, log);
   });
 }
 
-/** Also handles errors before a route is found. */
+/** Answers with the problem document of an error. Fastify also calls this for errors before routing. */
 export function answerError(
   error: unknown,
   request: FastifyRequest,
@@ -34,7 +34,7 @@ export function answerError(
   sendProblem(reply, known);
 }
 
-/** Answers for wrong addresses, and for wrong methods. */
+/** Makes the handler for unknown paths (404) and unsupported methods (405). */
 function missesOf(app: App): (request: FastifyRequest, reply: FastifyReply) => void {
   const routes: { readonly pattern: RegExp; readonly methods: Set<string> }[] = [];
   const byUrl = new Map<string, Set<string>>();
@@ -78,14 +78,14 @@ const NO_REQUEST = lastAnswer(new QueueError('invalid-input', 'The server cannot
 const TOO_LARGE_HEADERS = lastAnswer(new QueueError('headers-too-large'));
 const LATE = lastAnswer(new QueueError('request-timeout'));
 
-/** Answers requests that Node's parser refuses, or that do not arrive in time. Fastify does not know of them yet. */
+/** Makes the handler for requests that Node's parser refuses, or that time out. Such requests may never reach Fastify. */
 export function answersClientErrors(budgets: Budgets | null): (error: NodeJS.ErrnoException, socket: Socket) => void {
   return (error, socket) => {
     const isLate = error.code === 'ERR_HTTP_REQUEST_TIMEOUT';
     const isOverflow = error.code === 'HPE_HEADER_OVERFLOW';
     if (isLate) budgets?.countRefusal('slow-request');
     if (isOverflow) budgets?.countRefusal('headers');
-    // An earlier request on this connection may still wait for its answer, and would seem to get this one.
+    // If an earlier request on this connection is unanswered, the client would take this error for its answer.
     const answering = (socket as Socket & { readonly _httpMessage?: ServerResponse | null })._httpMessage;
     const isItself = isLate && answering?.headersSent === false && !answering.req.complete;
     const isLost = error.code === 'ECONNRESET' || /^ERR_(?:SSL|TLS)_/.test(error.code ?? '');

@@ -12,14 +12,14 @@ export interface ProblemDocument {
   readonly errors?: readonly InputIssue[];
 }
 
-/** Why one task was refused, if all tasks of a call were. */
+/** The reason for refusing one task, in a call whose tasks were all refused. */
 export interface TaskIssue extends InputIssue {
   readonly code: string;
 }
 
 export const PROBLEM_TYPE = 'application/problem+json';
 
-/** Where the code is explained, relative to the address of the server (RFC 9457, section 3.1.1). */
+/** The relative URL of the page that explains an error code (RFC 9457, section 3.1.1). */
 export const typeOf = (code: ErrorCode): string => `/docs/errors#${code}`;
 
 export function problemOf(error: QueueError): ProblemDocument {
@@ -40,15 +40,15 @@ export function problemHeaders(code: ErrorCode): Record<string, string> {
 
 export function sendProblem(reply: FastifyReply, error: QueueError): FastifyReply {
   const problem = problemOf(error);
-  // Fastify would close the connection after a body that it could not read, and the answer could get lost. The rest of the body
-  // is read and dropped instead (see last-words.ts).
+  // After an unreadable body, Fastify would close the connection, and the answer could get lost. `dropRest` discards the
+  // body instead.
   if (reply.hasHeader('connection')) reply.removeHeader('connection');
-  // As bytes: Fastify adds a charset to strings, which this content type does not have.
+  // Sends bytes, because Fastify adds a charset to strings, and this content type has none.
   const bytes = Buffer.from(JSON.stringify(problem));
   return reply.code(problem.status).headers(problemHeaders(error.code)).send(bytes);
 }
 
-/** Our codes for those of Fastify and Node. */
+/** Maps Fastify's error codes to the queue's. */
 const OURS: Readonly<Record<string, readonly [ErrorCode, string?]>> = {
   FST_ERR_BAD_URL: [
     'invalid-input',

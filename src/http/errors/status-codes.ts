@@ -41,7 +41,7 @@ export const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
   'store-full': 507,
 };
 
-/** How many seconds a client should wait before it tries again, for errors that can pass. */
+/** The Retry-After header of each transient error, in seconds. */
 export const RETRY_AFTER_S: Readonly<Partial<Record<ErrorCode, number>>> = {
   'topic-full': 5,
   'store-full': 30,

@@ -64,7 +64,7 @@ const isObject = (value: unknown): boolean => typeof value === 'object' && value
 const pointer = (name: string): string => cut(name).replaceAll('~', '~0').replaceAll('/', '~1');
 const cut = (text: string): string => (text.length > 80 ? `${text.slice(0, 77)}…` : text);
 
-/** Shows a value. Large ones are not converted to text first. */
+/** Describes a value briefly, without serializing a large value. */
 function showValue(value: unknown): string {
   if (typeof value === 'string') return show(value.slice(0, 100));
   if (Array.isArray(value))
@@ -110,7 +110,7 @@ function ruleOfType(type: string, schema: Described): string {
   }
 }
 
-/** For example ` from 0 to 9`. The ends of the safe integers are left out. */
+/** Describes a range, such as ` from 0 to 9`. Omits a bound that is only the limit of safe integers. */
 function between(minimum: number | undefined, maximum: number | undefined): string {
   const low = minimum === undefined || minimum === Number.MIN_SAFE_INTEGER ? undefined : minimum;
   const high = maximum === undefined || maximum === Number.MAX_SAFE_INTEGER ? undefined : maximum;

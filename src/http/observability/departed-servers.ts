@@ -7,11 +7,11 @@ export interface GoneServer {
   readonly lastSeenAt: number;
 }
 
-/** As long as the history reaches. */
+/** Equals the longest span of the status history. */
 const KEPT_MS = 3 * 86_400_000;
 const MOST_KEPT = 100;
 
-/** Lists the servers, and remembers each server that is gone until a new server replaces it. */
+/** Lists the servers, and remembers each departed server until a new server replaces it. */
 export class DepartedServers {
   readonly #queue: Pick<Queue, 'servers'>;
   #last = { at: 0, addresses: new Set<string>() };
@@ -21,7 +21,7 @@ export class DepartedServers {
     this.#queue = queue;
   }
 
-  /** The latest comes first. */
+  /** The departed servers, the most recent first. */
   get gone(): readonly GoneServer[] {
     return this.#gone.filter(({ lastSeenAt }) => Date.now() - lastSeenAt < KEPT_MS);
   }
@@ -39,7 +39,7 @@ export class DepartedServers {
       ...[...this.#last.addresses].map((address) => ({ address, lastSeenAt: this.#last.at })),
       ...this.gone,
     ];
-    // A replacement often has another address, so each unknown server replaces the latest loss.
+    // A replacement often has a new address, so each unknown server cancels the most recent departure.
     const newcomers = [...addresses].filter((address) => known.every((one) => one.address !== address)).length;
     this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MOST_KEPT);
     this.#last = { at: Date.now(), addresses };

@@ -1,6 +1,6 @@
 import type { Queue, QueueStatus } from '../../api/queue.ts';
 
-/** What there is now, summed up over all servers. */
+/** Gauges. A sample holds their sum over all servers. */
 const STATES = [
   'ready',
   'delayed',
@@ -9,9 +9,9 @@ const STATES = [
   'oldestReadyMs',
   'servers',
 ] as const satisfies readonly (keyof QueueStatus)[];
-/** Of these, the largest number counts. */
+/** Gauges for which a sample holds the maximum instead of the sum. */
 const LARGEST: readonly string[] = ['oldestReadyMs', 'servers'];
-/** What has happened so far. */
+/** Counters. A sample holds their growth since this server started. */
 const COUNTERS = [
   'enqueued',
   'delivered',
@@ -25,21 +25,21 @@ type Series = (typeof SERIES)[number];
 export const SPANS = { hour: { everyMs: 10_000, samples: 361 }, days: { everyMs: 300_000, samples: 865 } } as const;
 export type Span = keyof typeof SPANS;
 
-/** A sample that is younger counts as the present. Rates over a shorter time would jump. */
+/** How long the latest sample is cached. Rates over a shorter time would be noisy. */
 const FRESH_MS = 2_000;
 
 export type Recording = Readonly<Record<'at' | Series, readonly number[]>>;
-/** A time, and a number of each series. */
+/** A timestamp, followed by one value for each series. */
 type Sample = readonly number[];
 
-/** Samples the numbers of all servers, and forgets the oldest: some 100 KB. It is empty after a restart. */
+/** Records samples of the status of all servers for the dashboard, in about 100 KB. The history is empty after a restart. */
 export class History {
   readonly #queue: Pick<Queue, 'servers'>;
   readonly #samples: Record<Span, Sample[]> = { hour: [], days: [] };
   readonly #timers: readonly NodeJS.Timeout[];
   /** Counters since this history began, over all servers. */
   readonly #totals = COUNTERS.map(() => 0);
-  /** What each server has counted so far, by its name and its start. */
+  /** The last status of each server, by its name and start time. */
   #counted = new Map<string, QueueStatus>();
   #now: { readonly at: number; readonly sample: Promise<Sample> } | null = null;
 
@@ -83,7 +83,7 @@ export class History {
     return [Date.now(), ...states, ...this.#totals];
   }
 
-  /** A list of numbers for each series, the oldest first. The present numbers come last. */
+  /** Returns the values of each series, the oldest first. The last values are current. */
   async read(span: Span): Promise<Recording> {
     const present = await this.#present();
     const samples = this.#samples[span].filter(([at]) => at! < present[0]!).concat([present]);

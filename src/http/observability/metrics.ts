@@ -4,7 +4,7 @@ import type { CallMeasures, Distribution, Queue, QueueMeasures, QueueStatus } fr
 import type { Budgets, BudgetUsage, Usage } from '../overload/budgets.ts';
 import { VERSION } from '../version.ts';
 
-/** All metrics of a scrape come from one of these. */
+/** A snapshot of the server's state. All metrics of one scrape come from the same snapshot. */
 interface Look {
   readonly status: QueueStatus;
   readonly measures: QueueMeasures;
@@ -220,7 +220,7 @@ export interface MetricsOptions {
   readonly logLinesDropped?: (() => number) | undefined;
 }
 
-/** Metrics for Prometheus. They come from the queue's own counters at each scrape. Topics are no labels: there are millions. */
+/** Makes the Prometheus metrics. Each scrape reads the queue's counters. No label names a topic, because there are millions. */
 export function metricsOf(
   queue: Pick<Queue, 'status' | 'busiest' | 'measures' | 'readiness'>,
   { processMetrics = false, budgets, logLinesDropped }: MetricsOptions = {},
@@ -302,9 +302,8 @@ export function metricsOf(
       series.observe(seconds);
     },
     read: async () => {
-      // This finds the oldest task among all topics. It needs the store; the other metrics do not.
+      // Refreshes the age of the oldest ready task. Only this metric needs the store, so a failure is ignored.
       await queue.busiest().catch(() => []);
-      // One look for all metrics, so that they fit together.
       now = await look();
       return registry.metrics();
     },
@@ -316,7 +315,7 @@ function each(values: Values, label: string | undefined, tell: (labels: object, 
   else for (const [of, value] of values) tell({ [label!]: of }, value);
 }
 
-/** A histogram whose buckets are counted elsewhere. */
+/** A histogram that exports the buckets of a `Distribution`. */
 class Counted extends Histogram {
   readonly #name: string;
   readonly #help: string;

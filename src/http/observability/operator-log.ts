@@ -1,4 +1,4 @@
-/** Notes in the log what operators change, and who did it. */
+/** Logs each change that needs the role `admin`, with the id of the caller's key. */
 import type { App, HttpLogger } from '../app.ts';
 
 /** Call this before adding routes. */
@@ -7,7 +7,7 @@ export function logOperators(app: App, log: HttpLogger): void {
     const { method, schema, config } = route;
     const access = config?.access;
     if (method === 'GET' || method === 'HEAD' || typeof access !== 'object') return;
-    // API keys have log lines of their own.
+    // The routes for API keys write their own log lines.
     const operation = (schema as { readonly operationId?: string } | undefined)?.operationId;
     if (access.roles.some((role) => role !== 'admin') || route.url.includes('/keys')) return;
     route.onResponse = async ({ params, caller }, { statusCode }) => {

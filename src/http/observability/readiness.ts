@@ -4,7 +4,7 @@ import type { Queue, Readiness } from '../../api/queue.ts';
 
 /** A queue that does not answer within this time is not ready. */
 const ANSWER_MS = 2_000;
-/** How often the server checks by itself, so that the log tells of a change even if no probe asks. */
+/** The server also checks at this interval, so that it logs a change even without a probe. */
 const EVERY_MS = 5_000;
 
 /** Tells whether the server can serve, within a time limit, and logs each change once. */
@@ -13,7 +13,7 @@ export class ReadinessCheck {
   readonly #log: QueueLogger | null;
   readonly #timer = setInterval(() => void this.check(), EVERY_MS).unref();
   #asking: Promise<Readiness> | null = null;
-  /** The reasons that the log has last, without their numbers: a count or a time in a reason is no change. */
+  /** The last logged reasons, without digits. A changed count or time within a reason causes no new line. */
   #logged = '';
   #isStopped = false;
 
@@ -22,7 +22,7 @@ export class ReadinessCheck {
     this.#log = log;
   }
 
-  /** Never rejects. Checks at the same time share one question to the queue. */
+  /** Never rejects. Concurrent checks share one call to the queue. */
   check(): Promise<Readiness> {
     if (this.#isStopped) return Promise.resolve(notReady('the server is shutting down'));
     this.#asking ??= this.#ask();

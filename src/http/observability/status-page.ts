@@ -20,14 +20,14 @@ export interface Status {
 /** The parts of a status that come from the server. */
 export type ServerStatus = Pick<Status, 'budgets' | 'logLinesDropped'>;
 
-/** Reads the status of a queue. This looks at all topics, so cache the result. */
+/** Reads the status of a queue. This scans all topics, so cache the result. */
 export async function readStatus(queue: Pick<Queue, 'status' | 'busiest'>, server: ServerStatus = {}): Promise<Status> {
   const topics = await busiestOf(queue);
   const status = queue.status();
   return { version: VERSION, uptimeMs: Math.max(0, Date.now() - status.startedAt), queue: status, topics, ...server };
 }
 
-/** Returns nothing if the store cannot be reached: people need the page then, too. */
+/** Returns no topics if the store is unavailable, because operators need the page most during an outage. */
 async function busiestOf(queue: Pick<Queue, 'busiest'>): Promise<readonly BusyTopic[]> {
   try {
     return await queue.busiest();
@@ -110,7 +110,7 @@ const CACHE_MS = 1_000;
 const AT_ONCE = 8;
 const ANSWER_WITHIN_MS = 2_000;
 
-/** Answers requests for the status: a few at once, within a time limit, and from a cache. */
+/** Serves the status from a cache, with limits on concurrency and duration. */
 export class StatusDesk {
   readonly #read: () => Promise<Status>;
   #asking = 0;

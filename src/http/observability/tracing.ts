@@ -20,7 +20,7 @@ export function traceRequests(app: App): void {
     }
     done();
   });
-  // Not earlier: after the body is read, the code runs in the context of the connection.
+  // Activates the span only now, because reading the body switches to the asynchronous context of the connection.
   app.addHook('preHandler', (request, _reply, done) => {
     const span = spans.get(request);
     if (span === undefined) done();

@@ -1,6 +1,6 @@
 /**
- * An account records how much of each budget one API key holds. A key may hold only its share of the room that other keys
- * leave. So a key never fills a budget, and the next key always finds room (Q10).
+ * An account records how much of each budget one API key holds. A key may hold only a share of the capacity that other keys
+ * leave. So no key fills a budget, and another key always finds capacity (Q10).
  */
 import type { ApiKey } from '../../core/api-key.ts';
 import { KEY_SHARE } from '../../core/bounds.ts';
@@ -23,7 +23,7 @@ const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued:
 export class Account {
   /** Null: the account of all callers without a key. */
   readonly key: ApiKey | null;
-  /** The part of the free room that the key may hold, from 0 to 1. */
+  /** The fraction of the capacity left by other keys that this key may hold, from 0 to 1. */
   readonly share: number;
   /** Whether the server has noticed that the key is revoked or expired. */
   hasEnded = false;
@@ -41,7 +41,7 @@ export class Account {
     return this.#own[what];
   }
 
-  /** How much more the key may take of a budget with this limit. Negative: it holds more than its share. */
+  /** How much more of a budget the key may reserve. Negative: the key holds more than its share. */
   room(what: Holding, limit: number): number {
     if (this.share === 1) return Number.POSITIVE_INFINITY;
     return roomInShare({ limit, share: this.share }, this.#own[what], this.#all[what]);
@@ -58,9 +58,9 @@ export class Accounts {
   /** On a server that requires no keys, this account has all callers, and may fill each budget. */
   readonly anonymous: Account;
   readonly #all = noAmounts();
-  /** Other servers. They have checked the shares of their own callers. */
+  /** The account of other servers. It has no limit, because each server enforces the shares of its own callers. */
   readonly peers = new Account(null, 1, this.#all);
-  /** By the id of the key. A store has a limited number of keys, and `close` removes ended ones. */
+  /** By key id. The number of keys is bounded, and `close` removes the accounts of revoked and expired keys. */
   readonly #byKey = new Map<string, Account>();
 
   constructor(requiresKeys: boolean) {

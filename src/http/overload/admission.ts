@@ -1,4 +1,4 @@
-/** Admits requests within the budgets, before their bodies are read. */
+/** The Fastify hooks of admission control. They refuse a request over a budget before the server reads its body. */
 import type { IncomingMessage } from 'node:http';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
@@ -10,7 +10,7 @@ import { Admission, type Budget } from './route-budgets.ts';
 
 /** Honest clients send far fewer headers. */
 const MAX_HEADERS = 100;
-/** A peer writes an admitted body anew, and it may grow: `1e20` becomes 21 digits. */
+/** A peer serializes an admitted body again, which can make it this many times larger: `1e20` becomes 21 digits. */
 const PEER_GROWTH = 5;
 
 /** Ends requests whose connection takes no further answer. Call this before adding other hooks. */
@@ -45,7 +45,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const { budget, access } = request.routeOptions.config;
     const isProbe = budget === 'service' && access === 'open';
     if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
-    // The route for peers checks their secret later, and admits their connections then.
+    // A peer's connection is admitted in `preParsing`, after its route has checked the secret.
     if (access !== 'servers' && !connections.admit(raw, isProbe ? 'probe' : caller.account)) {
       reply.hijack();
       done();
@@ -58,8 +58,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const goOn = (): void => {
       try {
         if (denial !== null) throw denial;
-        // The error handler explains the wrong address. A body takes no room here: no key was checked, and a caller without one
-        // could use up the memory budget by announcing large bodies.
+        // Reserves no memory for an unknown path. No key was checked, so any caller could fill the budget by announcing
+        // large bodies.
         if (request.is404) throw new QueueError('not-found');
         admit(raw, admission, budgets, budget);
       } catch (error) {
@@ -84,7 +84,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const { raw, admission } = request;
     if (!raw.complete) dropRest(raw, reply.raw);
     const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
-    // A stream takes no room, but it takes time according to its length.
+    // A stream reserves no memory, but its length still sets its time limit.
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
@@ -124,8 +124,8 @@ function admit(
     );
   }
   if (budget === 'lease') budgets.refuseWhenFull();
-  // At least one. The exact number is known once the body is read.
+  // Reserves one task now. The handler reserves the rest once it knows their number.
   if (budget === 'enqueue') admission.enqueues(1);
-  // The server reads no body of these, so a caller cannot take room by announcing one.
+  // The server reads no body of a GET or HEAD request, so an announced body reserves no memory.
   if (method !== 'GET' && method !== 'HEAD') admission.hasBody(Number(headers['content-length'] ?? 0));
 }

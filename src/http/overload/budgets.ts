@@ -1,32 +1,20 @@
 /**
- * Limits how much the server works on at once. It refuses requests over a limit early, before they cost anything, so that the
- * accepted ones go on undisturbed. It counts refusals by reason.
+ * A budget limits the connections, memory or tasks that the server holds at once. The server refuses a request over a budget
+ * early, so that admitted requests stay fast.
  *
- * New work always leaves room for finishing old work:
+ * New work always leaves capacity for finishing old work:
  *
  * - Published payloads use at most three quarters of the memory.
- * - Answers use at most three quarters of the rest. Otherwise settlements would wait for clients that do not read.
- * - Enqueues use at most a quarter of the tasks, and almost none while leases find too little room. Otherwise, under overload,
- *   accepted tasks would pile up faster than workers can lease them.
+ * - Answers use at most three quarters of the rest. Otherwise clients that do not read could block settlements.
+ * - Enqueues use at most a quarter of the task budget, and almost none while lease calls lack capacity. Otherwise, under
+ *   overload, tasks would pile up faster than workers can lease them.
  */
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import { QueueError } from '../../core/errors.ts';
 import { type Account, Accounts, BUDGET_NAMES, type Holding } from './accounts.ts';
 
-/**
- * - `connections`  too many connections;
- * - `pipelining`   too many unanswered requests on one connection;
- * - `tasks`        too many tasks in progress;
- * - `input`        no memory left for published payloads;
- * - `rest`         no memory left for answers and other requests;
- * - `key-share`    an API key holds its share of a budget;
- * - `key-time`     an API key has used its share of the server's time;
- * - `too-large`    a request that can never fit;
- * - `headers`      too many or too large headers;
- * - `slow-request` a request that did not arrive in time;
- * - `slow-reader`  an answer that the client did not receive in time.
- */
+/** Why the server refused a request or closed a connection. `REFUSALS` explains each reason. */
 export const REFUSAL_REASONS = [
   'connections',
   'pipelining',
@@ -62,13 +50,13 @@ export interface Usage {
   readonly limit: number;
 }
 
-/** How much the server works on now, and its limits. */
+/** The current usage and the limit of each budget. */
 export interface BudgetUsage {
   readonly connections: Usage;
   readonly tasks: Usage;
   /** Bytes. */
   readonly memory: { readonly input: Usage; readonly rest: Usage };
-  /** Since the start. */
+  /** The number of refusals since the server started. */
   readonly refused: Readonly<Record<RefusalReason, number>>;
 }
 
@@ -85,11 +73,11 @@ const DEFAULTS: BudgetLimits = { memoryBytes: 4 * GIB, tasks: 100_000, connectio
 
 /** Half of the memory of the machine, or of the container if that has less, in bytes. */
 export function halfOfMemory(machineBytes = totalmem(), containerBytes = process.constrainedMemory()): number {
-  // Without a container this is 0, or larger than any machine.
+  // Without a container, `containerBytes` is 0 or larger than any machine.
   return Math.floor(Math.min(machineBytes, containerBytes || machineBytes) / 2);
 }
 
-/** Parsed bodies and answers lie in the heap, and the engine needs the rest of it. */
+/** Parsed bodies and answers live in the heap, and the engine needs the other half of it. */
 const mostMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
 
 /** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */
@@ -102,18 +90,18 @@ export const limitsFrom = (given: Partial<BudgetLimits>, mostBytes = mostMemory(
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
-/** Enqueues can always have this many tasks, also if the limit is low or leases find too little room. */
+/** Enqueues may always reserve this many tasks, even under a low limit or while lease calls lack capacity. */
 const ENQUEUES_AT_LEAST = 16;
 
-/** After this time, a worker that was refused may have stopped. */
+/** How long enqueues are throttled after a lease call lacked capacity. By then, its worker may have stopped. */
 const SHORT_MS = 1_000;
-/** While several lease calls run, each gets one of this many parts of the room. */
+/** While other lease calls run, a call reserves at most the free capacity divided by this number. */
 const PARTS = 8;
 
 /** How many bytes of the memory are for published payloads. */
 export const inputShareOf = (memoryBytes: number): number => Math.floor(memoryBytes * INPUT_OF_MEMORY);
 
-/** A part of the memory. */
+/** One of the two pools of the memory budget, in bytes. */
 export class Share {
   readonly reason: 'input' | 'rest';
   readonly limit: number;
@@ -128,14 +116,14 @@ export class Share {
     return this.#now;
   }
 
-  /** @returns whether there was room */
+  /** Reserves bytes. @returns false if they do not fit */
   take(bytes: number, limit = this.limit): boolean {
     if (this.#now + bytes > limit) return false;
     this.#now += bytes;
     return true;
   }
 
-  /** Takes bytes even if there is no room. */
+  /** Reserves bytes, even beyond the limit. */
   add(bytes: number): void {
     this.#now += bytes;
   }
@@ -158,11 +146,11 @@ export class Budgets {
   #connections = 0;
   #enqueued = 0;
   #awaited = 0;
-  /** Tasks that running lease calls may still get. */
+  /** Tasks that running lease calls have reserved. */
   #reserved = 0;
   /** Leased tasks that are being released. */
   #returning = 0;
-  /** When the last lease call found too little room. */
+  /** When the last lease call got fewer tasks than it wanted because of the budget. */
   #shortAt = Number.NEGATIVE_INFINITY;
 
   /**
@@ -206,8 +194,8 @@ export class Budgets {
   }
 
   /**
-   * Whether a key may take more of a budget. Its only request may exceed its share; otherwise a large one would never fit.
-   * @param own how much the request holds already
+   * Whether a key may reserve more of a budget. Its only request may exceed its share, so that a large request can ever fit.
+   * @param own how much the request has reserved already
    */
   fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
     const limit = what === 'tasks' ? this.#unleased : what === 'enqueued' ? this.#mostEnqueued : this[what].limit;
@@ -218,7 +206,7 @@ export class Budgets {
 
   // ── connections ───────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** @returns whether there was room for one more */
+  /** Reserves a connection. @returns false at the limit */
   connect(): boolean {
     if (this.#connections >= this.limits.connections) return false;
     this.#connections++;
@@ -231,7 +219,7 @@ export class Budgets {
 
   // ── memory ────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Takes memory for a request. @throws QueueError `body-too-large` if it can never fit; `busy` */
+  /** Reserves memory for a request. @throws QueueError `body-too-large` if it can never fit; `busy` */
   takeBytes(share: Share, bytes: number, known = 0): void {
     if (known + bytes > share.limit) {
       throw this.tooLarge(
@@ -245,9 +233,9 @@ export class Budgets {
   }
 
   /**
-   * Takes memory for an answer. An answer always fits if it is the only one; otherwise a large one could never be sent.
-   * @param own bytes that its request has already taken from `rest`
-   * @returns whether there was room
+   * Reserves memory for an answer. The only answer always fits; otherwise the server could never send a large one.
+   * @param own the bytes of `rest` that the answer's request has reserved
+   * @returns false if the answer does not fit
    */
   takeAnswer(bytes: number, own: number): boolean {
     const { rest } = this;
@@ -270,7 +258,7 @@ export class Budgets {
     return this.#enqueued + this.#awaited + this.#reserved + this.#leasesHeld() - this.#returning;
   }
 
-  /** The tasks that leases leave room for. The engine bounds the leases of each key. */
+  /** The task budget minus the leased tasks. The engine limits the leases of each key itself. */
   get #unleased(): number {
     return this.limits.tasks - this.#leasesHeld();
   }
@@ -279,13 +267,13 @@ export class Budgets {
     return Math.max(ENQUEUES_AT_LEAST, this.limits.tasks * ENQUEUES_OF_TASKS);
   }
 
-  /** How many of these tasks a lease call of a key may reserve. Other calls of the key still find room. */
+  /** How many tasks a lease call of a key may reserve. The result leaves capacity for other calls of the key. */
   shareOfLeases(account: Account, tasks: number): number {
     const room = Math.max(0, account.room('tasks', this.#unleased));
     return Math.min(tasks, account.holds('tasks') === 0 ? room : Math.ceil(room / PARTS));
   }
 
-  /** Takes room for tasks to enqueue. @throws QueueError `busy`; `body-too-large` if they can never fit */
+  /** Reserves capacity for tasks to enqueue. @throws QueueError `busy`; `body-too-large` if they can never fit */
   enqueue(tasks: number, known = 0): void {
     const { tasks: limit } = this.limits;
     if (known + tasks > limit) {
@@ -293,7 +281,7 @@ export class Budgets {
         `The call has ${known + tasks} tasks, but the server handles at most ${limit} at once (EBBMARK_MAX_TASKS); send fewer tasks in one call`,
       );
     }
-    // A single call can use the whole limit.
+    // The limit for enqueues applies only among several calls, or while lease calls lack capacity.
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
     const most = isShort ? ENQUEUES_AT_LEAST : this.#mostEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
@@ -305,7 +293,7 @@ export class Budgets {
     this.#enqueued -= tasks;
   }
 
-  /** Takes room for a wait for a result. @throws QueueError `busy` */
+  /** Reserves one task for a long poll. @throws QueueError `busy` */
   awaitResult(): void {
     this.refuseWhenFull();
     this.#awaited++;
@@ -325,9 +313,10 @@ export class Budgets {
     return Math.max(0, Math.min(tasks, this.limits.tasks - this.#tasks));
   }
 
-  /** Reserves room for tasks to lease. @returns how many fit */
+  /** Reserves capacity for tasks to lease. @returns how many tasks fit */
   reserveLeases(tasks: number): number {
-    // Not all of it while other calls lease: most ask for more tasks than there are, and the next call would find no room.
+    // Concurrent calls reserve only a part each. Most ask for more tasks than exist, and would leave the next call
+    // nothing.
     const some = this.#reserved === 0 ? tasks : Math.min(tasks, Math.ceil(this.roomForLeases(tasks * PARTS) / PARTS));
     const room = this.roomForLeases(some);
     this.#reserved += room;
@@ -345,7 +334,7 @@ export class Budgets {
     this.#shortAt = room < asked && got >= room ? performance.now() : Number.NEGATIVE_INFINITY;
   }
 
-  /** How many of these tasks, which were just leased, are over the limit. */
+  /** How many of the tasks that a call has just leased exceed the budget. */
   excessOf(tasks: number): number {
     return Math.max(0, Math.min(tasks, this.#tasks - this.limits.tasks));
   }
@@ -354,7 +343,7 @@ export class Budgets {
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasesHeld();
     const released = release();
-    // The queue may count them as free from the first moment on.
+    // The queue may have subtracted some of the leases synchronously. Those must not be subtracted twice.
     const pending = Math.max(0, leases - (held - this.#leasesHeld()));
     this.#returning += pending;
     await released.finally(() => {

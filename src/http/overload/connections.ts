@@ -2,7 +2,7 @@
  * Limits the number of connections. A connection counts for the API key of its latest request.
  *
  * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full server.
- * A guest with a valid key takes the place of the oldest connection without a key. Other guests get `busy`, and are closed.
+ * A guest with a valid key evicts the oldest connection without a key. Other guests get `busy`, and are closed.
  */
 import type { IncomingMessage, Server } from 'node:http';
 import type { Socket } from 'node:net';
@@ -53,7 +53,7 @@ export class Connections {
   /**
    * Counts the connection of a request for its caller.
    * @param caller `probe`: a health check. `peer`: another server, which has shown its secret
-   * @returns false: the connection is refused. It has its last answer, so the request must not get one
+   * @returns false if the connection is refused. This class then answers, so the caller must hijack the reply
    */
   admit(request: IncomingMessage, caller: Account | 'probe' | 'peer'): boolean {
     const connection = this.#byAddress.get(otherEnd(request.socket));
@@ -102,7 +102,7 @@ export class Connections {
   #promote(guest: Connection): boolean {
     if (this.#count(guest)) return true;
     const [oldest] = this.#anonymous;
-    // Without keys, an anonymous connection belongs to an ordinary client.
+    // If the server requires no keys, ordinary clients are anonymous, and must not be evicted.
     if (oldest === undefined || this.#budgets.accounts.anonymous.share === 1) return false;
     this.#evict(oldest);
     return this.#count(guest);

@@ -1,4 +1,7 @@
-/** Closes connections so that the last answer arrives. Closing a connection with unread bytes resets it, and the answer is lost. */
+/**
+ * A lingering close keeps reading from a connection after its last answer. Closing with unread bytes would send a TCP reset,
+ * and the client could lose the answer.
+ */
 import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import type { QueueError } from '../../core/errors.ts';
@@ -7,7 +10,7 @@ import { problemHeaders, problemOf } from '../errors/problem.ts';
 /** How long the client has to receive the last answer, and to stop sending. */
 export const LINGER_MS = 5_000;
 
-/** The bytes of an error answer that closes its connection, for connections without a request. */
+/** Serializes an error answer that closes its connection, for sockets without a Fastify reply. */
 export function lastAnswer(error: QueueError): string {
   const problem = problemOf(error);
   const body = JSON.stringify(problem);
@@ -34,7 +37,7 @@ export function dropRest(request: IncomingMessage, response: ServerResponse): vo
   });
 }
 
-/** @returns cancels it */
+/** Destroys the socket after LINGER_MS. @returns a function that cancels the timer */
 function destroyLater(socket: Socket): () => void {
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
   const callOff = (): void => clearTimeout(timer);

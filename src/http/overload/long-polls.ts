@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 import type { FastifyReply } from 'fastify';
 import type { Account } from './accounts.ts';
 
-/** A call that waits. Call `end` when the wait is over. */
+/** One long poll. Call `end` when it is over. */
 interface Wait {
   /** Aborted when the client is gone, or the server stops. */
   readonly signal: AbortSignal;
@@ -11,9 +11,9 @@ interface Wait {
 }
 
 /**
- * Calls that wait. A wait ends when its client is gone, or the server stops.
+ * Tracks long polls, and aborts each when its client disconnects or the server stops.
  *
- * The `close` event of the socket tells that a client is gone. The response to a pipelined request does not always emit one.
+ * It listens for `close` on the socket, because the response to a pipelined request does not always emit that event.
  * All requests on a socket share one listener.
  */
 export class LongPolls {
@@ -49,7 +49,7 @@ export class LongPolls {
     }
   }
 
-  /** Calls back if the connection closes before the system has taken the whole response. */
+  /** Calls back if the connection closes before the kernel has accepted the whole response. */
   whenUnsent(response: ServerResponse, callback: () => void): void {
     this.#onLoss.set(response, callback);
     this.whenOver(response, (isSent) => {
@@ -57,14 +57,14 @@ export class LongPolls {
     });
   }
 
-  /** Call this if a response is not going to be sent. */
+  /** Runs the `whenUnsent` callback of a response that the server has decided not to send. */
   lose(response: ServerResponse): void {
     const callback = this.#onLoss.get(response);
     this.#onLoss.delete(response);
     callback?.();
   }
 
-  /** Calls back once, when the system has taken the whole response, or its connection has closed. */
+  /** Calls back once, when the kernel has accepted the whole response or the connection has closed. */
   whenOver(response: ServerResponse, callback: (isSent: boolean) => void): void {
     const { socket } = response.req;
     if (socket.destroyed) {
@@ -78,7 +78,10 @@ export class LongPolls {
     });
   }
 
-  /** Calls back once when the socket closes. @returns cancels that, and tells whether it was in time */
+  /**
+   * Calls back once when the socket closes.
+   * @returns a function that removes the callback, and tells whether it was still pending
+   */
   whenGone(socket: Socket, callback: () => void): () => boolean {
     let callbacks = this.#onClose.get(socket);
     if (!callbacks) {

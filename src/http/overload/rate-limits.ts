@@ -8,9 +8,9 @@ export class RateLimits {
   readonly #fullAt = new LRUCache<string, number>({ max: KEYS });
 
   /**
-   * Counts a request, if the rate allows it.
+   * Takes a token for a request.
    * @param now milliseconds on a monotonic clock
-   * @returns 0 if it is allowed, or after how many milliseconds it would be
+   * @returns 0 if the request is allowed; otherwise the milliseconds until the bucket has a token
    */
   take({ id, rate }: Pick<ApiKey, 'id' | 'rate'>, now: number): number {
     if (rate === null) return 0;

@@ -6,12 +6,12 @@ import type { KeyScheduler } from './key-scheduler.ts';
 import type { LongPolls } from './long-polls.ts';
 
 /**
- * Which budgets a route uses, in addition to memory for its answer:
+ * The budgets that a route uses, besides memory for its answer:
  * - `enqueue` tasks, and memory for input;
  * - `publish` memory for input;
  * - `lease`   tasks;
- * - `settle`  no other. Small calls keep leases alive, so they go on while their key is paused;
- * - `service` none: the server always tells how it is.
+ * - `settle`  none. A small call of this kind keeps leases alive, so it runs even while its key is paused;
+ * - `service` none. Health checks and metrics are never refused.
  */
 export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
 
@@ -22,14 +22,13 @@ interface AdmissionContext {
   readonly turns: KeyScheduler | null;
 }
 
-/** A settlement or a presence call up to this size goes on while its key is paused. */
+/** A settle or presence call up to this size is urgent: it runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
 
 /**
- * The parts of the budgets that one request holds, for the server and in the account of its key.
+ * An admission holds the reservations of one request, both in the server's budgets and in the account of its key.
  *
- * The request releases them when its response is over and its handler is not running. No route takes part in that, so no
- * route can leak them.
+ * It releases them when the response is over and the handler has returned. Routes release nothing, so they cannot leak.
  */
 export class Admission {
   readonly #context: AdmissionContext;
@@ -71,7 +70,10 @@ export class Admission {
     });
   }
 
-  /** Goes on with the request in a turn of its key. @param refuse called instead if the key is paused, or the client is gone */
+  /**
+   * Runs `proceed` in a time slice of the request's key.
+   * @param refuse called instead if the key is paused, or the client has disconnected
+   */
   inTurn(goOn: () => void, refuse: (error: Error) => void): void {
     const { turns } = this.#context;
     if (turns === null || this.#budget === 'service') goOn();
@@ -97,7 +99,7 @@ export class Admission {
     this.#response.writeContinue();
   }
 
-  /** Takes room for a body of this size, announced or received. @throws QueueError `body-too-large`, `busy` */
+  /** Reserves memory for a body of this size, announced or received. @throws QueueError `body-too-large`, `busy` */
   hasBody(bytes: number): void {
     if (bytes <= this.#bodyBytes) return;
     if (bytes > this.#maxBodyBytes) {
@@ -114,7 +116,7 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Takes room for tasks to enqueue. @throws QueueError `busy`, `body-too-large` */
+  /** Reserves capacity for this many tasks in all. @throws QueueError `busy`, `body-too-large` */
   enqueues(tasks: number): void {
     const more = tasks - this.#enqueued;
     if (more <= 0) return;
@@ -127,7 +129,7 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Takes room for a wait. @throws QueueError `busy` */
+  /** Reserves one task for a long poll. @throws QueueError `busy` */
   awaitsResult(): void {
     this.#checkShare('tasks', 1, 0);
     this.#budgets.awaitResult();
@@ -137,9 +139,9 @@ export class Admission {
   }
 
   /**
-   * Runs the handler. The request keeps its room meanwhile, even if its client is gone. Otherwise a client that leaves and
-   * returns could have any number of handlers running.
-   * @throws QueueError `busy` if unread answers fill the key's share: the server cannot refuse the answer to a change
+   * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting client
+   * could start any number of handlers.
+   * @throws QueueError `busy` if unread answers fill the key's share. After a write, it would be too late to refuse
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
@@ -159,8 +161,8 @@ export class Admission {
   }
 
   /**
-   * Takes room for the answer. The work of the request is done.
-   * @param mayRefuse whether the answer can be refused if there is no room
+   * Reserves memory for the answer, after the handler has finished.
+   * @param mayRefuse whether the server may refuse an answer that does not fit
    * @returns null, or the error to send in place of the answer
    */
   answers(bytes: number, mayRefuse: boolean): QueueError | null {

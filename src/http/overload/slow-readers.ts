@@ -12,8 +12,8 @@ interface Answer {
 }
 
 /**
- * Answers that are being sent. If a client does not receive its answer in time, its connection is closed. That frees the
- * memory of the answer, and the tasks that were leased for it are released.
+ * Closes the connection of a client that does not receive its answer in time. That frees the memory of the answer, and
+ * releases the tasks that were leased for it.
  */
 export class SlowReaders {
   readonly #budgets: Budgets;
@@ -29,7 +29,7 @@ export class SlowReaders {
   }
 
   begins(response: ServerResponse, bytes: number): void {
-    // An answer that waits behind others does not learn that their connection is closed. It has ended already.
+    // A pipelined response is not destroyed with its socket, so both need a check.
     if (!response.destroyed && !response.req.socket.destroyed)
       this.#open.set(response, { since: performance.now(), bytes });
   }
@@ -45,7 +45,7 @@ export class SlowReaders {
   #look(): void {
     const now = performance.now();
     for (const [response, answer] of this.#open) {
-      // It waits for the answer to an earlier request on the same connection.
+      // The time limit of a pipelined response starts once the earlier responses are sent.
       if (response.socket === null) answer.since = now;
       else if (now - answer.since > this.#takenMs * (1 + answer.bytes / MIB)) {
         this.#budgets.countRefusal('slow-reader');

@@ -10,9 +10,9 @@ import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import { losesDigits, MAX_DEPTH, MAX_PARTS, structureFault } from './json-checks.ts';
 
-/** A compressed body may always become this large. */
+/** A body may decompress to this size regardless of its compression ratio. */
 const FREE_BYTES = 1024 * 1024;
-/** Beyond that, a body may become this many times as large as what was sent. JSON seldom compresses better than 20 to 1. */
+/** The largest compression ratio of a larger body. JSON seldom compresses better than 20 to 1. */
 const MAX_GROWTH = 100;
 
 type Done = (error: Error | null, body?: unknown) => void;
@@ -20,7 +20,7 @@ type JsonParser = (request: FastifyRequest, text: string, done: Done) => void;
 
 /** Makes the server read `application/json`, and refuse every other type. */
 export function readsJson(app: FastifyInstance): void {
-  // Refuses the keys `__proto__` and `constructor.prototype`: they could change objects that a payload is copied into.
+  // Refuses the keys `__proto__` and `constructor.prototype`, to prevent prototype pollution.
   const parse = app.getDefaultJsonParser('error', 'error') as unknown as JsonParser;
   app.removeAllContentTypeParsers();
   app.addContentTypeParser('application/json', (request, _payload, done: Done) => {
@@ -36,13 +36,13 @@ export function readsJson(app: FastifyInstance): void {
   });
 }
 
-/** Makes some routes read bodies of another type, as they are. */
+/** Makes the routes of a scope accept raw bytes of the given content type. */
 export function readsBytes(scope: FastifyInstance, type: string): void {
   scope.addContentTypeParser(type, (request, _payload, done: Done) => readBytes(request, done));
 }
 
 function parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser, done: Done): void {
-  // An empty body is no body. Calls that need one refuse it later.
+  // An empty body counts as absent. Validation refuses it if the route needs a body.
   if (bytes.length === 0) {
     done(null, undefined);
     return;
@@ -73,8 +73,8 @@ function refusalOfBytes(bytes: Buffer): QueueError | null {
 const TOO_MANY = `The body has more than ${MAX_PARTS.toLocaleString('en-US')} arrays, objects and fields; send fewer tasks in one call`;
 
 /**
- * JSON.parse reads a number beyond the range of a float as Infinity, which JSON.stringify writes as null. The pattern looks
- * at digits only from where they begin: from each of them, 8 MB of numbers of 300 digits would take three seconds.
+ * Matches numbers that JSON.parse may read as Infinity, which JSON.stringify writes as null. The lookbehind keeps the search
+ * linear: without it, 8 MB of numbers with 300 digits took three seconds.
  */
 const MAYBE_INFINITE = /[eE]\+?\d{3}|(?<!\d)\d{309}/;
 const TOO_GREAT =
@@ -96,7 +96,7 @@ function faultOf(text: string): string {
   }
 }
 
-/** Reads and decompresses a body, as far as its admission goes. */
+/** Reads and decompresses a body, within the memory budget of its request. */
 function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | null, bytes?: Buffer) => void): void {
   const encoding = raw.headers['content-encoding']?.trim().toLowerCase() ?? 'identity';
   const newDecompressor = DECOMPRESSORS.get(encoding);
@@ -116,7 +116,7 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
   collect(raw, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
 }
 
-/** @param admit is called with the number of bytes that have come so far, and throws if they are too many */
+/** @param admit called with the number of bytes received so far; it throws if they are too many */
 function collect(
   raw: IncomingMessage,
   source: Readable,
@@ -135,7 +135,7 @@ function collect(
         raw.unpipe();
         source.destroy();
       }
-      // The rest is read and dropped. So the answer arrives, and the connection can be used again.
+      // Discards the rest of the body, so that the answer arrives and the connection stays usable.
       raw.resume();
     }
     done(error, bytes);
@@ -153,7 +153,7 @@ function collect(
   source.on('data', onData);
   source.on('end', () => finish(null, chunks.length === 1 ? chunks[0] : Buffer.concat(chunks, length)));
   source.on('error', fail);
-  // A connection that breaks does not end the stream behind the pipe.
+  // A pipe does not forward the error of a broken connection to the decompressor.
   if (source !== raw) raw.on('error', fail);
 }
 

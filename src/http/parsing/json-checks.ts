@@ -3,18 +3,18 @@
  * third of the time of JSON.parse.
  */
 
-/** Levels of arrays and objects in a body. JSON.stringify recurses, and so does all that reads payloads later. */
+/** The deepest nesting of arrays and objects in a body. JSON.stringify and other readers of payloads recurse. */
 export const MAX_DEPTH = 128;
 /**
- * Arrays, objects and fields in a body. JSON.parse takes up to 2.6 µs for each, and all other calls wait meanwhile.
- * A task of 256 KiB never has as many, because a part takes two bytes. A larger one that does can be sent as bytes.
+ * The most arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for each.
+ * A payload of 256 KiB never has this many. A caller can send a larger payload as bytes.
  */
 export const MAX_PARTS = 150_000;
 
 /** Up to this length, a loop is faster than a search. */
 const SHORT = 64;
 
-/** The place of the quotation mark that ends the string which begins at `from`; without one, the end of the text. */
+/** Returns the index of the closing quote of the string at `from`, or the length of the text if the quote is missing. */
 function endOfString(bytes: Uint8Array, from: number): number {
   const near = Math.min(bytes.length, from + SHORT);
   let i = from + 1;
@@ -32,9 +32,9 @@ function endOfString(bytes: Uint8Array, from: number): number {
   }
 }
 
-/** Why JSON.parse should not see a text; null if it may. */
+/** Tells whether a text is too deep or has too many parts for JSON.parse. Null: neither. */
 export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts = MAX_PARTS): 'deep' | 'many' | null {
-  // A level takes two bytes, and a part as well.
+  // Each level and each part takes at least two bytes, so a short text cannot exceed a limit.
   if (bytes.length < 2 * Math.min(maxDepth, maxParts)) return null;
   let depth = 0;
   let parts = 0;
@@ -51,10 +51,7 @@ export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts
   return parts > maxParts ? 'many' : null;
 }
 
-/**
- * Whether JSON text has an integer that would not come back as it was written. JavaScript holds numbers as 64-bit floats:
- * it reads 9007199254740993 and writes 9007199254740992.
- */
+/** Whether JSON text has an integer that a 64-bit float would round: JavaScript reads 9007199254740993 as 9007199254740992. */
 export function losesDigits(bytes: Buffer): boolean {
   for (let i = 0; i < bytes.length; i++) {
     const byte = bytes[i]!;
@@ -65,7 +62,7 @@ export function losesDigits(bytes: Buffer): boolean {
       while (isDigit(bytes[i + 1])) i++;
       if (i - from < 15) continue;
       const next = bytes[i + 1];
-      // With a point or an exponent it is no integer but a measurement, which a float may round.
+      // A number with a decimal point or an exponent may be rounded.
       const isInteger = next !== 0x2e && next !== 0x45 && next !== 0x65 && bytes[from - 1] !== 0x2e;
       if (isInteger && !isExponent(bytes, from) && changes(bytes.toString('latin1', from, i + 1))) return true;
     }
@@ -75,7 +72,7 @@ export function losesDigits(bytes: Buffer): boolean {
 
 const isDigit = (byte: number | undefined): boolean => byte !== undefined && byte >= 0x30 && byte <= 0x39;
 
-/** Whether the digits that begin here are an exponent's: `1e0000000000000000`. */
+/** Whether the digits at `from` belong to an exponent, as in `1e0000000000000000`. */
 function isExponent(bytes: Buffer, from: number): boolean {
   const sign = bytes[from - 1] === 0x2b || bytes[from - 1] === 0x2d;
   const before = bytes[from - (sign ? 2 : 1)];

@@ -1,10 +1,10 @@
 const BAD = Symbol('bad query');
-/** No route has this many parameters, so validation refuses such a query. A queued request keeps all that are parsed. */
+/** Bounds the memory of a queued request. No route has this many parameters, so validation refuses a truncated query. */
 const MAX_PARAMETERS = 32;
 
 /**
- * Parses a query string. It marks a string that is not valid percent-encoded UTF-8, and validation refuses it later
- * (`isBadQuery`): the router calls this function where nothing catches an error.
+ * Parses a query string. It must not throw, because the router catches no errors. So it marks invalid percent-encoding,
+ * and validation refuses the request later (`isBadQuery`).
  */
 export function parseQuery(text: string): Record<string, unknown> {
   const query: Record<string, unknown> = Object.create(null);

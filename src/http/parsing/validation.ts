@@ -7,7 +7,7 @@ import { isBadQuery } from './query.ts';
 
 /** How many mistakes one answer lists. */
 const MAX_ISSUES = 20;
-/** In larger input, only the first mistake is named. */
+/** For input with more values than this, the answer names only the first mistake. */
 const LISTED_VALUES = 2_000;
 
 const BAD_QUERY =
@@ -51,7 +51,10 @@ export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompil
 
 const BASE64_LETTERS = /^[A-Za-z0-9+/]*={0,2}$/;
 
-/** Groups as in the pattern of base64 need too much memory for a text of megabytes. */
+/**
+ * Ajv's regular expression engine. It special-cases base64, whose standard pattern needs too much memory for megabytes
+ * of text.
+ */
 const regExp = Object.assign(
   (pattern: string, flags: string) =>
     pattern === BASE64

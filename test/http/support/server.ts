@@ -1,4 +1,4 @@
-/** A real server over a real store on a socket of its own, and a client that changes nothing of what it is given. */
+/** Starts a real server with a SQLite store, and calls it with a client that sends paths and bodies unchanged. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
@@ -22,7 +22,7 @@ export interface Answer {
 
 export interface CallOptions {
   readonly body?: unknown;
-  /** Sent as it is, in place of `body`. */
+  /** Raw bytes to send in place of `body`. */
   readonly raw?: string | Uint8Array;
   readonly headers?: Readonly<Record<string, string>>;
   readonly signal?: AbortSignal;
@@ -43,9 +43,9 @@ export interface TestServer {
   // biome-ignore lint/suspicious/noExplicitAny: as above
   lease(topic: string, more?: object): Promise<any[]>;
   settle(request: object): Promise<Answer>;
-  /** Makes an API key, for all topics and with all roles but for what is said. */
+  /** Creates an API key. By default it has all roles, for all topics. */
   newKey(input?: Partial<KeyInput>): Promise<NewKey>;
-  /** Whether it still does its work: a task goes in, comes out, and is done. */
+  /** Checks that the server still enqueues, leases and acks a task. */
   expectAlive(): Promise<void>;
   close(): Promise<void>;
 }
@@ -59,10 +59,8 @@ export type TestServerOptions = ServerOptions & {
 };
 
 /**
- * @param needsKeys whether calls need API keys
- * @param environment of the queue; the system's when absent
- * @param routes adds routes of a test's own
- * @param tls of the client, where the server speaks it
+ * @param routes adds the test's own routes
+ * @param tls the client's credentials, if the server uses TLS
  */
 export async function startServer(
   { needsKeys, environment, ...options }: TestServerOptions = {},
@@ -145,16 +143,16 @@ export function expectProblem(answer: Answer, status: number, code: string): voi
     title: expect.any(String),
     detail: expect.any(String),
   });
-  // Nothing of the inside: no stack, no file.
+  // The answer must not reveal a stack trace or a file path.
   expect(answer.text).not.toMatch(/\bat .*\.[jt]s:|node_modules|src\//);
 }
 
-/** Talks to the server byte by byte. */
+/** A TCP connection to the server, for tests that write their own HTTP. */
 export interface RawConnection {
   readonly socket: net.Socket;
-  /** What came so far. */
+  /** The text received so far. */
   received(): string;
-  /** Resolves once what came fits; rejects when the connection closes before. */
+  /** Resolves once the received text matches. Rejects if the connection closes first. */
   until(pattern: RegExp): Promise<string>;
   /** Resolves with everything once the server has closed. */
   readonly closed: Promise<string>;
@@ -196,7 +194,7 @@ export async function connectRaw(port: number): Promise<RawConnection> {
   };
 }
 
-/** Resolves once a condition holds, looking again whenever the event loop has turned; vitest's timeout bounds it. */
+/** Checks a condition in each round of the event loop until it holds. The test's time-out ends the loop. */
 export async function eventually(holds: () => boolean | Promise<boolean>): Promise<void> {
   while (!(await holds())) await new Promise((resolve) => setImmediate(resolve));
 }
