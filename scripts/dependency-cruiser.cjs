@@ -19,6 +19,15 @@ const ADDRESS = '^src/storage/cassandra/address\\.ts$';
 const PORT = '^src/storage/store\\.ts$';
 /** The rows that pass through the port, and functions over their columns. */
 const TABLES = '^src/storage/(tables|columns)\\.ts$';
+/** The subfolders of http/ whose code each subfolder may import. `routes` may import all of them. */
+const HTTP_IMPORTS = {
+  auth: ['overload', 'errors'],
+  overload: ['errors'],
+  parsing: ['errors'],
+  delivery: [],
+  observability: [],
+  errors: [],
+};
 
 /** @type {import('dependency-cruiser').IConfiguration} */
 module.exports = {
@@ -105,6 +114,16 @@ module.exports = {
       from: { path: '^src/http/' },
       to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: '^src/(http|api|core|telemetry)/' },
     },
+    ...Object.entries(HTTP_IMPORTS).map(([folder, allowed]) => ({
+      name: `http-${folder}-imports-downwards`,
+      severity: 'error',
+      from: { path: `^src/http/${folder}/` },
+      to: {
+        path: '^src/http/[^/]+/',
+        pathNot: `^src/http/(${[folder, ...allowed].join('|')})/`,
+        dependencyTypesNot: ['type-only'],
+      },
+    })),
     {
       name: 'testing-drags-in-no-driver',
       comment: 'What users test with is the queue itself, on the store in memory.',

@@ -100,7 +100,7 @@ const NO_HASH = Buffer.alloc(32);
 export class Keyring implements KeyCalls {
   readonly #store: KeyStore;
   readonly #env: Environment;
-  #known: Snapshot | null = null;
+  #cache: Snapshot | null = null;
   #refreshing: Promise<void> | null = null;
 
   constructor(store: KeyStore, env: Environment) {
@@ -164,7 +164,7 @@ export class Keyring implements KeyCalls {
   async listKeys({ after, limit }: { readonly after?: string; readonly limit?: number } = {}): Promise<KeyList> {
     const most = optionalInteger(limit, '/limit', 1, KEY_PAGE) ?? 100;
     await this.#refresh();
-    const all = [...this.#known!.byId.values()].sort((a, b) => a.createdAt - b.createdAt || (a.id < b.id ? -1 : 1));
+    const all = [...this.#cache!.byId.values()].sort((a, b) => a.createdAt - b.createdAt || (a.id < b.id ? -1 : 1));
     const from = after === undefined ? 0 : all.findIndex(({ id }) => id === after) + 1;
     if (after !== undefined && from === 0) throw notFound(after);
     const keys = all.slice(from, from + most).map(shown);
@@ -197,26 +197,26 @@ export class Keyring implements KeyCalls {
   /** The keys to check against. They are at most STALE_MS old, unless the store cannot be read. */
   async #current(): Promise<Snapshot> {
     const age = this.#age();
-    if (age < REFRESH_MS) return this.#known!;
+    if (age < REFRESH_MS) return this.#cache!;
     const refreshing = this.#refresh();
     if (age < STALE_MS) {
       // A failed refresh matters only once the cache is stale.
       refreshing.catch(() => {});
-      return this.#known!;
+      return this.#cache!;
     }
     try {
       // A shared read may have begun long ago, for example before a pause of the process.
       const fresh = refreshing.then(() => (this.#age() < STALE_MS ? undefined : this.#refresh()));
       await within(this.#env, STORE_TIMEOUT_MS, fresh, undefined);
     } catch (error) {
-      if (!isOutOfReach(error) || this.#age() >= OUTAGE_MS) throw error;
+      if (!isUnavailable(error) || this.#age() >= OUTAGE_MS) throw error;
     }
     if (this.#age() >= OUTAGE_MS) throw new QueueError('store-unavailable');
-    return this.#known!;
+    return this.#cache!;
   }
 
   #age(): number {
-    return this.#known === null ? Number.POSITIVE_INFINITY : this.#env.monotonic() - this.#known.asOf;
+    return this.#cache === null ? Number.POSITIVE_INFINITY : this.#env.monotonic() - this.#cache.asOf;
   }
 
   /** Reads the keys if they have changed. Calls at the same time share one read. */
@@ -229,22 +229,22 @@ export class Keyring implements KeyCalls {
 
   async #refreshNow(): Promise<void> {
     const asOf = this.#env.monotonic();
-    const known = this.#known;
+    const known = this.#cache;
     if (known === null || (await this.#store.readKeysVersion()) !== known.version) await this.#read();
-    else this.#learn({ ...known, asOf });
+    else this.#updateCache({ ...known, asOf });
   }
 
   async #read(): Promise<void> {
     const asOf = this.#env.monotonic();
     const { version, keys } = await this.#store.readKeys();
-    this.#learn({ version, byId: new Map(keys.map((row) => [row.id, row])), asOf });
+    this.#updateCache({ version, byId: new Map(keys.map((row) => [row.id, row])), asOf });
   }
 
   /** Updates the cache. Reads may finish out of order, so it ignores an older version. */
-  #learn(found: Snapshot): void {
-    const known = this.#known;
-    if (known === null || found.version > known.version) this.#known = found;
-    else if (found.version === known.version) this.#known = { ...known, asOf: Math.max(known.asOf, found.asOf) };
+  #updateCache(found: Snapshot): void {
+    const known = this.#cache;
+    if (known === null || found.version > known.version) this.#cache = found;
+    else if (found.version === known.version) this.#cache = { ...known, asOf: Math.max(known.asOf, found.asOf) };
   }
 }
 
@@ -266,7 +266,7 @@ function endedKeys(keys: readonly KeyRow[], now: number): readonly string[] {
     .map(({ id }) => id);
 }
 
-const isOutOfReach = (error: unknown): boolean => error instanceof QueueError && error.code === 'store-unavailable';
+const isUnavailable = (error: unknown): boolean => error instanceof QueueError && error.code === 'store-unavailable';
 
 const KEY_FIELDS: ReadonlySet<string> = new Set<keyof KeyInput>([
   'name',

@@ -3,11 +3,11 @@ import type { ErrorCode } from '../core/errors.ts';
 import type { Presence } from './delivery/presence.ts';
 import type { Metrics } from './observability/metrics.ts';
 import type { ReadinessCheck } from './observability/readiness.ts';
+import type { Admission, Budget } from './overload/admission.ts';
 import type { Budgets } from './overload/budgets.ts';
 import type { Connections } from './overload/connections.ts';
 import type { KeyScheduler } from './overload/key-scheduler.ts';
 import type { LongPolls } from './overload/long-polls.ts';
-import type { Admission, Budget } from './overload/route-budgets.ts';
 import type { SlowReaders } from './overload/slow-readers.ts';
 
 export type App = FastifyInstance;
@@ -34,7 +34,7 @@ export interface RouteContext {
   readonly presence: Presence;
   readonly readiness: ReadinessCheck;
   /** Null: the server requires no keys, so it cannot tell callers apart. */
-  readonly turns: KeyScheduler | null;
+  readonly keyScheduler: KeyScheduler | null;
 }
 
 /** What the OpenAPI document says about a route, in addition to its schemas. */

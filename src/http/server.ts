@@ -1,14 +1,13 @@
-import type { IncomingHttpHeaders } from 'node:http';
 import type { Server as SecureServer } from 'node:https';
 import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
 import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { COMPONENTS } from '../api/schemas/schema.ts';
-import { QueueError } from '../core/errors.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
+import { guardRequests } from './auth/request-guard.ts';
 import { Revocations } from './auth/revocations.ts';
 import { contextOf, Handshakes, httpsOptions, type ServerTls } from './auth/tls.ts';
 import { Presence } from './delivery/presence.ts';
@@ -16,16 +15,19 @@ import { answerError, answersClientErrors, handleErrors } from './errors/handler
 import { metricsOf } from './observability/metrics.ts';
 import { logOperators } from './observability/operator-log.ts';
 import { ReadinessCheck } from './observability/readiness.ts';
-import { readStatus, StatusDesk } from './observability/status-page.ts';
+import { logRequests, measureRequests } from './observability/request-log.ts';
+import { readStatus, StatusCache } from './observability/status-page.ts';
 import { traceRequests } from './observability/tracing.ts';
 import { describeApi } from './openapi.ts';
 import { Accounts } from './overload/accounts.ts';
-import { admitRequests, skipClosedConnections } from './overload/admission.ts';
-import { type BudgetLimits, Budgets, limitsFrom, REFUSALS } from './overload/budgets.ts';
+import { type BudgetLimits, limitsFrom } from './overload/budget-limits.ts';
+import { Budgets } from './overload/budgets.ts';
 import { Connections } from './overload/connections.ts';
 import { KeyScheduler } from './overload/key-scheduler.ts';
 import { LongPolls } from './overload/long-polls.ts';
 import { limitPipelining } from './overload/pipelining.ts';
+import { REFUSALS } from './overload/refusals.ts';
+import { admitRequests, skipClosedConnections } from './overload/request-hooks.ts';
 import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
 import { parseQuery } from './parsing/query.ts';
@@ -107,7 +109,7 @@ export const DEFAULT_MAX_BODY_BYTES = 8 * 1024 * 1024;
 const HEADERS_TIMEOUT_MS = 20_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 /** How often Node checks for late requests. */
-const LOOK_FOR_LATE_MS = 1_000;
+const TIMEOUT_CHECK_MS = 1_000;
 const MAX_HEADER_BYTES = 16 * 1024;
 /** Limits of the server that serves only the status page. */
 const STATUS_TIMEOUT_MS = 2_000;
@@ -152,7 +154,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     connections: new Connections(app.server, budgets),
     presence: new Presence(waits, log, options.peers?.present ?? []),
     readiness: new ReadinessCheck(queue, log),
-    turns: keys === null ? null : new KeyScheduler(() => budgets.countRefusal('key-time')),
+    keyScheduler: keys === null ? null : new KeyScheduler(() => budgets.countRefusal('key-time')),
     metrics: metricsOf(queue, {
       processMetrics: options.processMetrics ?? false,
       budgets,
@@ -170,7 +172,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   readsJson(app);
   // Without this, Node would answer `100 Continue` before the request is admitted.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
-  guard(app, context, options.anyHost ?? false);
+  guardRequests(app, context, options.anyHost ?? false);
   controlAccess(app, context, queue, keys);
   admitRequests(app, context, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
@@ -180,7 +182,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   backupRoute(app, context, queue);
   serviceRoutes(app, context);
   dashboardRoutes(app, basePath);
-  if (options.statusPage ?? true) statusRoute(app, statusDesk(queue, budgets, options.logLinesDropped));
+  if (options.statusPage ?? true) statusRoute(app, statusCache(queue, budgets, options.logLinesDropped));
   if (options.peers !== undefined) clusterRoute(app, context, options.peers);
   const revocations = keys === null ? null : new Revocations(context, queue, keys);
 
@@ -213,8 +215,8 @@ export function createStatusServer(
   app.server.maxConnections = STATUS_CONNECTIONS;
   app.setValidatorCompiler(validatorCompiler([]));
   handleErrors(app, log);
-  guard(app, { isStopping: () => false }, options.anyHost ?? false);
-  statusRoute(app, statusDesk(queue, budgets, logLinesDropped));
+  guardRequests(app, { isStopping: () => false }, options.anyHost ?? false);
+  statusRoute(app, statusCache(queue, budgets, logLinesDropped));
   let stopping: Promise<void> | null = null;
   return {
     app,
@@ -234,14 +236,14 @@ const appOptions = (
   requestTimeout: number,
 ) => ({
   bodyLimit,
-  // `guard` refuses requests instead, with a problem document.
+  // `guardRequests` refuses requests instead, with a problem document.
   return503OnClosing: false,
   requestTimeout,
   http: {
     requireHostHeader: false,
     headersTimeout,
     requestTimeout,
-    connectionsCheckingInterval: Math.min(LOOK_FOR_LATE_MS, headersTimeout),
+    connectionsCheckingInterval: Math.min(TIMEOUT_CHECK_MS, headersTimeout),
     maxHeaderSize: MAX_HEADER_BYTES,
   },
   routerOptions: { maxParamLength: MAX_PARAM_LENGTH, querystringParser: parseQuery },
@@ -250,80 +252,18 @@ const appOptions = (
     answerError(error, request, reply, log),
 });
 
-const statusDesk = (queue: Queue, budgets: Budgets | null, logLinesDropped: (() => number) | undefined): StatusDesk =>
-  new StatusDesk(() =>
+const statusCache = (queue: Queue, budgets: Budgets | null, logLinesDropped: (() => number) | undefined): StatusCache =>
+  new StatusCache(() =>
     readStatus(queue, {
       ...(budgets === null ? {} : { budgets: budgets.usage() }),
       ...(logLinesDropped === undefined ? {} : { logLinesDropped: logLinesDropped() }),
     }),
   );
 
-/** Checks every request before its body is read. */
-function guard(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, anyHost: boolean): void {
-  app.addHook('onRequest', (request, reply, done) => {
-    const { headers } = request;
-    reply.headers(EVERY_ANSWER);
-    if (headers.host === undefined && request.raw.httpVersion === '1.1') {
-      done(
-        new QueueError(
-          'invalid-input',
-          'The request has no Host header, which HTTP/1.1 requires (RFC 9112, section 3.2)',
-        ),
-      );
-    } else if (!anyHost && headers.host !== undefined && !isLoopbackHost(headers.host)) {
-      done(new QueueError('forbidden', FOREIGN_HOST));
-    } else if (!isSafe(request.method) && isFromElsewhere(headers)) {
-      // Prevents CSRF: a browser sends a cross-origin POST without a body, and without a preflight.
-      done(new QueueError('forbidden', 'The server refuses changes from web pages of other origins'));
-    } else if (isStopping() && request.url.startsWith('/v1/')) {
-      done(new QueueError('shutting-down'));
-    } else done();
-  });
-}
-
-/** These headers disable content sniffing, caching and the Referer header, so that payloads and URLs do not leak. */
-const EVERY_ANSWER = {
-  'x-content-type-options': 'nosniff',
-  'cache-control': 'no-store',
-  'referrer-policy': 'no-referrer',
-};
-
-const FOREIGN_HOST =
-  'This server accepts only the host names localhost, 127.x.x.x and [::1]; if a proxy passes on other names, start it with --allow-public (EBBMARK_ALLOW_PUBLIC=on)';
-const isLoopbackHost = (host: string): boolean => /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d*)?$/i.test(host);
-
 const withoutBase = (url: string, base: string): string =>
   base !== '' && url.startsWith(base) && /^[/?]|^$/.test(url.slice(base.length))
     ? url.slice(base.length).replace(/^(?!\/)/, '/')
     : url;
-
-const isSafe = (method: string): boolean => method === 'GET' || method === 'HEAD' || method === 'OPTIONS';
-
-/** Prefers Sec-Fetch-Site, because a proxy may have changed the Host header. Old browsers send only Origin. */
-function isFromElsewhere({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): boolean {
-  if (site !== undefined) return site !== 'same-origin' && site !== 'none';
-  return origin !== undefined && origin.slice(origin.indexOf('://') + 3) !== host;
-}
-
-function logRequests(app: App, log: HttpLogger): void {
-  app.addHook('onResponse', (request, reply, done) => {
-    const { method, routeOptions, ip, caller } = request;
-    log.debug(
-      { method, route: routeOptions.url, ip, key: caller?.key?.id, status: reply.statusCode, ms: reply.elapsedTime },
-      'answered a request',
-    );
-    done();
-  });
-}
-
-function measureRequests(app: App, { metrics }: RouteContext): void {
-  app.addHook('onResponse', (request, reply, done) => {
-    const { url: route } = request.routeOptions;
-    const method = route === undefined ? 'none' : request.method;
-    metrics.answered(method, route ?? 'none', reply.statusCode, reply.elapsedTime / 1000);
-    done();
-  });
-}
 
 async function stopServer(
   app: App,

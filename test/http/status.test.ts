@@ -3,8 +3,9 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { Client } from '../../src/client/index.ts';
 import { safeText, size } from '../../src/core/text.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { type Status, StatusDesk, statusText } from '../../src/http/observability/status-page.ts';
-import { Budgets, type BudgetUsage, limitsFrom } from '../../src/http/overload/budgets.ts';
+import { type Status, StatusCache, statusText } from '../../src/http/observability/status-page.ts';
+import { limitsFrom } from '../../src/http/overload/budget-limits.ts';
+import { Budgets, type BudgetUsage } from '../../src/http/overload/budgets.ts';
 import { createStatusServer } from '../../src/http/server.ts';
 import { openQueue } from '../../src/open.ts';
 import {
@@ -82,23 +83,23 @@ describe('a caller of the page', () => {
 
   it('gets the same answer for a second, and a failure only once', async () => {
     let reads = 0;
-    const desk = new StatusDesk(async () => {
+    const cache = new StatusCache(async () => {
       if (++reads === 1) throw new Error('not now');
       return status;
     });
-    await expect(desk.read()).rejects.toThrow('not now');
-    for (let index = 0; index < 50; index++) expect(await desk.read()).toBe(status);
+    await expect(cache.read()).rejects.toThrow('not now');
+    for (let index = 0; index < 50; index++) expect(await cache.read()).toBe(status);
     expect(reads).toBe(2);
   });
 
   it('is one of at most eight', () => {
-    const desk = new StatusDesk(async () => status);
-    const leave = Array.from({ length: 8 }, () => desk.enter());
-    expect(() => desk.enter()).toThrow('The server answers at most 8 requests for the status at once');
+    const cache = new StatusCache(async () => status);
+    const leave = Array.from({ length: 8 }, () => cache.enter());
+    expect(() => cache.enter()).toThrow('The server answers at most 8 requests for the status at once');
     leave[0]!();
     leave[0]!();
-    desk.enter();
-    expect(() => desk.enter()).toThrow('busy');
+    cache.enter();
+    expect(() => cache.enter()).toThrow('busy');
   });
 
   it('gets busy after two seconds, or at once as the ninth caller', async () => {

@@ -39,7 +39,7 @@ type Exposure =
       readonly headers?: Schema;
       /** The status of a success, if it is not 200. */
       readonly status?: 201;
-      /** The budget of the server that the request counts against (`http/overload/route-budgets.ts`). */
+      /** The budget of the server that the request counts against (`http/overload/admission.ts`). */
       readonly budget?: 'enqueue' | 'publish' | 'lease' | 'settle';
     }
   /** Only callers in the same process can use the operation. */

@@ -1,7 +1,7 @@
 /** An overview of the queue, and what needs attention. */
 import { useContext } from 'preact/hooks';
 import type { TopicCounts, TopicSort, TopTopics } from '../../api/queue.ts';
-import type { Recording } from '../../http/observability/history.ts';
+import type { Recording } from '../../http/observability/status-history.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { Chart } from '../chart.tsx';
 import { brief, COUNTED, count, counted, MeContext, Missing, TopicLink } from '../parts.tsx';

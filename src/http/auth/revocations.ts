@@ -11,13 +11,13 @@ const EVERY_MS = 1_000;
 const LONGEST_BACKOFF_MS = 30_000;
 
 export class Revocations {
-  readonly #surroundings: RouteContext;
+  readonly #context: RouteContext;
   readonly #queue: Pick<Queue, 'endLeasesOfKeys'>;
   readonly #keys: Keyring;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(context: RouteContext, queue: Pick<Queue, 'endLeasesOfKeys'>, keys: Keyring) {
-    this.#surroundings = context;
+    this.#context = context;
     this.#queue = queue;
     this.#keys = keys;
     this.#sweepAfter(EVERY_MS);
@@ -28,7 +28,7 @@ export class Revocations {
   }
 
   #sweepAfter(ms: number): void {
-    const { isStopping, log } = this.#surroundings;
+    const { isStopping, log } = this.#context;
     if (isStopping()) return;
     const failed = (error: unknown): void => {
       if (!isStopping()) log?.warn({ err: error }, 'failed to release the leases of revoked keys; will retry');
@@ -38,7 +38,7 @@ export class Revocations {
   }
 
   async #sweep(): Promise<void> {
-    const { budgets, connections, presence, waits } = this.#surroundings;
+    const { budgets, connections, presence, waits } = this.#context;
     const accounts = budgets.accounts.list();
     const ended = await this.#keys.ended();
     for (const account of accounts) {
@@ -50,7 +50,7 @@ export class Revocations {
         continue;
       }
       connections.closeAll(account);
-      presence.forget(account);
+      presence.cancelTimers(account);
       budgets.accounts.close(account);
     }
     if (ended.size > 0) await this.#queue.endLeasesOfKeys(ended);

@@ -11,7 +11,8 @@ import type { Socket } from 'node:net';
 import type { SecureContextOptions, TLSSocket } from 'node:tls';
 import { QueueError } from '../../core/errors.ts';
 
-import { endWith, lastAnswer } from '../overload/lingering-close.ts';
+import { endWith, lastAnswer } from '../errors/lingering-close.ts';
+import { remoteEndpoint } from '../overload/connections.ts';
 
 interface DebugLogger {
   debug(fields: object, message: string): void;
@@ -52,7 +53,7 @@ export class Handshakes {
   readonly #log: DebugLogger | null;
   readonly #handshakeMs: number;
   /** By remote address and port: a TLS socket does not name the raw socket beneath it. */
-  readonly #underWay = new Map<string, Socket>();
+  readonly #pending = new Map<string, Socket>();
 
   constructor(server: Server, log: DebugLogger | null, handshakeMs = HANDSHAKE_MS) {
     this.#log = log;
@@ -64,7 +65,7 @@ export class Handshakes {
         for (const listener of begin) listener.call(server, socket);
       }),
     );
-    server.on('secureConnection', (socket: TLSSocket) => this.#underWay.delete(otherEnd(socket)));
+    server.on('secureConnection', (socket: TLSSocket) => this.#pending.delete(remoteEndpoint(socket)));
     server.on('tlsClientError', (error: NodeJS.ErrnoException, socket: TLSSocket) => {
       // After a refused client certificate, only the socket knows the reason.
       const code = socket.authorizationError ?? error.code;
@@ -74,19 +75,19 @@ export class Handshakes {
 
   /** Closes all connections that have not finished their handshake. */
   close(): void {
-    for (const socket of this.#underWay.values()) socket.destroy();
+    for (const socket of this.#pending.values()) socket.destroy();
   }
 
   #accept(socket: Socket, begin: () => void): void {
-    const end = otherEnd(socket);
-    this.#underWay.set(end, socket);
+    const end = remoteEndpoint(socket);
+    this.#pending.set(end, socket);
     // The socket has no other error listener yet, and an unhandled error would end the process.
     const ignore = (): void => {};
     socket.on('error', ignore);
     const timer = setTimeout(() => socket.destroy(), this.#handshakeMs);
     socket.once('close', () => {
       clearTimeout(timer);
-      if (this.#underWay.get(end) === socket) this.#underWay.delete(end);
+      if (this.#pending.get(end) === socket) this.#pending.delete(end);
     });
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null;
@@ -111,6 +112,3 @@ const PLAIN_TEXT = lastAnswer(
     'This port needs HTTPS (TLS 1.2 or newer); for example: https:// in place of http:// in the address',
   ),
 );
-
-/** Names a connection. A TLS socket and the TCP socket beneath it have the same name. */
-export const otherEnd = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`;

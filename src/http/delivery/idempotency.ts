@@ -6,7 +6,7 @@ import { messageIdFromKey } from '../../core/message.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
 /** The number of concurrent look-ups. */
-const TOGETHER = 50;
+const CONCURRENT_READS = 50;
 
 /**
  * Refuses a call whose Idempotency-Key was used before with other payloads. Otherwise the queue would deduplicate the
@@ -34,8 +34,8 @@ export async function checkRepetition(
   // No task has this key yet, so this is no repetition.
   if (answer === null) return;
   if (answer) throw reused(key, first.index);
-  for (let at = 0; at < others.length; at += TOGETHER) {
-    const some = others.slice(at, at + TOGETHER);
+  for (let at = 0; at < others.length; at += CONCURRENT_READS) {
+    const some = others.slice(at, at + CONCURRENT_READS);
     const answers = await Promise.all(some.map(differs));
     const different = some[answers.indexOf(true)];
     if (different !== undefined) throw reused(key, different.index);

@@ -37,7 +37,7 @@ export class Leasing {
     } finally {
       this.#budgets.reservationEnded(max, room, tasks.length);
     }
-    return this.#handOut(reply, queue, tasks);
+    return this.#deliver(reply, queue, tasks);
   }
 
   /**
@@ -50,39 +50,39 @@ export class Leasing {
     request: LeaseRequest,
     signal?: AbortSignal,
   ): Promise<readonly LeasedTask[]> {
-    const { waitMs, ...atOnce } = request;
+    const { waitMs, ...withoutWait } = request;
     const { max = 1 } = request;
     const limit = this.#budgets.limits.tasks;
-    const holder = account.key === null ? {} : { key: { id: account.key.id, share: account.share, limit } };
+    const keyLimit = account.key === null ? {} : { key: { id: account.key.id, share: account.share, limit } };
     const reserved = this.#budgets.shareOfLeases(account, max);
     if (reserved === 0) throw this.#budgets.overShare('tasks');
     account.add('tasks', reserved);
-    const leaseNow = (room: number) => queue.lease({ ...atOnce, ...holder, max: room });
-    const there = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
-    if (there === null) throw this.#budgets.tooManyTasks();
-    if (there.length > 0 || !waitMs || signal?.aborted) return there;
+    const leaseNow = (room: number) => queue.lease({ ...withoutWait, ...keyLimit, max: room });
+    const ready = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
+    if (ready === null) throw this.#budgets.tooManyTasks();
+    if (ready.length > 0 || !waitMs || signal?.aborted) return ready;
     const room = this.#budgets.roomForLeases(max);
-    const tasks = await queue.lease({ ...request, ...holder, max: Math.max(1, room), ...(signal ? { signal } : {}) });
+    const tasks = await queue.lease({ ...request, ...keyLimit, max: Math.max(1, room), ...(signal ? { signal } : {}) });
     const excess = this.#budgets.excessOf(tasks.length);
     const kept = tasks.length - excess;
-    if (excess > 0) this.#giveBack(queue, tasks.slice(kept));
+    if (excess > 0) this.#release(queue, tasks.slice(kept));
     if (excess > 0 && kept === 0) throw this.#budgets.tooManyTasks();
     if (kept > 0) {
       await recheck().catch((error: unknown) => {
-        this.#giveBack(queue, tasks.slice(0, kept));
+        this.#release(queue, tasks.slice(0, kept));
         throw error;
       });
     }
-    return this.#handOut(reply, queue, tasks.slice(0, kept));
+    return this.#deliver(reply, queue, tasks.slice(0, kept));
   }
 
-  #handOut(reply: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
-    if (tasks.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#giveBack(queue, tasks));
+  #deliver(reply: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
+    if (tasks.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#release(queue, tasks));
     return tasks;
   }
 
   /** Releases leased tasks that no worker received. Otherwise they would stay leased until their leases expire. */
-  #giveBack(queue: TopicQueue, tasks: readonly LeasedTask[]): void {
+  #release(queue: TopicQueue, tasks: readonly LeasedTask[]): void {
     const release = () => queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
     this.#budgets.returning(tasks.length, release).catch((error: unknown) => {
       this.#log?.warn(

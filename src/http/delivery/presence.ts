@@ -14,9 +14,9 @@ import type { Account } from '../overload/accounts.ts';
 import type { LongPolls } from '../overload/long-polls.ts';
 
 /** The interval of the heartbeat byte. Proxies close connections that are silent for a minute. */
-const BEAT_MS = 15_000;
+const HEARTBEAT_MS = 15_000;
 /** The first delay before the server tries again to end the leases of a worker. Each failure doubles it. */
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 
 /** The disconnected workers of one key. */
 interface Absences {
@@ -50,27 +50,27 @@ export class Presence {
     const { raw } = reply.hijack();
     raw.writeHead(200, reply.type('application/json').getHeaders() as OutgoingHttpHeaders);
     // Skips a heartbeat while earlier bytes are unsent. A pipelined answer would buffer them without a limit.
-    const beat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), BEAT_MS);
+    const heartbeat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), HEARTBEAT_MS);
     raw.write('\n');
     this.#present.push(worker);
     this.#drop(account, worker);
     await this.#waits.during(reply, async (signal) => {
       if (!signal.aborted) await once(signal, 'abort');
     });
-    clearInterval(beat);
+    clearInterval(heartbeat);
     raw.end('{}');
     this.#leave(worker);
     this.#awaitReturn(account, queue, worker, returnAfterMs);
   }
 
   /** Cancels the timers of a key. */
-  forget(account: Account): void {
+  cancelTimers(account: Account): void {
     for (const worker of this.#absent.get(account)?.timers.keys() ?? []) this.#drop(account, worker);
   }
 
   stop(): void {
     this.#isStopped = true;
-    for (const account of this.#absent.keys()) this.forget(account);
+    for (const account of this.#absent.keys()) this.cancelTimers(account);
   }
 
   #awaitReturn(account: Account, queue: TopicQueue, worker: string, ms: number): void {
@@ -89,8 +89,8 @@ export class Presence {
       if (!this.#present.includes(worker)) await queue.endLeases(worker);
     };
     const failed = (error: unknown): void => {
-      this.#log?.warn({ err: error, worker }, 'failed to take back the tasks of a lost worker; will retry');
-      if (2 * ms < LEASE_MS.max) this.#awaitReturn(account, queue, worker, Math.max(AGAIN_MS, 2 * ms));
+      this.#log?.warn({ err: error, worker }, 'failed to end the leases of a disconnected worker; will retry');
+      if (2 * ms < LEASE_MS.max) this.#awaitReturn(account, queue, worker, Math.max(RETRY_MS, 2 * ms));
     };
     const timer = setTimeout(() => {
       absences.last = absences.last.then(endLeases).catch(failed);

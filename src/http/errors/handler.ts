@@ -5,16 +5,16 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import type { App, HttpLogger } from '../app.ts';
 import type { Budgets } from '../overload/budgets.ts';
-import { endWith, lastAnswer } from '../overload/lingering-close.ts';
+import { endWith, lastAnswer } from './lingering-close.ts';
 import { sendProblem, toQueueError } from './problem.ts';
 
 /** Handles errors of handlers, hooks, parsers and validation, and wrong addresses. Call this before adding routes. */
 export function handleErrors(app: App, log: HttpLogger | null): void {
-  const answerMiss = missesOf(app);
-  app.setNotFoundHandler(answerMiss);
+  const answerNotFound = notFoundHandler(app);
+  app.setNotFoundHandler(answerNotFound);
   app.setErrorHandler((error, request, reply) => {
     // An unknown path takes precedence over any other error.
-    if (request.is404) answerMiss(request, reply);
+    if (request.is404) answerNotFound(request, reply);
     else answerError(error, request, reply, log);
   });
 }
@@ -35,7 +35,7 @@ export function answerError(
 }
 
 /** Makes the handler for unknown paths (404) and unsupported methods (405). */
-function missesOf(app: App): (request: FastifyRequest, reply: FastifyReply) => void {
+function notFoundHandler(app: App): (request: FastifyRequest, reply: FastifyReply) => void {
   const routes: { readonly pattern: RegExp; readonly methods: Set<string> }[] = [];
   const byUrl = new Map<string, Set<string>>();
   app.addHook('onRoute', ({ url, method }) => {

@@ -49,7 +49,7 @@ export function sendProblem(reply: FastifyReply, error: QueueError): FastifyRepl
 }
 
 /** Maps Fastify's error codes to the queue's. */
-const OURS: Readonly<Record<string, readonly [ErrorCode, string?]>> = {
+const FASTIFY_CODES: Readonly<Record<string, readonly [ErrorCode, string?]>> = {
   FST_ERR_BAD_URL: [
     'invalid-input',
     'The path is not valid percent-encoded UTF-8; for example: "caf%C3%A9" for "café", "%25" for "%"',
@@ -66,8 +66,8 @@ const OURS: Readonly<Record<string, readonly [ErrorCode, string?]>> = {
 export function toQueueError(error: unknown): QueueError {
   if (error instanceof QueueError && isErrorCode(error.code)) return error;
   const { code, statusCode, message } = (error ?? {}) as { code?: unknown; statusCode?: unknown; message?: unknown };
-  const ours = typeof code === 'string' ? OURS[code] : undefined;
-  if (ours) return new QueueError(ours[0], ours[1], [], error);
+  const mapped = typeof code === 'string' ? FASTIFY_CODES[code] : undefined;
+  if (mapped) return new QueueError(mapped[0], mapped[1], [], error);
   if (typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
     return new QueueError('invalid-input', String(message), [], error);
   }

@@ -12,7 +12,7 @@ export class ReadinessCheck {
   readonly #queue: Pick<Queue, 'readiness'>;
   readonly #log: QueueLogger | null;
   readonly #timer = setInterval(() => void this.check(), EVERY_MS).unref();
-  #asking: Promise<Readiness> | null = null;
+  #pending: Promise<Readiness> | null = null;
   /** The last logged reasons, without digits. A changed count or time within a reason causes no new line. */
   #logged = '';
   #isStopped = false;
@@ -25,8 +25,8 @@ export class ReadinessCheck {
   /** Never rejects. Concurrent checks share one call to the queue. */
   check(): Promise<Readiness> {
     if (this.#isStopped) return Promise.resolve(notReady('the server is shutting down'));
-    this.#asking ??= this.#ask();
-    return this.#asking;
+    this.#pending ??= this.#checkQueue();
+    return this.#pending;
   }
 
   stop(): void {
@@ -34,11 +34,11 @@ export class ReadinessCheck {
     clearInterval(this.#timer);
   }
 
-  async #ask(): Promise<Readiness> {
+  async #checkQueue(): Promise<Readiness> {
     const late = notReady(`the store did not answer within ${ANSWER_MS} ms`);
     const asked = this.#queue.readiness().catch((error: unknown) => notReady(`the check failed: ${error}`));
     const now = await within(systemTimers, ANSWER_MS, asked, late);
-    this.#asking = null;
+    this.#pending = null;
     const reasons = now.ready ? '' : `${now.reasons}.`.replace(/\d+/g, '');
     if (reasons === this.#logged || this.#isStopped) return now;
     this.#logged = reasons;

@@ -107,13 +107,13 @@ function serverText({ budgets, logLinesDropped }: Status): string {
 
 /** How long a status is cached. */
 const CACHE_MS = 1_000;
-const AT_ONCE = 8;
+const MAX_CONCURRENT = 8;
 const ANSWER_WITHIN_MS = 2_000;
 
 /** Serves the status from a cache, with limits on concurrency and duration. */
-export class StatusDesk {
+export class StatusCache {
   readonly #read: () => Promise<Status>;
-  #asking = 0;
+  #requests = 0;
   #last: Promise<Status> | null = null;
   #readAt = Number.NEGATIVE_INFINITY;
 
@@ -127,15 +127,15 @@ export class StatusDesk {
    * @throws QueueError `busy`
    */
   enter(): () => void {
-    if (this.#asking >= AT_ONCE)
+    if (this.#requests >= MAX_CONCURRENT)
       throw new QueueError(
         'busy',
-        `The server answers at most ${AT_ONCE} requests for the status at once; try again in a moment`,
+        `The server answers at most ${MAX_CONCURRENT} requests for the status at once; try again in a moment`,
       );
-    this.#asking++;
+    this.#requests++;
     let left = false;
     return () => {
-      if (!left) this.#asking--;
+      if (!left) this.#requests--;
       left = true;
     };
   }

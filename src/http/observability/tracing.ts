@@ -12,8 +12,8 @@ export function traceRequests(app: App): void {
   app.addHook('onRequest', (request, _reply, done) => {
     const by = tracer();
     const { url: route } = request.routeOptions;
-    const isTold = by === null || trace.getSpan(context.active()) !== undefined;
-    if (!isTold && route?.startsWith('/v1/')) {
+    const isSkipped = by === null || trace.getSpan(context.active()) !== undefined;
+    if (!isSkipped && route?.startsWith('/v1/')) {
       const parent = propagation.extract(context.active(), request.headers);
       const attributes = { 'http.request.method': request.method, 'http.route': route };
       spans.set(request, by.startSpan(`${request.method} ${route}`, { kind: SpanKind.SERVER, attributes }, parent));

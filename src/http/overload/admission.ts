@@ -1,131 +1,210 @@
-/** The Fastify hooks of admission control. They refuse a request over a budget before the server reads its body. */
-import type { IncomingMessage } from 'node:http';
-import type { FastifyReply, FastifyRequest } from 'fastify';
+import type { ServerResponse } from 'node:http';
 import { QueueError } from '../../core/errors.ts';
-import type { App, RouteContext } from '../app.ts';
-import { problemHeaders, problemOf } from '../errors/problem.ts';
-import type { Budgets } from './budgets.ts';
-import { dropRest } from './lingering-close.ts';
-import { Admission, type Budget } from './route-budgets.ts';
-
-/** Honest clients send far fewer headers. */
-const MAX_HEADERS = 100;
-/** A peer serializes an admitted body again, which can make it this many times larger: `1e20` becomes 21 digits. */
-const PEER_GROWTH = 5;
-
-/** Ends requests whose connection takes no further answer. Call this before adding other hooks. */
-export function skipClosedConnections(app: App): void {
-  app.addHook('onRequest', ({ raw }, reply, done) => {
-    if (raw.socket.destroyed || raw.socket.writableEnded) {
-      reply.hijack();
-      raw.resume();
-    }
-    done();
-  });
-}
+import type { Account } from './accounts.ts';
+import type { Budgets, MemoryPool } from './budgets.ts';
+import type { KeyScheduler } from './key-scheduler.ts';
+import type { LongPolls } from './long-polls.ts';
 
 /**
- * Adds the hooks that admit requests. Call this after adding access control, and before adding routes.
- * @param maxBodyBytes the largest body of one request
+ * The budgets that a route uses, besides memory for its answer:
+ * - `enqueue` tasks, and memory for input;
+ * - `publish` memory for input;
+ * - `lease`   tasks;
+ * - `settle`  none. A small call of this kind keeps leases alive, so it runs even while its key is paused;
+ * - `service` none. Health checks and metrics are never refused.
  */
-export function admitRequests(app: App, context: RouteContext, maxBodyBytes: number): void {
-  const { budgets, waits, answers, connections } = context;
-  // Node drops further headers while it parses, so they take no memory while the request is queued.
-  app.server.maxHeadersCount = MAX_HEADERS + 1;
-  app.decorateRequest('admission');
-  app.addHook('onRoute', (route) => {
-    const { handler } = route;
-    route.handler = function (request, reply) {
-      return request.admission.work(() => handler.call(this, request, reply));
-    };
-  });
+export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
 
-  app.addHook('onRequest', (request, reply, done) => {
-    const { raw, caller, denial } = request;
-    const { budget, access } = request.routeOptions.config;
-    const isProbe = budget === 'service' && access === 'open';
-    if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
-    // A peer's connection is admitted in `preParsing`, after its route has checked the secret.
-    if (access !== 'servers' && !connections.admit(raw, isProbe ? 'probe' : caller.account)) {
-      reply.hijack();
-      done();
-      return;
-    }
-    const account = access === 'servers' ? budgets.accounts.peers : caller.account;
-    const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
-    const admission = new Admission(context, account, budget, reply.raw, bodyBytes);
-    request.admission = admission;
-    const goOn = (): void => {
-      try {
-        if (denial !== null) throw denial;
-        // Reserves no memory for an unknown path. No key was checked, so any caller could fill the budget by announcing
-        // large bodies.
-        if (request.is404) throw new QueueError('not-found');
-        admit(raw, admission, budgets, budget);
-      } catch (error) {
-        done(error as Error);
-        return;
-      }
-      done();
-    };
-    if (access === 'servers') done();
-    else admission.inTurn(goOn, done);
-  });
-
-  app.addHook('preParsing', ({ raw, admission, routeOptions: { config } }, reply, _payload, done) => {
-    if (config.access === 'servers') {
-      if (connections.admit(raw, 'peer')) admit(raw, admission, budgets, config.budget);
-      else reply.hijack();
-    }
-    done();
-  });
-
-  app.addHook('onSend', (request, reply, payload: unknown, done) => {
-    const { raw, admission } = request;
-    if (!raw.complete) dropRest(raw, reply.raw);
-    const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
-    // A stream reserves no memory, but its length still sets its time limit.
-    const bytes = isWhole ? Buffer.byteLength(payload) : 0;
-    answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
-    waits.whenOver(reply.raw, () => answers.ended(reply.raw));
-    // A request that failed early has no admission.
-    const error = admission?.answers(bytes, isRefusable(request, reply)) ?? null;
-    if (error === null) {
-      done();
-      return;
-    }
-    waits.lose(reply.raw);
-    const problem = problemOf(error);
-    const refusal = Buffer.from(JSON.stringify(problem));
-    admission.answers(refusal.length, false);
-    reply.code(problem.status).headers(problemHeaders(problem.code));
-    done(null, refusal);
-  });
+/** The parts of the server that admit a request. */
+interface AdmissionContext {
+  readonly budgets: Budgets;
+  readonly waits: LongPolls;
+  readonly keyScheduler: KeyScheduler | null;
 }
 
-/** Whether an answer can be refused without harm: the client can ask again, and leased tasks are released. */
-const isRefusable = ({ method, routeOptions }: FastifyRequest, { statusCode }: FastifyReply): boolean => {
-  const { budget } = routeOptions.config;
-  return statusCode < 300 && (budget === 'lease' || (method === 'GET' && budget !== 'service'));
-};
+/** A settle or presence call up to this size is urgent: it runs even while its key is paused. */
+const URGENT_BYTES = 64 * 1024;
 
-/** @throws QueueError if the request is refused */
-function admit(
-  { method, rawHeaders, headers }: IncomingMessage,
-  admission: Admission,
-  budgets: Budgets,
-  budget: Budget | undefined,
-): void {
-  if (rawHeaders.length > 2 * MAX_HEADERS) {
-    budgets.countRefusal('headers');
-    throw new QueueError(
-      'headers-too-large',
-      `The request has ${rawHeaders.length / 2} headers; at most ${MAX_HEADERS} are allowed`,
-    );
+/**
+ * An admission holds the reservations of one request, both in the server's budgets and in the account of its key.
+ *
+ * It releases them when the response is over and the handler has returned. Routes release nothing, so they cannot leak.
+ */
+export class Admission {
+  readonly #context: AdmissionContext;
+  readonly #budgets: Budgets;
+  readonly #account: Account;
+  readonly #pool: MemoryPool;
+  readonly #response: ServerResponse;
+  readonly #maxBodyBytes: number;
+  readonly #budget: Budget | undefined;
+  #expectsContinue: boolean;
+  #bodyBytes = 0;
+  #answerBytes = 0;
+  #enqueued = 0;
+  #awaits = false;
+  #isWorking = false;
+  #isGone = false;
+  #dequeue: (() => void) | null = null;
+
+  constructor(
+    context: AdmissionContext,
+    account: Account,
+    budget: Budget | undefined,
+    response: ServerResponse,
+    maxBodyBytes: number,
+  ) {
+    const { budgets, waits } = context;
+    this.#context = context;
+    this.#budgets = budgets;
+    this.#account = account;
+    this.#budget = budget;
+    this.#pool = budget === 'enqueue' || budget === 'publish' ? budgets.input : budgets.rest;
+    this.#response = response;
+    this.#maxBodyBytes = maxBodyBytes;
+    this.#expectsContinue = response.req.headers.expect?.toLowerCase() === '100-continue';
+    waits.whenOver(response, () => {
+      this.#isGone = true;
+      this.#dequeue?.();
+      this.#releaseIfOver();
+    });
   }
-  if (budget === 'lease') budgets.refuseWhenFull();
-  // Reserves one task now. The handler reserves the rest once it knows their number.
-  if (budget === 'enqueue') admission.enqueues(1);
-  // The server reads no body of a GET or HEAD request, so an announced body reserves no memory.
-  if (method !== 'GET' && method !== 'HEAD') admission.hasBody(Number(headers['content-length'] ?? 0));
+
+  /**
+   * Runs `proceed` in a time slice of the request's key.
+   * @param refuse called instead if the key is paused, or the client has disconnected
+   */
+  schedule(proceed: () => void, refuse: (error: Error) => void): void {
+    const { keyScheduler } = this.#context;
+    if (keyScheduler === null || this.#budget === 'service') proceed();
+    else if (this.#isGone) refuse(clientGone());
+    else {
+      const announced = Number(this.#response.req.headers['content-length']);
+      const isUrgent = this.#budget === 'settle' && Math.max(announced, this.#bodyBytes) <= URGENT_BYTES;
+      const bytes = this.#bodyBytes > 0 ? 0 : announced || 0;
+      // A promise keeps the asynchronous context of the request, which traces need.
+      void new Promise<Error | null>((begin) => {
+        const leave = keyScheduler.queue(this.#account, { isUrgent, bytes, begin });
+        this.#dequeue = () => leave() && begin(clientGone());
+      })
+        .then((refusal) => (refusal === null ? proceed() : refuse(refusal)))
+        .catch(refuse);
+    }
+  }
+
+  /** Call this before reading the body. A client that waits for `100 Continue` gets it now. */
+  readsBody(): void {
+    if (!this.#expectsContinue) return;
+    this.#expectsContinue = false;
+    this.#response.writeContinue();
+  }
+
+  /** Reserves memory for a body of this size, announced or received. @throws QueueError `body-too-large`, `busy` */
+  hasBody(bytes: number): void {
+    if (bytes <= this.#bodyBytes) return;
+    if (bytes > this.#maxBodyBytes) {
+      throw this.#budgets.tooLarge(
+        `The body is larger than ${this.#maxBodyBytes} bytes (after decompression); send fewer tasks in one call`,
+      );
+    }
+    const more = bytes - this.#bodyBytes;
+    this.#checkShare(this.#pool.reason, more, this.#bodyBytes);
+    this.#budgets.takeBytes(this.#pool, more, this.#bodyBytes);
+    this.#account.add(this.#pool.reason, more);
+    this.#context.keyScheduler?.chargeBytes(this.#account, bytes, this.#bodyBytes);
+    this.#bodyBytes = bytes;
+    this.#releaseIfOver();
+  }
+
+  /** Reserves capacity for this many tasks in all. @throws QueueError `busy`, `body-too-large` */
+  enqueues(tasks: number): void {
+    const more = tasks - this.#enqueued;
+    if (more <= 0) return;
+    this.#checkShare('enqueued', more, this.#enqueued);
+    this.#checkShare('tasks', more, this.#enqueued);
+    this.#budgets.enqueue(more, this.#enqueued);
+    this.#account.add('enqueued', more);
+    this.#account.add('tasks', more);
+    this.#enqueued = tasks;
+    this.#releaseIfOver();
+  }
+
+  /** Reserves one task for a long poll. @throws QueueError `busy` */
+  awaitsResult(): void {
+    this.#checkShare('tasks', 1, 0);
+    this.#budgets.awaitResult();
+    this.#account.add('tasks', 1);
+    this.#awaits = true;
+    this.#releaseIfOver();
+  }
+
+  /**
+   * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting client
+   * could start any number of handlers.
+   * @throws QueueError `busy` if unread answers fill the key's share. After a write, it would be too late to refuse
+   */
+  work(handler: () => unknown): unknown {
+    if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
+    const done = (): void => {
+      this.#isWorking = false;
+      this.#releaseIfOver();
+    };
+    let result: unknown;
+    this.#isWorking = true;
+    try {
+      result = handler();
+      return result;
+    } finally {
+      if (result instanceof Promise) result.then(done, done);
+      else done();
+    }
+  }
+
+  /**
+   * Reserves memory for the answer, after the handler has finished.
+   * @param mayRefuse whether the server may refuse an answer that does not fit
+   * @returns null, or the error to send in place of the answer
+   */
+  answers(bytes: number, mayRefuse: boolean): QueueError | null {
+    const budgets = this.#budgets;
+    this.#isWorking = false;
+    this.#context.keyScheduler?.chargeBytes(this.#account, bytes);
+    if (this.#isGone || !mayRefuse) budgets.rest.add(bytes);
+    else if (!budgets.fitsShare(this.#account, 'rest', bytes, this.#ownRest)) return budgets.overShare('rest');
+    else if (!budgets.takeAnswer(bytes, this.#ownRest))
+      return new QueueError(
+        'busy',
+        'Other answers use up the memory (EBBMARK_MAX_MEMORY_BYTES); try again in a moment',
+      );
+    this.#account.add('rest', bytes);
+    this.#answerBytes += bytes;
+    this.#releaseIfOver();
+    return null;
+  }
+
+  get #ownRest(): number {
+    return this.#pool === this.#budgets.rest ? this.#bodyBytes : 0;
+  }
+
+  #checkShare(what: Parameters<Budgets['fitsShare']>[1], amount: number, own: number): void {
+    if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what);
+  }
+
+  #releaseIfOver(): void {
+    if (!this.#isGone || this.#isWorking) return;
+    this.#pool.release(this.#bodyBytes);
+    this.#budgets.rest.release(this.#answerBytes);
+    this.#budgets.enqueueEnded(this.#enqueued);
+    if (this.#awaits) this.#budgets.awaitEnded();
+    this.#account.add(this.#pool.reason, -this.#bodyBytes);
+    this.#account.add('rest', -this.#answerBytes);
+    this.#account.add('enqueued', -this.#enqueued);
+    this.#account.add('tasks', -this.#enqueued - Number(this.#awaits));
+    this.#bodyBytes = 0;
+    this.#answerBytes = 0;
+    this.#enqueued = 0;
+    this.#awaits = false;
+  }
 }
+
+const clientGone = (): QueueError => new QueueError('request-timeout', 'The client has closed the connection');

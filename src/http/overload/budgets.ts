@@ -9,41 +9,10 @@
  * - Enqueues use at most a quarter of the task budget, and almost none while lease calls lack capacity. Otherwise, under
  *   overload, tasks would pile up faster than workers can lease them.
  */
-import { totalmem } from 'node:os';
-import { getHeapStatistics } from 'node:v8';
 import { QueueError } from '../../core/errors.ts';
 import { type Account, Accounts, BUDGET_NAMES, type Holding } from './accounts.ts';
-
-/** Why the server refused a request or closed a connection. `REFUSALS` explains each reason. */
-export const REFUSAL_REASONS = [
-  'connections',
-  'pipelining',
-  'tasks',
-  'input',
-  'rest',
-  'key-share',
-  'key-time',
-  'too-large',
-  'headers',
-  'slow-request',
-  'slow-reader',
-] as const;
-export type RefusalReason = (typeof REFUSAL_REASONS)[number];
-
-/** The log line for each reason. */
-export const REFUSALS: Readonly<Record<RefusalReason, string>> = {
-  connections: 'closed a connection: the server has reached its limit of connections (EBBMARK_MAX_CONNECTIONS)',
-  pipelining: 'closed a connection: the client sent too many requests without waiting for answers',
-  tasks: 'refused a call: too many tasks are in progress (EBBMARK_MAX_TASKS)',
-  input: 'refused a call: the memory for new tasks is in use (EBBMARK_MAX_MEMORY_BYTES)',
-  rest: 'refused a call: the memory for results and other requests is in use (EBBMARK_MAX_MEMORY_BYTES)',
-  'key-share': 'refused a call: its API key holds its share of connections, memory or tasks',
-  'key-time': "refused a call: its API key has used its share of the server's time",
-  'too-large': 'refused a call: it has too many bytes, or too many tasks',
-  headers: 'refused a call: its headers are too large',
-  'slow-request': 'closed a connection: the request did not arrive in time',
-  'slow-reader': 'closed a connection: the client did not receive the answer in time',
-};
+import type { BudgetLimits } from './budget-limits.ts';
+import { REFUSAL_REASONS, type RefusalReason } from './refusals.ts';
 
 export interface Usage {
   readonly now: number;
@@ -60,33 +29,6 @@ export interface BudgetUsage {
   readonly refused: Readonly<Record<RefusalReason, number>>;
 }
 
-export interface BudgetLimits {
-  /** Bytes of requests and answers in progress. */
-  readonly memoryBytes: number;
-  /** Tasks being enqueued, leased tasks, and waits for results. */
-  readonly tasks: number;
-  readonly connections: number;
-}
-
-const GIB = 1024 ** 3;
-const DEFAULTS: BudgetLimits = { memoryBytes: 4 * GIB, tasks: 100_000, connections: 1_024 };
-
-/** Half of the memory of the machine, or of the container if that has less, in bytes. */
-export function halfOfMemory(machineBytes = totalmem(), containerBytes = process.constrainedMemory()): number {
-  // Without a container, `containerBytes` is 0 or larger than any machine.
-  return Math.floor(Math.min(machineBytes, containerBytes || machineBytes) / 2);
-}
-
-/** Parsed bodies and answers live in the heap, and the engine needs the other half of it. */
-const mostMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
-
-/** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */
-export const limitsFrom = (given: Partial<BudgetLimits>, mostBytes = mostMemory()): BudgetLimits => ({
-  tasks: given.tasks ?? DEFAULTS.tasks,
-  connections: given.connections ?? DEFAULTS.connections,
-  memoryBytes: Math.min(given.memoryBytes ?? DEFAULTS.memoryBytes, mostBytes),
-});
-
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
@@ -102,12 +44,12 @@ const PARTS = 8;
 export const inputShareOf = (memoryBytes: number): number => Math.floor(memoryBytes * INPUT_OF_MEMORY);
 
 /** One of the two pools of the memory budget, in bytes. */
-export class Share {
+export class MemoryPool {
   readonly reason: 'input' | 'rest';
   readonly limit: number;
   #now = 0;
 
-  constructor(reason: Share['reason'], limit: number) {
+  constructor(reason: MemoryPool['reason'], limit: number) {
     this.reason = reason;
     this.limit = limit;
   }
@@ -128,7 +70,7 @@ export class Share {
     this.#now += bytes;
   }
 
-  giveBack(bytes: number): void {
+  release(bytes: number): void {
     this.#now -= bytes;
   }
 }
@@ -137,11 +79,11 @@ export class Budgets {
   readonly limits: BudgetLimits;
   readonly accounts: Accounts;
   /** Memory for published payloads. */
-  readonly input: Share;
+  readonly input: MemoryPool;
   /** Memory for other requests, and for answers. */
-  readonly rest: Share;
+  readonly rest: MemoryPool;
   readonly #leasesHeld: () => number;
-  readonly #tell: (reason: RefusalReason) => void;
+  readonly #onRefusal: (reason: RefusalReason) => void;
   readonly #refused = Object.fromEntries(REFUSAL_REASONS.map((reason) => [reason, 0])) as Record<RefusalReason, number>;
   #connections = 0;
   #enqueued = 0;
@@ -164,16 +106,16 @@ export class Budgets {
     accounts = new Accounts(false),
   ) {
     this.accounts = accounts;
-    this.#tell = refused;
+    this.#onRefusal = refused;
     const inputBytes = inputShareOf(limits.memoryBytes);
     this.limits = limits;
-    this.input = new Share('input', inputBytes);
-    this.rest = new Share('rest', limits.memoryBytes - inputBytes);
+    this.input = new MemoryPool('input', inputBytes);
+    this.rest = new MemoryPool('rest', limits.memoryBytes - inputBytes);
     this.#leasesHeld = leasesHeld;
   }
 
   usage(): BudgetUsage {
-    const of = ({ now, limit }: Share): Usage => ({ now, limit });
+    const of = ({ now, limit }: MemoryPool): Usage => ({ now, limit });
     return {
       connections: { now: this.#connections, limit: this.limits.connections },
       tasks: { now: this.#tasks, limit: this.limits.tasks },
@@ -184,7 +126,7 @@ export class Budgets {
 
   countRefusal(reason: RefusalReason): void {
     this.#refused[reason]++;
-    this.#tell(reason);
+    this.#onRefusal(reason);
   }
 
   /** Counts the refusal of a key that holds its share of a budget. */
@@ -220,15 +162,15 @@ export class Budgets {
   // ── memory ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** Reserves memory for a request. @throws QueueError `body-too-large` if it can never fit; `busy` */
-  takeBytes(share: Share, bytes: number, known = 0): void {
-    if (known + bytes > share.limit) {
+  takeBytes(pool: MemoryPool, bytes: number, known = 0): void {
+    if (known + bytes > pool.limit) {
       throw this.tooLarge(
-        `The request has ${known + bytes} bytes, but the server has only ${share.limit} for requests of this kind (EBBMARK_MAX_MEMORY_BYTES); send fewer tasks in one call`,
+        `The request has ${known + bytes} bytes, but the server has only ${pool.limit} for requests of this kind (EBBMARK_MAX_MEMORY_BYTES); send fewer tasks in one call`,
       );
     }
-    if (share.take(bytes)) return;
-    this.countRefusal(share.reason);
-    const what = share === this.input ? 'new tasks' : 'results and other requests';
+    if (pool.take(bytes)) return;
+    this.countRefusal(pool.reason);
+    const what = pool === this.input ? 'new tasks' : 'results and other requests';
     throw new QueueError('busy', `The memory for ${what} is in use (EBBMARK_MAX_MEMORY_BYTES); try again in a moment`);
   }
 

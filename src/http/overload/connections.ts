@@ -9,10 +9,9 @@ import type { Socket } from 'node:net';
 import { Server as TlsServer } from 'node:tls';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import { otherEnd } from '../auth/tls.ts';
+import { endWith, lastAnswer } from '../errors/lingering-close.ts';
 import type { Account } from './accounts.ts';
 import type { Budgets } from './budgets.ts';
-import { endWith, lastAnswer } from './lingering-close.ts';
 
 /** Beyond this number of guests, the server closes the oldest. */
 const GUESTS = 256;
@@ -56,7 +55,7 @@ export class Connections {
    * @returns false if the connection is refused. This class then answers, so the caller must hijack the reply
    */
   admit(request: IncomingMessage, caller: Account | 'probe' | 'peer'): boolean {
-    const connection = this.#byAddress.get(otherEnd(request.socket));
+    const connection = this.#byAddress.get(remoteEndpoint(request.socket));
     // The connection is closed already, or the request did not come from the network.
     if (connection === undefined) return true;
     if (connection.isRefused) {
@@ -71,7 +70,7 @@ export class Connections {
   }
 
   isGuest(socket: Socket): boolean {
-    return this.#byAddress.get(otherEnd(socket))?.isCounted === false;
+    return this.#byAddress.get(remoteEndpoint(socket))?.isCounted === false;
   }
 
   /** Closes all connections of a key. */
@@ -117,7 +116,7 @@ export class Connections {
   }
 
   #accept(socket: Socket): void {
-    const address = otherEnd(socket);
+    const address = remoteEndpoint(socket);
     const connection: Connection = { socket, account: null, isCounted: false, isRefused: false };
     this.#byAddress.set(address, connection);
     socket.once('close', () => {
@@ -175,3 +174,6 @@ function refusalDelayOf({ headers }: IncomingMessage): number {
   const { refusalDelayMs, bytesPerMs, restFactor, longestRestMs } = KEY_TIME;
   return refusalDelayMs + Math.min((Number(headers['content-length'] ?? 0) / bytesPerMs) * restFactor, longestRestMs);
 }
+
+/** Names a connection. A TLS socket and the TCP socket beneath it have the same name. */
+export const remoteEndpoint = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`;

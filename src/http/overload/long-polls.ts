@@ -27,11 +27,11 @@ export class LongPolls {
     const controller = new AbortController();
     if (this.#stopping || socket.destroyed) controller.abort();
     this.#open.set(controller, reply.request.caller.account);
-    const forget = this.whenGone(socket, () => controller.abort());
+    const removeListener = this.whenGone(socket, () => controller.abort());
     return {
       signal: controller.signal,
       end: () => {
-        forget();
+        removeListener();
         this.#open.delete(controller);
         // The client should not send its next call on a connection that is about to close.
         if (this.#stopping) reply.header('connection', 'close');
@@ -71,10 +71,10 @@ export class LongPolls {
       callback(false);
       return;
     }
-    const forget = this.whenGone(socket, () => callback(false));
+    const removeListener = this.whenGone(socket, () => callback(false));
     response.once('finish', () => {
       // `finish` comes also when the connection is destroyed with unsent data.
-      if (!socket.destroyed && forget()) callback(true);
+      if (!socket.destroyed && removeListener()) callback(true);
     });
   }
 

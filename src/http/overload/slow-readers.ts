@@ -2,9 +2,9 @@ import type { ServerResponse } from 'node:http';
 import type { Budgets } from './budgets.ts';
 
 /** A client must receive an answer within this time, plus the same again for each MiB. */
-const TAKEN_MS = 30_000;
+const ANSWER_TIMEOUT_MS = 30_000;
 const MIB = 1024 ** 2;
-const LOOK_EVERY_MS = 1_000;
+const CHECK_EVERY_MS = 1_000;
 
 interface Answer {
   since: number;
@@ -17,15 +17,15 @@ interface Answer {
  */
 export class SlowReaders {
   readonly #budgets: Budgets;
-  readonly #takenMs: number;
+  readonly #timeoutMs: number;
   readonly #open = new Map<ServerResponse, Answer>();
   readonly #timer: NodeJS.Timeout;
 
-  /** @param takenMs how long a client has for a small answer, in milliseconds */
-  constructor(budgets: Budgets, takenMs = TAKEN_MS) {
+  /** @param timeoutMs how long a client has for a small answer, in milliseconds */
+  constructor(budgets: Budgets, timeoutMs = ANSWER_TIMEOUT_MS) {
     this.#budgets = budgets;
-    this.#takenMs = takenMs;
-    this.#timer = setInterval(() => this.#look(), Math.min(LOOK_EVERY_MS, takenMs)).unref();
+    this.#timeoutMs = timeoutMs;
+    this.#timer = setInterval(() => this.#closeOverdue(), Math.min(CHECK_EVERY_MS, timeoutMs)).unref();
   }
 
   begins(response: ServerResponse, bytes: number): void {
@@ -42,12 +42,12 @@ export class SlowReaders {
     clearInterval(this.#timer);
   }
 
-  #look(): void {
+  #closeOverdue(): void {
     const now = performance.now();
     for (const [response, answer] of this.#open) {
       // The time limit of a pipelined response starts once the earlier responses are sent.
       if (response.socket === null) answer.since = now;
-      else if (now - answer.since > this.#takenMs * (1 + answer.bytes / MIB)) {
+      else if (now - answer.since > this.#timeoutMs * (1 + answer.bytes / MIB)) {
         this.#budgets.countRefusal('slow-reader');
         response.socket.destroy();
       }

@@ -31,7 +31,7 @@ export function readsJson(app: FastifyInstance): void {
     }
     readBytes(request, (error, bytes) => {
       if (error) done(error);
-      else request.admission.inTurn(() => parseJson(request, bytes as Buffer, parse, done), done);
+      else request.admission.schedule(() => parseJson(request, bytes as Buffer, parse, done), done);
     });
   });
 }

@@ -15,7 +15,7 @@ import { checkRepetition } from '../delivery/idempotency.ts';
 import { Leasing } from '../delivery/leasing.ts';
 import type { TaskIssue } from '../errors/problem.ts';
 import { DepartedServers } from '../observability/departed-servers.ts';
-import { History } from '../observability/history.ts';
+import { History } from '../observability/status-history.ts';
 
 type HandlersOf<Names extends HttpOperation> = {
   readonly [N in Names]: (request: FastifyRequest, reply: FastifyReply, ...args: FullArgs<N>) => Promise<Output<N>>;

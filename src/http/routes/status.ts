@@ -2,10 +2,10 @@ import { OBSERVERS } from '../../api/operations/operation.ts';
 import { Empty } from '../../api/schemas/common.ts';
 import { StatusAnswer } from '../../api/schemas/service.ts';
 import type { App } from '../app.ts';
-import { type StatusDesk, statusText } from '../observability/status-page.ts';
+import { type StatusCache, statusText } from '../observability/status-page.ts';
 
 /** The status page: plain text for people, JSON for programs. */
-export function statusRoute(app: App, desk: StatusDesk): void {
+export function statusRoute(app: App, cache: StatusCache): void {
   app.get(
     '/status',
     {
@@ -24,13 +24,13 @@ export function statusRoute(app: App, desk: StatusDesk): void {
       config: { access: { roles: OBSERVERS, allTopics: true }, docs: { codes: ['busy'] }, budget: 'service' },
       // The request keeps its slot until the answer is sent, so that slow readers count against the limit.
       onRequest: (_request, reply, done) => {
-        reply.raw.once('close', desk.enter());
+        reply.raw.once('close', cache.enter());
         done();
       },
     },
     async (request, reply) => {
       const json = request.headers.accept?.includes('application/json') ?? false;
-      const status = await desk.read();
+      const status = await cache.read();
       return json
         ? reply.type('application/json').send(status)
         : reply.type('text/plain; charset=utf-8').send(statusText(status));

@@ -5,7 +5,7 @@
 import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import type { QueueError } from '../../core/errors.ts';
-import { problemHeaders, problemOf } from '../errors/problem.ts';
+import { problemHeaders, problemOf } from './problem.ts';
 
 /** How long the client has to receive the last answer, and to stop sending. */
 export const LINGER_MS = 5_000;
@@ -40,10 +40,10 @@ export function dropRest(request: IncomingMessage, response: ServerResponse): vo
 /** Destroys the socket after LINGER_MS. @returns a function that cancels the timer */
 function destroyLater(socket: Socket): () => void {
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
-  const callOff = (): void => clearTimeout(timer);
-  socket.once('close', callOff);
+  const cancel = (): void => clearTimeout(timer);
+  socket.once('close', cancel);
   return () => {
-    callOff();
-    socket.off('close', callOff);
+    cancel();
+    socket.off('close', cancel);
   };
 }

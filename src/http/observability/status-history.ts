@@ -1,7 +1,7 @@
 import type { Queue, QueueStatus } from '../../api/queue.ts';
 
 /** Gauges. A sample holds their sum over all servers. */
-const STATES = [
+const GAUGES = [
   'ready',
   'delayed',
   'leased',
@@ -10,7 +10,7 @@ const STATES = [
   'servers',
 ] as const satisfies readonly (keyof QueueStatus)[];
 /** Gauges for which a sample holds the maximum instead of the sum. */
-const LARGEST: readonly string[] = ['oldestReadyMs', 'servers'];
+const MAX_GAUGES: readonly string[] = ['oldestReadyMs', 'servers'];
 /** Counters. A sample holds their growth since this server started. */
 const COUNTERS = [
   'enqueued',
@@ -19,7 +19,7 @@ const COUNTERS = [
   'failed',
   'deadLettered',
 ] as const satisfies readonly (keyof QueueStatus)[];
-export const SERIES = [...STATES, ...COUNTERS] as const;
+export const SERIES = [...GAUGES, ...COUNTERS] as const;
 type Series = (typeof SERIES)[number];
 
 export const SPANS = { hour: { everyMs: 10_000, samples: 361 }, days: { everyMs: 300_000, samples: 865 } } as const;
@@ -40,8 +40,8 @@ export class History {
   /** Counters since this history began, over all servers. */
   readonly #totals = COUNTERS.map(() => 0);
   /** The last status of each server, by its name and start time. */
-  #counted = new Map<string, QueueStatus>();
-  #now: { readonly at: number; readonly sample: Promise<Sample> } | null = null;
+  #lastStatus = new Map<string, QueueStatus>();
+  #cached: { readonly at: number; readonly sample: Promise<Sample> } | null = null;
 
   constructor(queue: Pick<Queue, 'servers'>) {
     this.#queue = queue;
@@ -54,19 +54,19 @@ export class History {
 
   async #sample(span: Span): Promise<void> {
     const samples = this.#samples[span];
-    samples.push(await this.#present());
+    samples.push(await this.#current());
     if (samples.length > SPANS[span].samples) samples.shift();
   }
 
-  #present(): Promise<Sample> {
-    if (this.#now === null || Date.now() - this.#now.at >= FRESH_MS)
-      this.#now = { at: Date.now(), sample: this.#look() };
-    return this.#now.sample;
+  #current(): Promise<Sample> {
+    if (this.#cached === null || Date.now() - this.#cached.at >= FRESH_MS)
+      this.#cached = { at: Date.now(), sample: this.#takeSample() };
+    return this.#cached.sample;
   }
 
-  async #look(): Promise<Sample> {
+  async #takeSample(): Promise<Sample> {
     const servers = await this.#queue.servers();
-    const counted = new Map(this.#counted);
+    const counted = new Map(this.#lastStatus);
     for (const { name, status } of servers) {
       if (status === null) continue;
       const key = `${name}/${status.startedAt}`;
@@ -75,17 +75,17 @@ export class History {
       for (const [index, counter] of COUNTERS.entries()) this.#totals[index]! += status[counter] - before[counter];
       counted.set(key, status);
     }
-    this.#counted = counted;
-    const states = STATES.map((name) => {
+    this.#lastStatus = counted;
+    const states = GAUGES.map((name) => {
       const values = servers.map(({ status }) => status?.[name] ?? 0);
-      return LARGEST.includes(name) ? Math.max(...values) : values.reduce((sum, value) => sum + value, 0);
+      return MAX_GAUGES.includes(name) ? Math.max(...values) : values.reduce((sum, value) => sum + value, 0);
     });
     return [Date.now(), ...states, ...this.#totals];
   }
 
   /** Returns the values of each series, the oldest first. The last values are current. */
   async read(span: Span): Promise<Recording> {
-    const present = await this.#present();
+    const present = await this.#current();
     const samples = this.#samples[span].filter(([at]) => at! < present[0]!).concat([present]);
     const columns = (['at', ...SERIES] as const).map((name, index) => [name, samples.map((sample) => sample[index]!)]);
     return Object.fromEntries(columns) as Recording;

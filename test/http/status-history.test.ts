@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { QueueStatus, ServerInfo } from '../../src/api/queue.ts';
-import { History } from '../../src/http/observability/history.ts';
+import { History } from '../../src/http/observability/status-history.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

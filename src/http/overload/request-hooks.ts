@@ -1,0 +1,131 @@
+/** The Fastify hooks of admission control. They refuse a request over a budget before the server reads its body. */
+import type { IncomingMessage } from 'node:http';
+import type { FastifyReply, FastifyRequest } from 'fastify';
+import { QueueError } from '../../core/errors.ts';
+import type { App, RouteContext } from '../app.ts';
+import { dropRest } from '../errors/lingering-close.ts';
+import { problemHeaders, problemOf } from '../errors/problem.ts';
+import { Admission, type Budget } from './admission.ts';
+import type { Budgets } from './budgets.ts';
+
+/** Honest clients send far fewer headers. */
+const MAX_HEADERS = 100;
+/** A peer serializes an admitted body again, which can make it this many times larger: `1e20` becomes 21 digits. */
+const PEER_GROWTH = 5;
+
+/** Ends requests whose connection takes no further answer. Call this before adding other hooks. */
+export function skipClosedConnections(app: App): void {
+  app.addHook('onRequest', ({ raw }, reply, done) => {
+    if (raw.socket.destroyed || raw.socket.writableEnded) {
+      reply.hijack();
+      raw.resume();
+    }
+    done();
+  });
+}
+
+/**
+ * Adds the hooks that admit requests. Call this after adding access control, and before adding routes.
+ * @param maxBodyBytes the largest body of one request
+ */
+export function admitRequests(app: App, context: RouteContext, maxBodyBytes: number): void {
+  const { budgets, waits, answers, connections } = context;
+  // Node drops further headers while it parses, so they take no memory while the request is queued.
+  app.server.maxHeadersCount = MAX_HEADERS + 1;
+  app.decorateRequest('admission');
+  app.addHook('onRoute', (route) => {
+    const { handler } = route;
+    route.handler = function (request, reply) {
+      return request.admission.work(() => handler.call(this, request, reply));
+    };
+  });
+
+  app.addHook('onRequest', (request, reply, done) => {
+    const { raw, caller, denial } = request;
+    const { budget, access } = request.routeOptions.config;
+    const isProbe = budget === 'service' && access === 'open';
+    if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
+    // A peer's connection is admitted in `preParsing`, after its route has checked the secret.
+    if (access !== 'servers' && !connections.admit(raw, isProbe ? 'probe' : caller.account)) {
+      reply.hijack();
+      done();
+      return;
+    }
+    const account = access === 'servers' ? budgets.accounts.peers : caller.account;
+    const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
+    const admission = new Admission(context, account, budget, reply.raw, bodyBytes);
+    request.admission = admission;
+    const proceed = (): void => {
+      try {
+        if (denial !== null) throw denial;
+        // Reserves no memory for an unknown path. No key was checked, so any caller could fill the budget by announcing
+        // large bodies.
+        if (request.is404) throw new QueueError('not-found');
+        admit(raw, admission, budgets, budget);
+      } catch (error) {
+        done(error as Error);
+        return;
+      }
+      done();
+    };
+    if (access === 'servers') done();
+    else admission.schedule(proceed, done);
+  });
+
+  app.addHook('preParsing', ({ raw, admission, routeOptions: { config } }, reply, _payload, done) => {
+    if (config.access === 'servers') {
+      if (connections.admit(raw, 'peer')) admit(raw, admission, budgets, config.budget);
+      else reply.hijack();
+    }
+    done();
+  });
+
+  app.addHook('onSend', (request, reply, payload: unknown, done) => {
+    const { raw, admission } = request;
+    if (!raw.complete) dropRest(raw, reply.raw);
+    const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
+    // A stream reserves no memory, but its length still sets its time limit.
+    const bytes = isWhole ? Buffer.byteLength(payload) : 0;
+    answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
+    waits.whenOver(reply.raw, () => answers.ended(reply.raw));
+    // A request that failed early has no admission.
+    const error = admission?.answers(bytes, isRefusable(request, reply)) ?? null;
+    if (error === null) {
+      done();
+      return;
+    }
+    waits.lose(reply.raw);
+    const problem = problemOf(error);
+    const refusal = Buffer.from(JSON.stringify(problem));
+    admission.answers(refusal.length, false);
+    reply.code(problem.status).headers(problemHeaders(problem.code));
+    done(null, refusal);
+  });
+}
+
+/** Whether an answer can be refused without harm: the client can ask again, and leased tasks are released. */
+const isRefusable = ({ method, routeOptions }: FastifyRequest, { statusCode }: FastifyReply): boolean => {
+  const { budget } = routeOptions.config;
+  return statusCode < 300 && (budget === 'lease' || (method === 'GET' && budget !== 'service'));
+};
+
+/** @throws QueueError if the request is refused */
+function admit(
+  { method, rawHeaders, headers }: IncomingMessage,
+  admission: Admission,
+  budgets: Budgets,
+  budget: Budget | undefined,
+): void {
+  if (rawHeaders.length > 2 * MAX_HEADERS) {
+    budgets.countRefusal('headers');
+    throw new QueueError(
+      'headers-too-large',
+      `The request has ${rawHeaders.length / 2} headers; at most ${MAX_HEADERS} are allowed`,
+    );
+  }
+  if (budget === 'lease') budgets.refuseWhenFull();
+  // Reserves one task now. The handler reserves the rest once it knows their number.
+  if (budget === 'enqueue') admission.enqueues(1);
+  // The server reads no body of a GET or HEAD request, so an announced body reserves no memory.
+  if (method !== 'GET' && method !== 'HEAD') admission.hasBody(Number(headers['content-length'] ?? 0));
+}
