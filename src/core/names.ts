@@ -37,16 +37,7 @@ export function topicNameFault(name: unknown): string | null {
   return null;
 }
 
-const checked = new Set<string>();
-
-/** Whether a value is a valid topic name. */
-export function isTopic(name: unknown): name is string {
-  if (checked.has(name as string)) return true;
-  if (topicNameFault(name) !== null) return false;
-  if (checked.size >= 10_000) checked.clear();
-  checked.add(name as string);
-  return true;
-}
+export const isTopic = (name: unknown): name is string => topicNameFault(name) === null;
 
 /** Returns a valid topic name unchanged. @throws QueueError `topic-invalid` */
 export function checkTopic(name: unknown, path = '/topic'): string {

@@ -58,7 +58,7 @@ it.each([
   const raw = await connectRaw(port);
   raw.socket.write(request.repeat(1_000));
   await raw.closed;
-  expect(parsed).toBe(65);
+  expect(parsed).toBe(17);
 });
 
 it('keeps only a few parameters of a huge query', () => {

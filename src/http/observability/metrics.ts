@@ -97,21 +97,11 @@ export function metricsOf(
     buckets: REQUEST_SECONDS,
     registers,
   });
-  // Looking up the series by its labels each time would take as long as all the rest.
-  const answered = new Map<string, { observe(seconds: number): void }>();
   if (processMetrics) collectDefaultMetrics({ register: registry });
   return {
     contentType: registry.contentType,
-    answered: (method, route, status, seconds) => {
-      const labels = [method, route, `${Math.floor(status / 100)}xx`];
-      const key = labels.join(' ');
-      let series = answered.get(key);
-      if (series === undefined) {
-        series = requests.labels(...labels);
-        answered.set(key, series);
-      }
-      series.observe(seconds);
-    },
+    answered: (method, route, status, seconds) =>
+      requests.observe({ method, route, status: `${Math.floor(status / 100)}xx` }, seconds),
     read: async () => {
       // Refreshes the age of the oldest ready task. Only this metric needs the store, so a failure is ignored.
       await queue.busiest().catch(() => []);

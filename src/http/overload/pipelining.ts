@@ -7,8 +7,8 @@ import type { Socket } from 'node:net';
 import type { Budgets } from './budgets.ts';
 import type { LongPolls } from './long-polls.ts';
 
-/** The most unanswered requests on one connection. */
-const MAX_UNANSWERED = 64;
+/** The most unanswered requests on one connection. Node parses them in one stretch, outside of the key scheduler. */
+const MAX_UNANSWERED = 16;
 /** While `total` pipelined requests wait in the whole server, each connection may have only `unanswered` requests. */
 const CROWDED = { total: 1_024, unanswered: 2 };
 /** This result of Node's `parser.onIncoming` makes the parser ignore the rest of its buffer. */
