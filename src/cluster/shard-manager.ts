@@ -64,7 +64,6 @@ export class ShardManager {
   #wasComplete = false;
   /** When all shards last had a live owner. */
   #allOwnedAt: number;
-  #loggedReason: string | null = null;
   #cancelPoll = (): void => {};
   /** The poll that `refresh` has scheduled, until it begins. */
   #refreshing: Promise<void> | null = null;
@@ -199,7 +198,7 @@ export class ShardManager {
     this.#lastPoll = this.#lastPoll.then(async () => {
       if (this.#isStopped) return;
       await this.#readAndAct().catch((error) => this.#fail(error, 'failed to read the table of shards; will retry'));
-      this.#logReadiness();
+      if (this.#isAnnounced && !this.#mover.hasFailedLoads) this.#wasComplete ||= this.isComplete;
     });
     return this.#lastPoll;
   }
@@ -256,16 +255,5 @@ export class ShardManager {
     if (this.#isStopped) return;
     if (error instanceof FencedError) this.#context.onFenced();
     else this.#warn({ err: error }, line);
-  }
-
-  /** Logs each change of readiness after the start. */
-  #logReadiness(): void {
-    const { log } = this.#context;
-    const reason = this.unreadyReason;
-    const isStarting = !this.#wasComplete || (!this.#isAnnounced && !this.#hasWithdrawn && this.#address !== null);
-    if (reason === this.#loggedReason || isStarting || this.#isStopped) return;
-    this.#loggedReason = reason;
-    if (reason === null) log.info({}, 'ready again');
-    else log.warn({ reason }, 'not ready');
   }
 }

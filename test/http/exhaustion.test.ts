@@ -21,9 +21,13 @@ async function spawnServer() {
     await exited;
     await rm(directory, { recursive: true });
   });
+  const lines: string[] = [];
   const url = await new Promise<string>((resolve) => {
     for (const input of [child.stdout, child.stderr]) {
-      createInterface({ input }).on('line', (line) => line.includes('"listening"') && resolve(JSON.parse(line).url));
+      createInterface({ input }).on('line', (line) => {
+        lines.push(line);
+        if (line.includes('"listening"')) resolve(JSON.parse(line).url);
+      });
     }
   });
   const call = async (path: string, body?: object) => {
@@ -31,7 +35,7 @@ async function spawnServer() {
     const answer = await fetch(url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) });
     return { status: answer.status, ...JSON.parse(await answer.text()) };
   };
-  return { call, pid: child.pid! };
+  return { call, lines, pid: child.pid! };
 }
 
 it('answers many waits for one large task without a copy for each', async () => {
@@ -68,7 +72,7 @@ it('keeps only a few parameters of a huge query', () => {
 
 // A limit on the size of files makes each write fail, as a full disk does, and needs no privileges.
 it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, and recovers', async () => {
-  const { call, pid } = await spawnServer();
+  const { call, lines, pid } = await spawnServer();
   const limitFiles = (bytes: string) => execFileSync('prlimit', ['--pid', String(pid), `--fsize=${bytes}:`]);
   const enqueue = (payload: string) => call('/v1/topics/t/tasks', { tasks: [{ payload }] });
   await enqueue('leased');
@@ -87,6 +91,8 @@ it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, a
 
   limitFiles('unlimited');
   await eventually(async () => (await call('/readyz')).ready);
+  await eventually(() => lines.some((line) => line.includes('"ready again"')));
+  expect(lines.filter((line) => line.includes('"not ready"'))).toHaveLength(1);
   expect((await ack()).ack).toEqual([{ leaseId, ok: true }]);
   await enqueue('later');
   expect((await call('/v1/leases', { max: 10 })).tasks).toMatchObject([{ payload: 'ready' }, { payload: 'later' }]);
