@@ -170,6 +170,18 @@ test('when memory is short, large tenants are refused first, then all new topics
   expect(queue.status().topicMemory).toBeLessThan(0.05);
 });
 
+test('delayed tasks with many priorities stay within the memory budget when they fall due', async () => {
+  const server = await started({ topicBytes: 300_000 });
+  const { queue } = server;
+  const later = (priority: number) => ({ payload: 1, priority, delayMs: MINUTE });
+  let topics = 0;
+  while ((await queue.enqueue(`t${topics}`, [later(0)]))[0]!.id !== null) topics++;
+  for (let index = 0; index < topics; index++) await queue.enqueue(`t${index}`, [1, 2, 3, 4, 5, 6, 7, 8, 9].map(later));
+  await server.pass(2 * MINUTE);
+  expect(queue.status().delayed).toBe(0);
+  expect(queue.status().topicMemory).toBeLessThan(1.01);
+});
+
 test('reads of unknown topics do not use up the memory for topics', async () => {
   const { queue } = await started({ topicBytes: 100_000 });
   for (let index = 0; index < 200; index++) await queue.topic(`${index}/a/b/c/d/e`).catch(() => {});

@@ -2,7 +2,7 @@
 
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../api/validate.ts';
-import { ENQUEUE_TASKS } from '../../core/bounds.ts';
+import { ENQUEUE_TASKS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message.ts';
 import { checkTopic } from '../../core/names.ts';
@@ -268,8 +268,11 @@ function replace(
 /** Only the first task of a log needs memory from the budget, because it makes the log active. */
 function memoryRefusal({ memory }: Engine, { topic, tenant }: Call, task: CheckedTask): QueueError | null {
   if (!memory.isTight) return null;
-  const log = topic.find(task.dueAt === null ? tierIn(topic, task.priority) : DELAYED_TIER);
-  return log?.isActive ? null : memory.refusalOfTopic(tenant);
+  const hasLog = topic.find(tierIn(topic, task.priority))?.isActive;
+  const delayed = topic.find(DELAYED_TIER)?.delayed ?? 0;
+  // The budget already counts a log for each delayed task, up to the number of tiers.
+  const isCounted = task.dueAt === null ? hasLog : delayed >= (hasLog ? 1 : TIERS);
+  return isCounted ? null : memory.refusalOfTopic(tenant);
 }
 
 function quotaRefusal(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {

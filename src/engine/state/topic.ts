@@ -10,7 +10,7 @@ import type { TopicCounts } from '../../api/queue.ts';
 import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
 import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/limits.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { type CheckpointRow, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
+import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';
 import type { CachedRow } from './cached-row.ts';
 import type { OpenTasks } from './open-tasks.ts';
@@ -248,11 +248,18 @@ export class Topic {
     return this.logs.reduce((sum, log) => sum + (log.tier === DEAD_TIER ? 0 : log.bytes), 0);
   }
 
-  /** The estimated memory of the topic, without its cached rows. */
+  /**
+   * The estimated memory of the topic, without its cached rows. It includes the logs that delayed tasks can create, because the
+   * server cannot refuse a task when it falls due.
+   */
   get estimatedBytes(): number {
     let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : 800 + this.row.settings.length);
-    for (const { open } of this.logs)
+    let unusedTiers = TIERS;
+    for (const { tier, delayed, open } of this.logs) {
       bytes += BYTES.log + (open === null ? 0 : BYTES.openLog + open.size * BYTES.openTask);
+      if (tier < TIERS) unusedTiers--;
+      else if (tier === DELAYED_TIER) bytes += BYTES.log * Math.min(delayed, unusedTiers);
+    }
     return bytes;
   }
 
