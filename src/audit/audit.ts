@@ -1,9 +1,8 @@
 /**
- * An audit compares the tables of a store with each other. The tasks are right by definition. What logs and messages say must follow
- * from them. So a repair rewrites those rows, and never changes a task.
+ * An audit compares the tables of a store with each other. The task rows are the source of truth, and checkpoints and message
+ * rows must agree with them. So a repair rewrites those rows, and never changes a task.
  *
- * No server may have the store open. It does not matter if a server crashed before, because each commit leaves the store
- * consistent.
+ * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
 
 import { timetableOf } from '../api/cron.ts';
@@ -29,18 +28,18 @@ import { type AuditReport, type Fault, Findings, type Rules } from './report.ts'
 
 /** docs/audit.md explains these rules. */
 export const RULES = {
-  'missing-log': ['lost', 'there are tasks in a log that no server knows'],
+  'missing-checkpoint': ['lost', 'a log has tasks but no checkpoint, so no server loads it'],
   'unlisted-log': ['lost', 'the index of active logs lacks a log with tasks, so no server loads it'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
   'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
-  'late-alarm': ['lost', 'a task is due, or expires, before any server looks'],
+  'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
   'unreadable-settings': ['disorder', 'the settings of a topic cannot be read'],
   'unreadable-schedule': ['disorder', 'the pattern or the time zone of a schedule cannot be read, so it does not run'],
   'cursor-order': ['disorder', 'the order trimmed ≤ completion ≤ scan ≤ next id is broken'],
   'wrong-cursor': ['disorder', 'a cursor has passed a task that waits or is leased'],
-  'wrong-count': ['disorder', 'the counts of a log differ from its tasks'],
+  'wrong-count': ['disorder', 'the counts of a checkpoint differ from its tasks'],
 } as const satisfies Rules;
 type Rule = keyof typeof RULES;
 
@@ -83,33 +82,33 @@ class StoreAudit {
 
   async run(): Promise<AuditReport> {
     for await (const page of this.#pages('checkpoint')) {
-      await this.#lookAtIndex(page);
-      for (const log of page) await (log.tier === DELAYED_TIER ? this.#lookAtDelayed(log) : this.#lookAtLog(log));
+      await this.#checkIndex(page);
+      for (const log of page) await (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log));
     }
-    await this.#lookForLogs();
-    for await (const page of this.#pages('message')) await this.#lookAtMessages(page);
+    await this.#findMissingCheckpoints();
+    for await (const page of this.#pages('message')) await this.#checkMessages(page);
     for await (const { topic, settings } of this.#all('topic')) {
       const fault = faultOf(() => parseSettings(settings));
-      if (fault !== null) this.#tell('unreadable-settings', { topic }, fault, 'set them again');
+      if (fault !== null) this.#report('unreadable-settings', { topic }, fault, 'set them again');
     }
     for await (const { name, topic, pattern, timeZone } of this.#all('schedule')) {
       const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
-      if (fault !== null) this.#tell('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
+      if (fault !== null) this.#report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
     }
     const { description } = this.#store;
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
   }
 
   /** Checks that the index lists each active log. A later repair of a checkpoint updates the index by itself. */
-  async #lookAtIndex(logs: readonly CheckpointRow[]): Promise<void> {
+  async #checkIndex(logs: readonly CheckpointRow[]): Promise<void> {
     const { checkpoints } = this.#store;
     for (const { topic, tier } of await checkpoints.unindexed(logs.filter(isActive))) {
-      this.#tell('unlisted-log', { topic, tier }, 'the index does not have it', null);
+      this.#report('unlisted-log', { topic, tier }, 'the index does not have it', null);
       if (this.#options.repair) await checkpoints.reindex({ topic, tier });
     }
   }
 
-  async #lookAtLog(log: CheckpointRow): Promise<void> {
+  async #checkLog(log: CheckpointRow): Promise<void> {
     const { topic, tier, nextId, scanCursor, completionCursor, trimmed } = log;
     const tally = await this.#count(log);
     const faults: [Rule, string][] = [];
@@ -130,7 +129,7 @@ class StoreAudit {
     faults.push(...countFaults(log, tally));
     if (tally.gap !== null) {
       const [from, to] = tally.gap;
-      this.#tell('missing-tasks', { topic, tier, id: from }, `tasks ${from} to ${to - 1}`, 'restore a backup');
+      this.#report('missing-tasks', { topic, tier, id: from }, `tasks ${from} to ${to - 1}`, 'restore a backup');
     }
     if (faults.length === 0) return;
     const end = Math.max(nextId, tally.end);
@@ -145,7 +144,7 @@ class StoreAudit {
     await this.#write(log, { ...cursors, ...countsOf(tally) }, faults);
   }
 
-  async #lookAtDelayed(log: CheckpointRow): Promise<void> {
+  async #checkDelayed(log: CheckpointRow): Promise<void> {
     const { topic } = log;
     const tally = { ready: 0, delayed: 0, leased: 0, bytes: 0, wakeAt: null as number | null, readySince: null };
     for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
@@ -153,19 +152,19 @@ class StoreAudit {
       tally.wakeAt ??= rows[0]?.dueAt ?? null;
       tally.delayed += rows.length;
       tally.bytes += rows.reduce((sum, row) => sum + taskBytes(row), 0);
-      await this.#lookAtTasks(rows);
+      await this.#checkTasks(rows);
       if (rows.length < PAGE) break;
       from = delayedAfter(rows.at(-1)!);
     }
     await this.#write(log, tally, countFaults(log, tally));
   }
 
-  /** Finds logs that have tasks, but no row. */
-  async #lookForLogs(): Promise<void> {
-    for await (const { topic, tier } of this.#store.logsOfTasks()) await this.#lookForLog(topic, tier);
+  /** Finds logs that have tasks, but no checkpoint. */
+  async #findMissingCheckpoints(): Promise<void> {
+    for await (const { topic, tier } of this.#store.logsOfTasks()) await this.#restoreCheckpoint(topic, tier);
   }
 
-  async #lookForLog(topic: string, tier: number): Promise<void> {
+  async #restoreCheckpoint(topic: string, tier: number): Promise<void> {
     const [known] = await this.#store.read('checkpoint', [{ topic, tier }]);
     if (known !== null) return;
     const row: CheckpointRow = {
@@ -193,10 +192,10 @@ class StoreAudit {
         trimMarks: null,
       },
     };
-    this.#tell('missing-log', { topic, tier }, 'it has no row', null);
+    this.#report('missing-checkpoint', { topic, tier }, 'it has no row', null);
     if (!this.#options.repair) return;
-    await this.#mend({ table: 'checkpoint', before: null, after: row });
-    await (tier === DELAYED_TIER ? this.#lookAtDelayed(row) : this.#lookAtLog(row));
+    await this.#repair({ table: 'checkpoint', before: null, after: row });
+    await (tier === DELAYED_TIER ? this.#checkDelayed(row) : this.#checkLog(row));
   }
 
   async #count({ topic, tier, trimmed, scanCursor, nextId }: CheckpointRow): Promise<Tally> {
@@ -229,7 +228,7 @@ class StoreAudit {
         const due = isUntouched(row) ? dueTime(row) : null;
         if (due !== null) tally.wakeAt = Math.min(tally.wakeAt ?? due, due);
       }
-      await this.#lookAtTasks(rows);
+      await this.#checkTasks(rows);
       if (rows.length < PAGE) {
         expect(nextId);
         return { ...tally, readySince, end, untouched, unsettled, gap };
@@ -245,16 +244,16 @@ class StoreAudit {
   ): Promise<void> {
     if (faults.length === 0) return;
     const { topic, tier } = log;
-    for (const [rule, detail] of faults) this.#tell(rule, { topic, tier }, detail, null);
-    await this.#mend({
+    for (const [rule, detail] of faults) this.#report(rule, { topic, tier }, detail, null);
+    await this.#repair({
       table: 'checkpoint',
       before: log,
       after: { ...log, ...patch, openRanges: null, version: log.version + 1 },
     });
   }
 
-  /** Checks that each open task is found by its message id, or by its uid if it has moved. */
-  async #lookAtTasks(tasks: readonly AnyTask[]): Promise<void> {
+  /** Checks that a message row leads to each unsettled task that has a message id or has moved. */
+  async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;
     this.#options.progress?.(this.#entries + this.#messages);
     const named = tasks.filter((task) => !isOver(task) && (task.messageId !== null || task.taskId !== null));
@@ -262,7 +261,7 @@ class StoreAudit {
       topic,
       key: messageId === null ? uidKey(uid) : messageIdKey(messageId),
     }));
-    for (const task of tasks) await this.#lookAtContent(task);
+    for (const task of tasks) await this.#checkContent(task);
     const rows = await this.#store.read('message', keys);
     for (const [index, task] of named.entries()) {
       const row = rows[index]!;
@@ -285,30 +284,30 @@ class StoreAudit {
         generation: row?.generation ?? 0,
       };
       const at = { topic: task.topic, tier: isDelayed(task) ? null : task.tier, uid: task.uid, key: after.key };
-      this.#tell('unfound-task', at, detail, null);
-      await this.#mend({ table: 'message', before: row, after });
+      this.#report('unfound-task', at, detail, null);
+      await this.#repair({ table: 'message', before: row, after });
     }
   }
 
-  /** A task has this row if another one took its message id. The row of that id may have expired since. */
+  /** A task gets a row under its uid when another task takes its message id. The message id's row may have expired since. */
   async #isFoundByUid(task: AnyTask): Promise<boolean> {
     const [row] = await this.#store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);
     return row?.place === placeOf(task);
   }
 
-  async #lookAtContent({ topic, uid, payload, result }: AnyTask): Promise<void> {
+  async #checkContent({ topic, uid, payload, result }: AnyTask): Promise<void> {
     for (const [name, content] of [
       ['payload', payload],
       ['result', result],
     ] as const) {
       if (!isApart(content)) continue;
       const [row] = await this.#store.read('content', [{ topic, uid, name }]);
-      if (row === null) this.#tell('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
+      if (row === null) this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
     }
   }
 
-  /** Checks that the row of an open task leads to it. */
-  async #lookAtMessages(rows: readonly MessageRow[]): Promise<void> {
+  /** Checks that each unsettled message row leads to its task. */
+  async #checkMessages(rows: readonly MessageRow[]): Promise<void> {
     this.#messages += rows.length;
     this.#options.progress?.(this.#entries + this.#messages);
     for (const row of rows) {
@@ -320,18 +319,18 @@ class StoreAudit {
         [task] = (await this.#store.read('task', [{ topic, ...place }])) as [AnyTask];
       else if (place !== null) [task] = (await this.#store.read('delayed', [{ topic, uid, ...place }])) as [AnyTask];
       if (task?.uid === uid && !isOver(task)) continue;
-      this.#tell(
+      this.#report(
         'taken-id',
         { topic, uid, key },
         `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`,
         null,
       );
-      await this.#mend({ table: 'message', before: row, after: null });
+      await this.#repair({ table: 'message', before: row, after: null });
     }
   }
 
-  /** @param left why a repair cannot help. Null: it rewrites the row */
-  #tell(rule: Rule, at: Partial<Fault>, detail: string, left: string | null): void {
+  /** @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row */
+  #report(rule: Rule, at: Partial<Fault>, detail: string, left: string | null): void {
     const { repair = false } = this.#options;
     this.#findings.add({
       ...{ topic: '', tier: null, id: null, uid: null, key: null, ...at, rule, detail },
@@ -340,7 +339,7 @@ class StoreAudit {
     });
   }
 
-  async #mend(change: Change): Promise<void> {
+  async #repair(change: Change): Promise<void> {
     if (this.#options.repair) await this.#store.commit([change], []);
   }
 
@@ -371,11 +370,11 @@ const countsOf = ({ ready, delayed, leased, bytes, wakeAt, readySince }: Counts)
 function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string][] {
   const faults = COUNTS.filter((name) => log[name] !== found[name]).map((name): [Rule, string] => [
     'wrong-count',
-    `${name} is ${found[name]}, but the log says ${log[name]}`,
+    `${name} is ${found[name]}, but the checkpoint says ${log[name]}`,
   ]);
   const isLate = found.wakeAt !== null && (log.wakeAt === null || log.wakeAt > nextTick(found.wakeAt));
   return isLate
-    ? [...faults, ['late-alarm', `a task is due at ${found.wakeAt}, but the alarm is at ${log.wakeAt}`]]
+    ? [...faults, ['late-timer', `a task is due at ${found.wakeAt}, but the timer is at ${log.wakeAt}`]]
     : faults;
 }
 

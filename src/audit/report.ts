@@ -33,7 +33,7 @@ interface RuleReport {
   readonly group: RuleGroup;
   readonly about: string;
   readonly found: number;
-  readonly mended: number;
+  readonly repaired: number;
   readonly examples: readonly Finding[];
 }
 
@@ -45,7 +45,7 @@ export interface AuditReport {
   /** The broken rules, in the order of the rules. */
   readonly rules: readonly RuleReport[];
   readonly found: number;
-  readonly mended: number;
+  readonly repaired: number;
 }
 
 const EXAMPLES = 5;
@@ -53,7 +53,7 @@ const EXAMPLES = 5;
 export class Findings {
   readonly #rules: Rules;
   readonly #examples: number;
-  readonly #counted = new Map<string, { found: number; mended: number; examples: Finding[] }>();
+  readonly #counted = new Map<string, { found: number; repaired: number; examples: Finding[] }>();
 
   /** @param examples the number of examples for each rule. Default: 5 */
   constructor(rules: Rules, examples = EXAMPLES) {
@@ -64,15 +64,15 @@ export class Findings {
   add(finding: Finding): void {
     let rule = this.#counted.get(finding.rule);
     if (rule === undefined) {
-      rule = { found: 0, mended: 0, examples: [] };
+      rule = { found: 0, repaired: 0, examples: [] };
       this.#counted.set(finding.rule, rule);
     }
     rule.found++;
-    if (finding.did !== null) rule.mended++;
+    if (finding.did !== null) rule.repaired++;
     if (rule.examples.length < this.#examples) rule.examples.push(finding);
   }
 
-  report(): Pick<AuditReport, 'rules' | 'found' | 'mended'> {
+  report(): Pick<AuditReport, 'rules' | 'found' | 'repaired'> {
     const rules = Object.entries(this.#rules).flatMap(([rule, [group, about]]): RuleReport[] => {
       const counted = this.#counted.get(rule);
       return counted === undefined ? [] : [{ rule, group, about, ...counted }];
@@ -80,7 +80,7 @@ export class Findings {
     return {
       rules,
       found: rules.reduce((sum, { found }) => sum + found, 0),
-      mended: rules.reduce((sum, { mended }) => sum + mended, 0),
+      repaired: rules.reduce((sum, { repaired }) => sum + repaired, 0),
     };
   }
 }

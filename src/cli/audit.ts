@@ -28,7 +28,7 @@ export async function audit(options: AuditFlags, env: Environment): Promise<void
     );
     progress.end();
     print(options, report, () => reportText(report, repair));
-    if (report.mended < report.found) process.exitCode = EXIT.failed;
+    if (report.repaired < report.found) process.exitCode = EXIT.failed;
   } finally {
     progress.end();
   }
@@ -43,17 +43,17 @@ function refuse(error: unknown, address: StoreAddress): never {
 }
 
 function reportText(report: AuditReport, repair: boolean): string {
-  const { store, entries, messages, rules, found, mended } = report;
+  const { store, entries, messages, rules, found, repaired } = report;
   const read = `${count(entries)} entries and ${count(messages)} message rows`;
   if (found === 0) return `${store}: no problems in ${read}.`;
   const heads = ['problem', 'kind', 'found', ...(repair ? ['repaired'] : []), 'meaning'];
-  const rows = rules.map((rule) => [rule.rule, rule.group, rule.found, ...(repair ? [rule.mended] : []), rule.about]);
+  const rows = rules.map((rule) => [rule.rule, rule.group, rule.found, ...(repair ? [rule.repaired] : []), rule.about]);
   const examples = rules.map((rule) => {
     const more = rule.found - rule.examples.length;
     const lines = rule.examples.map((finding) => `  ${findingText(finding)}`);
     return [`${rule.rule}:`, ...lines, ...(more > 0 ? [`  … and ${count(more)} more (--limit N)`] : [])].join('\n');
   });
-  const sum = repair ? `${count(found)} found, ${count(mended)} repaired` : `${count(found)} found`;
+  const sum = repair ? `${count(found)} found, ${count(repaired)} repaired` : `${count(found)} found`;
   const hint = repair ? '' : '\nTo repair what can be repaired, add --repair.';
   return [`${store}: ${sum} in ${read}.${hint}`, columns(heads, rows), ...examples].join('\n\n');
 }

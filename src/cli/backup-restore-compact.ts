@@ -52,17 +52,17 @@ export async function restore(file: string, options: FileFlags, env: Environment
     try {
       // This also upgrades the schema of the copy.
       const report = await auditAt({ store: `sqlite:${staged.path}` }, { repair: true });
-      const left = report.rules.filter(({ group, found, mended }) => group !== 'left over' && mended < found);
+      const left = report.rules.filter(({ group, found, repaired }) => group !== 'left over' && repaired < found);
       if (left.length > 0 && options.force !== true) throw new CommandError(refusal(file, left));
       const replaced = staged.install();
-      const { entries, messages, found, mended } = report;
-      print(options, { store: address.text, replaced, entries, messages, found, mended }, () =>
+      const { entries, messages, found, repaired } = report;
+      print(options, { store: address.text, replaced, entries, messages, found, repaired }, () =>
         [
           `${address.text} is restored: ${count(entries)} entries, ${count(messages)} message rows.`,
           ...(found === 0
             ? []
             : [
-                `An audit found ${count(found)} problems and repaired ${count(mended)}. See what is left: ebbmark audit`,
+                `An audit found ${count(found)} problems and repaired ${count(repaired)}. See what is left: ebbmark audit`,
               ]),
           ...(replaced === null ? [] : [`The earlier store is now ${safeText(replaced, 500)}`]),
         ].join('\n'),
@@ -80,7 +80,7 @@ export async function restore(file: string, options: FileFlags, env: Environment
 const refusal = (file: string, left: AuditReport['rules']): string =>
   [
     `${file} is complete, but an audit found problems that it cannot repair:`,
-    ...left.map(({ rule, found, mended, about }) => `  ${rule}: ${count(found - mended)} (${about})`),
+    ...left.map(({ rule, found, repaired, about }) => `  ${rule}: ${count(found - repaired)} (${about})`),
     'Restore another backup, or accept this one with --force.',
   ].join('\n');
 

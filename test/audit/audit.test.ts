@@ -31,7 +31,7 @@ const found = async (path: string, repair = false) => {
   const store = opened(path);
   const { rules } = await auditStore(store, { repair });
   await store.close();
-  return Object.fromEntries(rules.map((rule) => [rule.rule, [rule.found, rule.mended]]));
+  return Object.fromEntries(rules.map((rule) => [rule.rule, [rule.found, rule.repaired]]));
 };
 
 test.each([
@@ -52,7 +52,7 @@ test.each([
   [
     'a log',
     'DELETE FROM checkpoint WHERE tier = 11',
-    { 'missing-log': [1, 1], 'wrong-count': [2, 2], 'late-alarm': [1, 1] },
+    { 'missing-checkpoint': [1, 1], 'wrong-count': [2, 2], 'late-timer': [1, 1] },
     {},
   ],
   ['a message id', "DELETE FROM message WHERE key = 'mlater'", { 'unfound-task': [1, 1] }, {}],

@@ -41,7 +41,7 @@ describe('ebbmark audit', () => {
     expect(found.out).toMatch(/^sqlite:.*: 1 found in 2 entries and 1 message rows\.\n.*--repair/);
     expect(found.out).toMatch(/^problem +kind +found +meaning$/m);
     expect(found.out).toMatch(/^wrong-count +disorder +1 +the counts of a log differ/m);
-    expect(found.out).toMatch(/^ {2}mail:5: ready is 1, but the log says 7/m);
+    expect(found.out).toMatch(/^ {2}mail:5: ready is 1, but the checkpoint says 7/m);
 
     const repaired = await run(['audit', '--repair', '--store', store]);
     expect(repaired).toMatchObject({ code: 0, err: '' });
@@ -57,7 +57,7 @@ describe('ebbmark audit', () => {
     const { code, out } = await run(['audit', '--json', '--limit', '1', '--store', store]);
     expect(code).toBe(1);
     const report = JSON.parse(out);
-    expect(report).toMatchObject({ store: expect.stringContaining('queue.db'), entries: 1, mended: 0 });
+    expect(report).toMatchObject({ store: expect.stringContaining('queue.db'), entries: 1, repaired: 0 });
     expect(report.rules).toMatchObject([
       { rule: 'missing-tasks', group: 'lost', found: 1, examples: [{ topic: 'mail' }] },
       { rule: 'wrong-count', group: 'disorder', found: 1, examples: [{ topic: 'mail' }] },

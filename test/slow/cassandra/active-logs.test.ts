@@ -50,7 +50,7 @@ describe.skipIf(database === null)('the index of active logs', () => {
     await client.execute(`TRUNCATE ${keyspaceOf(store)}.active`);
     await client.shutdown();
     expect(await auditAt({ store }, { repair: true })).toMatchObject({
-      rules: [{ rule: 'unlisted-log', found: 2, mended: 2 }],
+      rules: [{ rule: 'unlisted-log', found: 2, repaired: 2 }],
     });
     expect(await auditAt({ store }, {})).toMatchObject({ rules: [] });
     const second = await openQueue({ store });

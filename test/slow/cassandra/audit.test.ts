@@ -31,7 +31,7 @@ describe.skipIf(database === null)('an audit on Cassandra', () => {
     await damaged.commit([{ table: 'checkpoint', before: log!, after: null }], []);
     await damaged.close();
     const { rules } = await auditAt({ store }, { repair: true });
-    expect(rules).toContainEqual(expect.objectContaining({ rule: 'missing-log', found: 1, mended: 1 }));
+    expect(rules).toContainEqual(expect.objectContaining({ rule: 'missing-checkpoint', found: 1, repaired: 1 }));
     expect(await auditAt({ store }, {})).toMatchObject({ rules: [] });
     const second = await openQueue({ store });
     onTestFinished(() => second.stop());
