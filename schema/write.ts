@@ -4,8 +4,8 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { CQL_TABLES } from '../src/storage/cassandra/schema.ts';
-import { createTable, type TableDefinition } from '../src/storage/definition.ts';
+import { CQL_TABLES } from '../src/storage/cassandra/cql-tables.ts';
+import { createTable, type TableDefinition } from '../src/storage/create-table.ts';
 import { INDEXES_AND_TRIGGERS, SQL_TABLES } from '../src/storage/sqlite/format.ts';
 
 const THREE_TABLES = `Three tables are the queue. The others support them.

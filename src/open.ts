@@ -15,8 +15,8 @@ import { apiKeys } from './engine/commands/api-keys.ts';
 import { offlineEngine } from './engine/offline.ts';
 import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
+import type { AuditableStore } from './storage/auditable-store.ts';
 import type { CassandraCredentials } from './storage/cassandra/address.ts';
-import type { ScannedStore } from './storage/scanned-store.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { openFile } from './storage/sqlite/open-file.ts';
@@ -151,7 +151,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
 const isCassandra = (address: string): boolean => address.startsWith('cassandra:');
 
 /** Opens the tables of a store that no queue uses, for an audit. @throws StoreInUseError */
-export async function openTables(options: OpenOptions): Promise<ScannedStore> {
+export async function openTables(options: OpenOptions): Promise<AuditableStore> {
   if (isCassandra(options.store)) {
     return (await import('./storage/cassandra/open-store.ts')).openIdleStore(cassandraOptions(options));
   }

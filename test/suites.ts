@@ -42,7 +42,7 @@ const SLOW_IN_CI = [
 
 /** The mutants of CI: some for each part of the engine. */
 const MUTANTS_IN_CI = [
-  ...['answer-before-commit', 'refusal-not-undone', 'read-replaces-memory', 'purged-is-leased', 'gate-ignored'],
+  ...['answer-before-commit', 'refusal-not-undone', 'read-replaces-memory', 'purged-is-leased', 'allowance-ignored'],
   ...['nobody-is-woken', 'any-lease-settles', 'one-attempt-more', 'id-free-at-once', 'firing-without-id'],
   ...['delayed-too-early', 'completion-passes-leases', 'trimmed-too-early', 'out-of-order'],
 ];

@@ -30,8 +30,8 @@ async function open(store: string, port: number): Promise<void> {
   const { openLocalQueue } = await built<typeof import('../../src/open.ts')>('open.js');
   const opened = await openLocalQueue({ store });
   queue = opened;
-  const leasesHeld = () => opened.leasesHeld;
-  const server = await createServer(opened, { ...('peers' in opened ? { peers: opened.peers } : {}), leasesHeld });
+  const leasedCount = () => opened.leasedCount;
+  const server = await createServer(opened, { ...('peers' in opened ? { peers: opened.peers } : {}), leasedCount });
   server.app.post(
     '/empty/:topic/tasks',
     {

@@ -13,13 +13,13 @@ import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
-import type { Scanned, ScannedStore } from '../storage/scanned-store.ts';
+import type { AuditableStore, Scanned } from '../storage/auditable-store.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
   isActive,
-  isApart,
+  isContentRef,
   type KeyOf,
   type MessageRow,
   type Rows,
@@ -54,7 +54,7 @@ export interface AuditOptions {
 
 const PAGE = 1_000;
 
-export const auditStore = (store: ScannedStore, options: AuditOptions = {}): Promise<AuditReport> =>
+export const auditStore = (store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> =>
   new StoreAudit(store, options).run();
 
 /** The counts and cursors of a log, as they follow from its tasks. */
@@ -68,13 +68,13 @@ type Tally = Pick<CheckpointRow, 'ready' | 'delayed' | 'leased' | 'bytes' | 'wak
 };
 
 class StoreAudit {
-  readonly #store: ScannedStore;
+  readonly #store: AuditableStore;
   readonly #options: AuditOptions;
   readonly #findings: Findings;
   #entries = 0;
   #messages = 0;
 
-  constructor(store: ScannedStore, options: AuditOptions) {
+  constructor(store: AuditableStore, options: AuditOptions) {
     this.#store = store;
     this.#options = options;
     this.#findings = new Findings(RULES, options.limit);
@@ -300,7 +300,7 @@ class StoreAudit {
       ['payload', payload],
       ['result', result],
     ] as const) {
-      if (!isApart(content)) continue;
+      if (!isContentRef(content)) continue;
       const [row] = await this.#store.read('content', [{ topic, uid, name }]);
       if (row === null) this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
     }

@@ -222,14 +222,14 @@ function cursorsText({ topic, priorities, scanner }: TopicCursors): string {
     },
     {},
   );
-  const holders = priorities.flatMap(({ priority, oldestUnsettled }) => {
+  const unsettled = priorities.flatMap(({ priority, oldestUnsettled }) => {
     if (oldestUnsettled === null) return [];
     const until = oldestUnsettled.leaseUntil === null ? '' : `, leased until ${shortTime(oldestUnsettled.leaseUntil)}`;
     return [
       `Priority ${priority} waits for entry ${oldestUnsettled.entry}: task ${shortId(oldestUnsettled.task)}${until}.`,
     ];
   });
-  return [rows, ...(holders.length === 0 ? [] : ['', ...holders]), '', scannerText(scanner, time)].join('\n');
+  return [rows, ...(unsettled.length === 0 ? [] : ['', ...unsettled]), '', scannerText(scanner, time)].join('\n');
 }
 
 export function whyText({ topic, task, servable, blockers, hasWorkers }: Explanation): string {

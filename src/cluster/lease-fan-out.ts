@@ -12,7 +12,7 @@ import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ANSWER_BYTES, LEASE_TASKS, TIERS } from '../core/bounds.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
-import { retryMs } from './retry.ts';
+import { retryMs } from './triggered-job.ts';
 
 /** A server that may have tasks for a lease call. */
 export interface Source {

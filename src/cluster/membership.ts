@@ -10,7 +10,7 @@ import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Readiness } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import type { TlsSource } from '../core/tls.ts';
-import type { Cluster } from '../engine/engine.ts';
+import type { ClusterCalls } from '../engine/engine.ts';
 import { reasonOf } from '../engine/errors.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
@@ -18,8 +18,8 @@ import { joinKeyspace } from '../storage/cassandra/open-store.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
 import { Peers } from './peer-client.ts';
-import { retryMs } from './retry.ts';
 import { ShardManager } from './shard-manager.ts';
+import { retryMs } from './triggered-job.ts';
 
 const OPEN_AGAIN_MS = 1_000;
 /** A start waits at most this long for all shards to have an owner. */
@@ -44,20 +44,20 @@ export class Membership {
   session: Session | null = null;
   isStopped = false;
   readonly #log: QueueLogger;
-  readonly #everywhere: Cluster;
+  readonly #cluster: ClusterCalls;
   readonly #onOwnersChanged: () => void;
   #openFailure = '';
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param everywhere the queue of the whole cluster, for schedules and the completion scanner */
-  constructor(env: Environment, log: QueueLogger, tls: TlsSource, everywhere: Cluster, onOwnersChanged: () => void) {
+  /** @param cluster the queue of the whole cluster, for schedules and the completion scanner */
+  constructor(env: Environment, log: QueueLogger, tls: TlsSource, cluster: ClusterCalls, onOwnersChanged: () => void) {
     // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
     this.peers = new Peers(env, tls, log);
     this.warn = throttledWarnings(log, env.monotonic);
     this.#log = log;
-    this.#everywhere = everywhere;
+    this.#cluster = cluster;
     this.#onOwnersChanged = onOwnersChanged;
   }
 
@@ -127,15 +127,15 @@ export class Membership {
 
   async #join(keyspace: Keyspace): Promise<void> {
     const store = await joinKeyspace(keyspace);
-    const context = { ...this.env, soon: setImmediate, everywhere: this.#everywhere };
+    const context = { ...this.env, soon: setImmediate, cluster: this.#cluster };
     const queue = await EngineQueue.start(store, context, this.#log).catch((error: unknown) => {
       store.close().catch(() => {});
       throw error;
     });
     const members = new ShardManager({
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
-      enter: (shards) => queue.enter(shards),
-      leave: (release) => queue.leave(release),
+      enter: (shards) => queue.loadShards(shards),
+      leave: (release) => queue.releaseShards(release),
       onOwnersChanged: this.#onOwnersChanged,
       onFenced: () => void this.#rejoin(members),
     });

@@ -24,7 +24,7 @@ const OTHER_METHODS = {
   settle: OPERATIONS.settle,
   ready: { waits: 'waitMs' },
   prefix: {},
-  learn: {},
+  applyPrefix: {},
   rescue: { bulk: true as const },
   ...KEY_STORE_METHODS,
 };

@@ -22,7 +22,7 @@ export function prefixCalls(router: Router): PrefixCalls {
   /** Sends the prefix's row to all servers. Otherwise they would read it from the tables a few seconds later. */
   async function broadcast(prefix: string): Promise<void> {
     const row = await router.of(null, 'prefix', [prefix]);
-    if (row !== null) await router.each('learn', [row]);
+    if (row !== null) await router.each('applyPrefix', [row]);
   }
 
   async function configure(prefix: string, patch: SettingsPatch): Promise<TopicInfo> {

@@ -256,8 +256,8 @@ export class ClusterQueue extends QueueBase implements Queue {
     return this.#self.session?.queue.measures() ?? new Measures();
   }
 
-  get leasesHeld(): number {
-    return this.#self.session?.queue.leasesHeld ?? 0;
+  get leasedCount(): number {
+    return this.#self.session?.queue.leasedCount ?? 0;
   }
 
   busiest: Queue['busiest'] = () => this.#self.joined.queue.busiest();

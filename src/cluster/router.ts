@@ -20,7 +20,7 @@ import {
   type Method,
   PEER_METHODS,
 } from './peer-methods.ts';
-import { retryMs } from './retry.ts';
+import { retryMs } from './triggered-job.ts';
 
 /** How long a call waits for its topic to get an owner that answers. */
 const OWNER_MS = 30_000;

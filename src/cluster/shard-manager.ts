@@ -21,9 +21,9 @@ import { FencedError } from '../storage/store.ts';
 import { FailureDetector, HEARTBEAT_MS } from './failure-detector.ts';
 import { LinkMonitor } from './link-monitor.ts';
 import { PEER_TIMEOUT_MS, type Peers } from './peer-client.ts';
-import { TriggeredJob } from './retry.ts';
 import { ShardMover, type ShardMoverContext } from './shard-mover.ts';
 import { plan } from './shard-plan.ts';
+import { TriggeredJob } from './triggered-job.ts';
 
 const POLL_MS = 1_000;
 /** The delay of a poll that a call waits for. Calls that arrive meanwhile share the poll. */

@@ -7,8 +7,8 @@ import type { QueueLogger } from '../api/logger.ts';
 import type { Shard } from '../storage/cassandra/shard-table.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { FencedError } from '../storage/store.ts';
-import { retryMs } from './retry.ts';
 import type { Plan } from './shard-plan.ts';
+import { retryMs } from './triggered-job.ts';
 
 export interface ShardMoverContext {
   readonly store: CassandraStore;

@@ -19,7 +19,7 @@ import { why } from './queries/why.ts';
 import { endLeases, workers } from './queries/workers.ts';
 import type { EventWaits } from './scheduling/event-waits.ts';
 import { scannerStatus } from './services/completion-scanner.ts';
-import type { Services } from './services/services.ts';
+import type { Services } from './services/create-services.ts';
 
 export const bindOperations = (
   engine: Engine,

@@ -6,8 +6,8 @@
  */
 import assert from 'node:assert';
 import type { Clock } from '../api/environment.ts';
+import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
-import { afterLease, afterSettle, hasLimits } from '../core/limits.ts';
 import { DELAYED_TIER, type DelayedRow, type TaskRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';

@@ -42,7 +42,7 @@ const DEFAULT_IDLE_TOPICS = 10_000;
 const EVICTIONS_PER_TURN = 1_000;
 
 /** The calls of the engine that may concern another server's topics. */
-export interface Cluster extends Pick<Queue, 'enqueue' | 'topic'> {
+export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic'> {
   /** Passes the completion scanner's suspects to their owners. @returns the repairs of each owner */
   readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
 }
@@ -52,7 +52,7 @@ export interface EngineOptions
     CommitEnvironment,
     Partial<MemoryLimits> {
   /** The queue of the whole cluster. Absent: this server owns all topics. */
-  readonly everywhere?: Cluster;
+  readonly cluster?: ClusterCalls;
   /** False: no completion scanner runs. For queues on a virtual clock, where a week would take ten thousand passes. */
   readonly scanner?: ScannerOptions | false;
   /** The maximum size of a payload or a result. The default is 1 MiB. */

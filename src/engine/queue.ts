@@ -1,8 +1,6 @@
 /**
- * The queue as programs see it. It passes each call to its command, in `commands`.
- *
- * To follow a task from here to the database, read `commands/enqueue.ts`, `tasks.ts`, `state.ts`, `follow.ts`, `engine.ts`,
- * and `storage/store.ts`. ARCHITECTURE.md explains them.
+ * The engine queue implements the `Queue` interface on one server. It passes each call to its command, starts the services, and
+ * stops both in order. ARCHITECTURE.md follows a task from here to the database.
  */
 
 import { Keyring, type KeyStore } from '../api/keys.ts';
@@ -38,8 +36,8 @@ import { forCallers, reasonOf } from './errors.ts';
 import { busiest } from './queries/topic-info.ts';
 import { endLeasesOfKeys } from './queries/workers.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
+import { createServices, type Services } from './services/create-services.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
-import { createServices, type Services } from './services/services.ts';
 import { readLarge } from './state/large-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 import type { Repairs, Suspect } from './suspect.ts';
@@ -47,10 +45,10 @@ import { deferred } from './util/deferred.ts';
 
 export class EngineQueue extends QueueBase implements Queue {
   readonly keys: Keyring;
-  /** Only the holder of shard 0 can use it. */
+  /** The stored API keys. Only the owner of shard 0 can use them. */
   readonly keyStore: KeyStore;
   readonly #engine: Engine;
-  readonly #signals: EventWaits;
+  readonly #events: EventWaits;
   readonly #operations: Implementations<QueueOperation>;
   readonly #startedAt: number;
   readonly #services: Services;
@@ -62,21 +60,21 @@ export class EngineQueue extends QueueBase implements Queue {
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
     super((name, args) => this.#run(() => invoke(this.#operations, name, args)));
-    this.#signals = new EventWaits(env);
+    this.#events = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
-      settled: (uid) => this.#signals.happened(uid),
-      // A message id may be confidential, so the log names the task by its place.
+      settled: (uid) => this.#events.notify(uid),
+      // A message id may be confidential, so the log names the task by its tier and id.
       failed: (task, isLost) =>
         warn(
           { topic: task.topic, id: placeIdOf(task), worker: task.worker, attempt: task.attempt },
           isLost ? 'took back a task, because the lease of its worker ran out' : 'failed attempt, reported by a worker',
         ),
       changed: (topic) => {
-        if (this.#signals.isIdle || topic.unsettled > 0) return;
-        this.#signals.happened(`drained/${topic.name}`);
-        for (let { prefix: folder } = topic; folder.isDrained && folder.parent !== null; folder = folder.parent) {
-          this.#signals.happened(`drained/${folder.key.prefix}`);
+        if (this.#events.isIdle || topic.unsettled > 0) return;
+        this.#events.notify(`drained/${topic.name}`);
+        for (let { prefix } = topic; prefix.isDrained && prefix.parent !== null; prefix = prefix.parent) {
+          this.#events.notify(`drained/${prefix.key.prefix}`);
         }
       },
       damaged: ({ name, damage }) =>
@@ -94,24 +92,24 @@ export class EngineQueue extends QueueBase implements Queue {
       run: (step) => this.#run(step),
       sleep: (ms) => this.#sleep(ms),
     });
-    this.#operations = bindOperations(this.#engine, this.#signals, this.#services, log);
+    this.#operations = bindOperations(this.#engine, this.#events, this.#services, log);
     this.#startedAt = env.now();
     this.keyStore = apiKeys(this.#engine);
     this.keys = new Keyring(this.keyStore, env);
   }
 
-  /** Starts the queue on a store, which it closes when it stops. */
+  /** Starts the queue on a store. The queue closes the store when it stops. */
   static async start(store: Store, env: EngineOptions, log: QueueLogger): Promise<EngineQueue> {
     const queue = new EngineQueue(store, env, log);
     await refreshPrefixes(queue.#engine);
     const all = Array.from({ length: store.shards }, (_, shard) => shard);
-    await queue.enter(all.filter((shard) => store.owns?.(shard) ?? true));
+    await queue.loadShards(all.filter((shard) => store.owns?.(shard) ?? true));
     for (const service of queue.#services.all) service.start();
     return queue;
   }
 
-  /** Takes up all topics of some shards in which there is something to do. */
-  async enter(shards: readonly number[]): Promise<void> {
+  /** Loads the active topics of shards that this server has taken over. */
+  async loadShards(shards: readonly number[]): Promise<void> {
     const { store, state } = this.#engine;
     if (store.owns !== undefined) this.#engine.extendLeaseGrace();
     for (const shard of shards) {
@@ -126,29 +124,29 @@ export class EngineQueue extends QueueBase implements Queue {
     if (shards.includes(0)) await setScheduleTimers(this.#engine);
   }
 
-  /** The settings of a prefix. Only the holder of shard 0 can answer. */
+  /** Reads the settings of a prefix. Only the owner of shard 0 can answer. */
   prefix(name: string): Promise<PrefixRow | null> {
     return this.#run(() => this.#engine.execute(() => this.#engine.state.get('prefix', { prefix: name })));
   }
 
   /** Applies new settings of a prefix. */
-  learn(row: PrefixRow): Promise<void> {
+  applyPrefix(row: PrefixRow): Promise<void> {
     return applyPrefix(this.#engine, row);
   }
 
   /**
-   * Stops to decide about some topics. All that was decided about them is on its way to the store then.
-   * @param letGo makes the store hold their shards no longer
+   * Stops serving the topics of some shards, after sending their last changes to the store.
+   * @param release makes the store give up those shards
    */
-  leave<T>(letGo: () => T): T {
+  releaseShards<T>(release: () => T): T {
     this.#engine.commits.flush();
-    const left = letGo();
+    const left = release();
     this.#engine.handOver();
-    this.#signals.interrupt();
+    this.#events.interrupt();
     return left;
   }
 
-  /** For a lease call that waits at another server: how many tasks are ready by priority. An empty list: the time is over. */
+  /** Waits for ready tasks on behalf of a peer. @returns their number by tier, or an empty list after a time-out */
   ready(request: LeaseRequest): Promise<readonly number[]> {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
   }
@@ -188,7 +186,7 @@ export class EngineQueue extends QueueBase implements Queue {
     );
   }
 
-  /** Leases like `lease`. Once it is interrupted, it waits no longer, and answers with the tasks that it has. */
+  /** Like `lease`, but an interrupt only ends the wait. The call keeps the tasks that it has leased. */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
       return readLarge(this.#engine.store, await leaseOrWait(this.#engine, checkLease(request), interrupt));
@@ -212,8 +210,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   status(): QueueStatus {
-    const { store, state, scheduler, counters, topicScan: survey, memory, env } = this.#engine;
-    const since = survey.readySince();
+    const { store, state, scheduler, counters, topicScan, memory, env } = this.#engine;
+    const since = topicScan.readySince();
     const { ready, delayed, leased, dead } = state.prefixes.all;
     return {
       startedAt: this.#startedAt,
@@ -230,7 +228,6 @@ export class EngineQueue extends QueueBase implements Queue {
     };
   }
 
-  /** This one. */
   async servers(): Promise<readonly ServerInfo[]> {
     const shards = Array.from({ length: this.#engine.store.shards }, (_, shard) => shard);
     return [{ name: 'this server', address: null, shards, status: this.status() }];
@@ -240,8 +237,8 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#engine.measures;
   }
 
-  /** Leases that are open. */
-  get leasesHeld(): number {
+  /** The number of leased tasks. */
+  get leasedCount(): number {
     return this.#engine.state.prefixes.all.leased;
   }
 
@@ -254,7 +251,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return { ready: reason === null, reasons: reason === null ? [] : [`the store does not answer: ${reason}`] };
   }
 
-  /** Nothing to do, as long as one server has the store to itself. */
+  /** A single server has no peers that need its address. */
   async reachableAt(_address: string): Promise<void> {}
 
   stop(): Promise<void> {
@@ -264,7 +261,7 @@ export class EngineQueue extends QueueBase implements Queue {
 
   async #stop(): Promise<void> {
     await Promise.resolve();
-    this.#signals.stop();
+    this.#events.stop();
     for (const service of this.#services.all) service.stop();
     for (const wake of this.#sleepers) wake();
     this.#engine.stop();
@@ -272,7 +269,7 @@ export class EngineQueue extends QueueBase implements Queue {
     await this.#engine.store.close();
   }
 
-  /** Every call goes through here: refused once the queue stops, which waits for those under way. */
+  /** Runs a call, and converts its errors for callers. A stopping queue refuses new calls, and waits for running ones. */
   async #run<T>(call: () => T | Promise<T>, seconds?: Distribution): Promise<T> {
     if (this.#stopped !== null) throw new QueueError('shutting-down');
     this.#running++;
@@ -282,7 +279,7 @@ export class EngineQueue extends QueueBase implements Queue {
     } catch (error) {
       throw forCallers(error);
     } finally {
-      // A store in this process answers at once: a loop of calls would never let timers and signals through.
+      // SQLite answers synchronously. Without this yield, a loop of calls would starve timers and signals.
       const turn = this.#engine.env.yieldToEventLoop?.();
       if (turn) await turn;
       seconds?.observe((this.#engine.env.monotonic() - startedAt) / 1000);

@@ -19,15 +19,15 @@ import { logRequests, measureRequests } from './observability/request-log.ts';
 import { readStatus, StatusCache } from './observability/status-page.ts';
 import { traceRequests } from './observability/tracing.ts';
 import { describeApi } from './openapi.ts';
-import { Accounts } from './overload/accounts.ts';
-import { type BudgetLimits, limitsFrom } from './overload/budget-limits.ts';
 import { Budgets } from './overload/budgets.ts';
 import { Connections } from './overload/connections.ts';
+import { Accounts } from './overload/key-accounts.ts';
 import { KeyScheduler } from './overload/key-scheduler.ts';
 import { LongPolls } from './overload/long-polls.ts';
 import { limitPipelining } from './overload/pipelining.ts';
 import { REFUSALS } from './overload/refusals.ts';
 import { admitRequests, skipClosedConnections } from './overload/request-hooks.ts';
+import { type BudgetLimits, limitsFrom } from './overload/sizing.ts';
 import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
 import { parseQuery } from './parsing/query.ts';
@@ -37,7 +37,7 @@ import { clusterRoute } from './routes/cluster.ts';
 import { dashboardRoutes } from './routes/dashboard.ts';
 import { handlersOf } from './routes/handlers.ts';
 import { operationRoutes } from './routes/operations.ts';
-import { serviceRoutes } from './routes/service.ts';
+import { serviceRoutes } from './routes/probes.ts';
 import { statusRoute } from './routes/status.ts';
 
 export interface ServerOptions {
@@ -46,7 +46,7 @@ export interface ServerOptions {
   /** Limits of what the server works on at once. Defaults: those of the settings. */
   readonly budgets?: Partial<BudgetLimits>;
   /** Returns the number of leased tasks, faster than `queue.status()`. */
-  readonly leasesHeld?: () => number;
+  readonly leasedCount?: () => number;
   readonly timeouts?: Timeouts;
   /**
    * Whether to accept requests for any host name. Default: only loopback names. That prevents DNS rebinding, in which a web
@@ -125,7 +125,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   const warn = throttledWarnings(log ?? silentLogger, () => performance.now());
   const budgets = new Budgets(
     limitsFrom(options.budgets ?? {}),
-    options.leasesHeld ?? (() => queue.status().leased),
+    options.leasedCount ?? (() => queue.status().leased),
     (reason) => warn({}, REFUSALS[reason]),
     new Accounts(keys !== null),
   );

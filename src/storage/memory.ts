@@ -1,7 +1,7 @@
 /** The store in memory, for tests, the simulator and `ebbmark/testing`. Its content ends with the process. */
 import { SEGMENT_SIZE } from '../core/bounds.ts';
+import { type AuditableStore, logsInOrder } from './auditable-store.ts';
 import { afterTopic, type CheckpointWalk, wholeTopics } from './checkpoint-walk.ts';
-import { logsInOrder, type ScannedStore } from './scanned-store.ts';
 import {
   type Change,
   FencedError,
@@ -14,7 +14,7 @@ import {
 import {
   type CheckpointRow,
   isActive,
-  isApart,
+  isContentRef,
   type KeyOf,
   type Rows,
   TABLES,
@@ -82,7 +82,7 @@ export class MemoryTables {
     const first = lowerBound('task', partition, { topic, tier, id: from });
     const count = lowerBound('task', partition, { topic, tier, id: to }) - first;
     for (const { uid, payload, result } of partition.splice(first, count) as TaskRow[]) {
-      if (isApart(payload) || isApart(result)) this.#partition('content', { topic, uid }).length = 0;
+      if (isContentRef(payload) || isContentRef(result)) this.#partition('content', { topic, uid }).length = 0;
     }
   }
 
@@ -124,7 +124,7 @@ function lowerBound(table: Table, partition: Partition, key: object): number {
   return low;
 }
 
-export class MemoryStore implements ScannedStore {
+export class MemoryStore implements AuditableStore {
   readonly description = 'memory';
   readonly shards = 1;
   readonly file = null;

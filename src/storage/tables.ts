@@ -288,12 +288,13 @@ export const isActive = ({
 }: Pick<CheckpointRow, 'nextId' | 'trimmed' | 'delayed'>): boolean => trimmed < nextId || delayed > 0;
 
 /** The reference to a value in the table `content`: `#` and its size in bytes. JSON text never begins with `#`. */
-export const apart = (value: Content): string => `#${contentBytes(value)}`;
-export const isApart = (content: Content | null): boolean => typeof content === 'string' && content.startsWith('#');
+export const contentRef = (value: Content): string => `#${contentBytes(value)}`;
+export const isContentRef = (content: Content | null): boolean =>
+  typeof content === 'string' && content.startsWith('#');
 
 /** The size in bytes of a value, or of the value behind a reference. Text counts as UTF-8. */
 export const contentBytes = (content: Content | null): number =>
-  content === null ? 0 : isApart(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);
+  content === null ? 0 : isContentRef(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);
 
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {

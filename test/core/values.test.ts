@@ -1,10 +1,17 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import {
+  afterLease,
+  afterSettle,
+  allowanceOf,
+  hasLimits,
+  type LimitState,
+  tokensAt,
+} from '../../src/core/allowance.ts';
 import { backoffMs } from '../../src/core/backoff.ts';
 import { TIERS } from '../../src/core/bounds.ts';
 import { invalid, QueueError, show } from '../../src/core/errors.ts';
 import { formatLeaseToken, parseLeaseToken } from '../../src/core/lease-token.ts';
-import { afterLease, afterSettle, allowanceOf, hasLimits, type LimitState, tokensAt } from '../../src/core/limits.ts';
 import { bucketOf, messageIdKey, shardOf, uidKey } from '../../src/core/message.ts';
 import { checkTopic, isWellFormed, topicNameFault, utf8Bytes } from '../../src/core/names.ts';
 import { defaultPriority, priorityFault, tierOf } from '../../src/core/priority.ts';

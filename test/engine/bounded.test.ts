@@ -198,7 +198,7 @@ test('a take-over finishes the purge of a topic that a call has loaded before', 
   const queue = await server.start();
   await queue.topic('a');
   page.mockRestore();
-  await queue.enter([0]);
+  await queue.loadShards([0]);
   await server.pass(1);
   expect(queue.status().delayed).toBe(0);
 });

@@ -260,7 +260,7 @@ test('the log of an undone decision is written before its shard leaves', async (
   store.read = () => new Promise(() => {});
   void queue.enqueue('a', [{ payload: 2 }, { payload: 3, messageId: 'm', onDuplicate: 'replace' }]);
   await server.settle();
-  const commits = queue.leave(() => store.commits);
+  const commits = queue.releaseShards(() => store.commits);
   await queue.topic('a');
   expect(store.commits).toBe(commits);
 });

@@ -18,14 +18,14 @@ test('a handover hides all topics at once, evicts them in steps, and can be reve
 
   const evictionSteps: (() => void)[] = [];
   heldTurns = evictionSteps;
-  queue.leave(() => (isOwner = false));
+  queue.releaseShards(() => (isOwner = false));
   heldTurns = null;
   expect(queue.status()).toMatchObject({ ready: 0, activeTopics: TOPICS - 1_000 });
   expect(await queue.lease({ max: 10 })).toEqual([]);
   await expect(queue.enqueue(`p/${TOPICS - 1}`, { payload: 0 })).rejects.toMatchObject({ code: 'not-owner' });
 
   isOwner = true;
-  await queue.enter([0]);
+  await queue.loadShards([0]);
   for (const step of evictionSteps) step();
   await server.settle();
   expect(queue.status()).toMatchObject({ ready: TOPICS, activeTopics: TOPICS });

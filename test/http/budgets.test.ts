@@ -5,8 +5,8 @@ import { runInNewContext } from 'node:vm';
 import { gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { type BudgetLimits, halfOfMemory, limitsFrom } from '../../src/http/overload/budget-limits.ts';
 import type { BudgetUsage } from '../../src/http/overload/budgets.ts';
+import { type BudgetLimits, halfOfMemory, limitsFrom } from '../../src/http/overload/sizing.ts';
 import { SlowReaders } from '../../src/http/overload/slow-readers.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
 import {

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import type { ApiKey } from '../../src/core/api-key.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
-import { Accounts } from '../../src/http/overload/accounts.ts';
+import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 
 /** An answer of this size pauses a key for the longest time. */

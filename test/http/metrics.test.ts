@@ -2,8 +2,8 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { Distribution } from '../../src/api/measures.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
-import { limitsFrom } from '../../src/http/overload/budget-limits.ts';
 import { Budgets } from '../../src/http/overload/budgets.ts';
+import { limitsFrom } from '../../src/http/overload/sizing.ts';
 import { VERSION } from '../../src/http/version.ts';
 import { testQueue } from '../support/queue.ts';
 import { type Family, lint, parseMetrics, type Sample, sampleOf } from './support/prometheus.ts';

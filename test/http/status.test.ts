@@ -4,8 +4,8 @@ import { Client } from '../../src/client/index.ts';
 import { safeText, size } from '../../src/core/text.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { type Status, StatusCache, statusText } from '../../src/http/observability/status-page.ts';
-import { limitsFrom } from '../../src/http/overload/budget-limits.ts';
 import { Budgets, type BudgetUsage } from '../../src/http/overload/budgets.ts';
+import { limitsFrom } from '../../src/http/overload/sizing.ts';
 import { createStatusServer } from '../../src/http/server.ts';
 import { openQueue } from '../../src/open.ts';
 import {

@@ -23,8 +23,8 @@ export const KEY_RULES = ['on', 'off', 'auto'] as const;
 export type KeyRule = (typeof KEY_RULES)[number];
 
 /** Upper bounds that only catch typing mistakes. */
-const MOST_TASKS = 1_000_000_000;
-const MOST_CONNECTIONS = 1_000_000;
+const MAX_TASKS = 1_000_000_000;
+const MAX_CONNECTIONS = 1_000_000;
 
 /** The settings of the server and of the commands. */
 export const SETTINGS = {
@@ -120,9 +120,9 @@ export const SETTINGS = {
     placeholder: 'tasks',
     fallback: '100000',
     about: 'Most tasks in progress: tasks that are being stored, leased tasks, and results that callers wait for.',
-    rule: `a whole number from 1 to ${MOST_TASKS}`,
+    rule: `a whole number from 1 to ${MAX_TASKS}`,
     example: '100000',
-    read: (text) => readCount(text, MOST_TASKS),
+    read: (text) => readCount(text, MAX_TASKS),
   }),
   maxConnections: one<number>({
     env: 'EBBMARK_MAX_CONNECTIONS',
@@ -130,9 +130,9 @@ export const SETTINGS = {
     placeholder: 'connections',
     fallback: '1024',
     about: 'Most open connections, idle ones included.',
-    rule: `a whole number from 1 to ${MOST_CONNECTIONS}`,
+    rule: `a whole number from 1 to ${MAX_CONNECTIONS}`,
     example: '1024',
-    read: (text) => readCount(text, MOST_CONNECTIONS),
+    read: (text) => readCount(text, MAX_CONNECTIONS),
   }),
   maxStoreBytes: one<number | null>({
     env: 'EBBMARK_MAX_STORE_BYTES',

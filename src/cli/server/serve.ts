@@ -7,8 +7,8 @@ import closeWithGrace from 'close-with-grace';
 import type { Keyring } from '../../api/keys.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { HttpLogger } from '../../http/app.ts';
-import { limitsFrom } from '../../http/overload/budget-limits.ts';
 import { inputShareOf } from '../../http/overload/budgets.ts';
+import { limitsFrom } from '../../http/overload/sizing.ts';
 import { createServer, createStatusServer, type HttpServer } from '../../http/server.ts';
 import { VERSION } from '../../http/version.ts';
 import { openLocalQueue } from '../../open.ts';
@@ -106,7 +106,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
         tasks: settings.maxTasks,
         connections: settings.maxConnections,
       },
-      leasesHeld: () => queue.leasesHeld,
+      leasedCount: () => queue.leasedCount,
       // The Host check prevents DNS rebinding. API keys prevent that too, so they make the check unnecessary.
       anyHost: settings.allowPublic || asksForKeys,
       log,

@@ -90,7 +90,7 @@ const growing = (logs: readonly PriorityCursors[]): Record<string, number> =>
   );
 
 /** The part of the picture that settled tasks take at most. Every other kind of task takes at least `LEAST`. */
-const MOST_SETTLED = 0.3;
+const MAX_SETTLED = 0.3;
 const LEAST = 0.015;
 
 interface Part {
@@ -103,7 +103,7 @@ interface Part {
 function Picture({ of }: { readonly of: PriorityCursors }) {
   const { trimmed, completionCursor, scanCursor, nextId } = of;
   const [settled, unsettled] = [completionCursor - trimmed, nextId - completionCursor];
-  const left = unsettled === 0 ? 1 : Math.min(settled / (settled + unsettled), MOST_SETTLED);
+  const left = unsettled === 0 ? 1 : Math.min(settled / (settled + unsettled), MAX_SETTLED);
   // Between the cursors, only some tasks are open.
   const open = runs(of.open, completionCursor, scanCursor);
   const parts: readonly Part[] = [...open, { name: 'ready', from: scanCursor, to: nextId }];

@@ -17,11 +17,11 @@ const SHOWN = 5;
 export function Overview({ query }: { readonly query: URLSearchParams }) {
   const span = query.get('span') === 'days' ? 'days' : 'hour';
   const isForAll = useContext(MeContext).prefixes === null;
-  const stuck = useSurvey('stuck');
-  const ready = useSurvey('ready').data?.topics;
-  const oldest = useSurvey('oldest').data?.topics;
-  const dead = useSurvey('dead').data?.topics;
-  const paused = useSurvey('paused').data?.topics;
+  const stuck = useTopTopics('stuck');
+  const ready = useTopTopics('ready').data?.topics;
+  const oldest = useTopTopics('oldest').data?.topics;
+  const dead = useTopTopics('dead').data?.topics;
+  const paused = useTopTopics('paused').data?.topics;
   const all = useLive<Cluster>(isForAll ? path('admin', 'servers') : null).data;
   const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => Date.now() - lastSeenAt < NEWS_MS) };
   const outages = cluster && <Outages cluster={cluster} />;
@@ -61,7 +61,8 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-const useSurvey = (sort: TopicSort) => useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
+const useTopTopics = (sort: TopicSort) =>
+  useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
 
 const Stuck = ({ topics }: { readonly topics: readonly Surveyed[] }) => (
   <section class="why held">

@@ -9,7 +9,7 @@ import { Blockers } from './blockers.tsx';
 import type { WireTask } from './task-list.tsx';
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
-  const mayLook = useMayObserve();
+  const mayObserve = useMayObserve();
   const priority = useRef<HTMLInputElement>(null);
   const at = path('topics', topic, 'tasks', id);
   const live = useLive<WireTask>(at, 2_000);
@@ -61,7 +61,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
         )}
         {(!isOver || task.state === 'dead') && <Cancel topic={topic} id={id} title="Cancel…" />}
       </div>
-      {isWaiting && mayLook && <Why topic={topic} id={id} />}
+      {isWaiting && mayObserve && <Why topic={topic} id={id} />}
       <dl>
         <Fact name="Id">
           <code>{task.id}</code>

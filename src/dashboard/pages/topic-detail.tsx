@@ -12,7 +12,7 @@ import { Tasks } from './task-list.tsx';
 import { Breadcrumbs } from './topic-list.tsx';
 
 export function TopicPage({ topic, query }: { readonly topic: string; readonly query: URLSearchParams }) {
-  const mayLook = useMayObserve();
+  const mayObserve = useMayObserve();
   const live = useLive<TopicInfo>(path('topics', topic));
   if (live.data === null) return <Missing live={live} />;
   const { counts, settings, sources } = live.data;
@@ -27,14 +27,14 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
         {waiting > 0 && <Purge topic={topic} counts={counts} />}
       </div>
-      {mayLook && <Why info={live.data} />}
+      {mayObserve && <Why info={live.data} />}
       {settings.maxWaiting !== null && waiting >= settings.maxWaiting && (
         <section class="why held">
           <h2>New tasks are refused</h2>
           <p>The topic is full: {count(settings.maxWaiting)} tasks can wait (maxWaiting).</p>
         </section>
       )}
-      {mayLook && <Cursors topic={topic} />}
+      {mayObserve && <Cursors topic={topic} />}
       <Settings topic={topic} settings={settings} sources={sources} />
       <Tasks topic={topic} counts={counts} query={query} />
     </>

@@ -119,9 +119,9 @@ function Sorted(props: {
   readonly tabs: ComponentChildren;
 }) {
   const { prefix, sort, title, tabs } = props;
-  const isFolder = useCoversPrefix(prefix) && (prefix === '' || prefix.endsWith('/'));
+  const isPrefix = useCoversPrefix(prefix) && (prefix === '' || prefix.endsWith('/'));
   const live = useLive<TopTopics>(withQuery(path('admin', 'topics'), { prefix, sort, limit: LIMIT }));
-  const below = useLive<TopicInfo>(isFolder ? path('topics', `${prefix}*`) : null).data;
+  const below = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes } = live.data;
   const topics = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;

@@ -20,12 +20,12 @@ import type { Topic } from '../state/topic.ts';
 import {
   end,
   expire,
-  follow,
   isDelayed,
-  isForgotten,
+  isPastRetention,
   move,
   place,
   pointByUid,
+  resolvePointer,
   stateOf,
   tierIn,
 } from '../state/transitions.ts';
@@ -95,7 +95,7 @@ function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number
       settled: message.settledAt !== null,
     };
     if (task.onDuplicate !== 'replace') return known;
-    const waiting = known.settled ? null : follow(engine.state, topic, message.key, message.uid);
+    const waiting = known.settled ? null : resolvePointer(engine.state, topic, message.key, message.uid);
     if (waiting?.status !== 'ready') return { ...known, replaced: false };
     const fault = replace(engine, call, waiting, task, index);
     return fault === null ? { ...known, replaced: true } : refusal(fault);
@@ -206,7 +206,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   const row = state.get('message', key);
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
   // The earlier task may be expired or purged although its row is still ready. `again` and `replace` must see it as ended.
-  const task = follow(state, topic, row.key, row.uid);
+  const task = resolvePointer(state, topic, row.key, row.uid);
   if (task?.status !== 'ready') return row;
   const shown = stateOf(topic, task, now);
   if (shown === 'expired') expire(state, task, now);
@@ -216,8 +216,8 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
 
 /** Before a new task takes over a message id, makes the earlier task findable by its uid. */
 function keepFindable({ state }: Engine, topic: Topic, message: MessageRow, now: number): void {
-  const task = follow(state, topic, message.key, message.uid);
-  if (task !== null && task.taskId === null && !isForgotten(task, now)) pointByUid(state, task, message.settledAt);
+  const task = resolvePointer(state, topic, message.key, message.uid);
+  if (task !== null && task.taskId === null && !isPastRetention(task, now)) pointByUid(state, task, message.settledAt);
 }
 
 /** Whether the earlier task with this message id still blocks a new task. */

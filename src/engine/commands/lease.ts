@@ -1,6 +1,9 @@
 /**
  * A lease gives tasks to a worker. It serves the ready topics in round-robin order (Q8), takes the highest priority of each topic
  * first (Q7), and stays within each topic's allowance (Q9).
+ *
+ * This is the first half of conditional-update preemption: the owner claims tasks in memory. A worker wins them only when the
+ * commit succeeds, and that commit is a conditional update (`storage/cassandra/journal.ts`, or row versions on SQLite).
  */
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';

@@ -113,7 +113,7 @@ class LongPoll {
     } else if (this.#state.name === 'leasing') {
       const ms = this.#timeLeft(this.#request.waitMs);
       const caller = { request: this.#request, isPeer: false, serve: () => this.#onWoken() };
-      if (ms > 0) this.#enter({ name: 'waiting', wait: getInLine(this.#engine, caller, ms, this.#signal) });
+      if (ms > 0) this.#enter({ name: 'waiting', wait: addWaiter(this.#engine, caller, ms, this.#signal) });
       else this.#enter({ name: 'answered', tasks: [] });
     }
   }
@@ -147,7 +147,7 @@ interface Wait {
   close(): void;
 }
 
-function getInLine(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, signal: AbortSignal | undefined): Wait {
+function addWaiter(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, signal: AbortSignal | undefined): Wait {
   const { waiters } = engine.scheduler;
   const { promise, resolve, reject } = deferred<void>();
   // `serve` may throw before the call awaits the promise.
@@ -190,7 +190,7 @@ export async function untilReady(
     });
     return true;
   };
-  const wait = getInLine(engine, { request, isPeer: true, serve }, request.waitMs, signal);
+  const wait = addWaiter(engine, { request, isPeer: true, serve }, request.waitMs, signal);
   await wait.ended.finally(wait.close);
   return counts;
 }

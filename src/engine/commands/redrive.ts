@@ -15,7 +15,7 @@ import type { State } from '../state/state.ts';
 import { STEP, stepsOf } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
-import { find, isByUid, isForgotten, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
+import { find, isByUid, isPastRetention, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
 
 const MAX_REDRIVEN = 1_000_000;
 
@@ -44,7 +44,7 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const { state, env } = engine;
   const matches = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
-    !isForgotten(task, env.now()) &&
+    !isPastRetention(task, env.now()) &&
     (reason === undefined || reasonKind(task.reason) === reason);
   for (const topic of isOfPrefix ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {

@@ -11,7 +11,7 @@ import { byOrder } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
 import { changed } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { bury, end, move, tierIn } from '../state/transitions.ts';
+import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /** A retry with a longer back-off moves to the delayed tasks, so that it does not hold the completion cursor back. */
 const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
@@ -55,7 +55,7 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   const byWorker = outcome === 'nack';
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
     const history = historyWith(row, byWorker ? 'dead' : outcome, reason, now);
-    bury(state, row, { history, reason, ...change }, now, byWorker);
+    deadLetter(state, row, { history, reason, ...change }, now, byWorker);
     if (topic.settings.ordered && topic.settings.stopAtDead) releaseFollowers(state, topic, row, byWorker, now);
     return;
   }

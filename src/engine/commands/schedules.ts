@@ -62,8 +62,8 @@ export async function setSchedule(
 /** The settings of a topic, which another server may own. */
 async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings> {
   const { env, state } = engine;
-  if (env.everywhere === undefined) return engine.execute(() => state.topic(topic).settings);
-  const found = await env.everywhere.topic(topic).catch((error: unknown) => {
+  if (env.cluster === undefined) return engine.execute(() => state.topic(topic).settings);
+  const found = await env.cluster.topic(topic).catch((error: unknown) => {
     if (error instanceof QueueError && error.code === 'topic-not-found') return null;
     throw error;
   });
@@ -124,7 +124,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       return;
     }
     const tasks = due.times.map((at) => taskOf(row, at));
-    const results = await (env.everywhere?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {}));
+    const results = await (env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {}));
     const refused = results.find((result) => 'code' in result);
     if (refused !== undefined) {
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');

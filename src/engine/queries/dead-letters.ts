@@ -7,7 +7,7 @@ import type { Engine } from '../engine.ts';
 import { STEP } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
-import { rankingBelow } from './rankings.ts';
+import { rankingBelow } from './rank-by-prefix.ts';
 
 /** A summary reads at most this many dead letters in all, and `READ_OF_TOPIC` of one topic. */
 const READ = 5_000;

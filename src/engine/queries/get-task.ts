@@ -12,7 +12,7 @@ import { decode, metadataOf, valueIn } from '../state/large-content.ts';
 import type { State } from '../state/state.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
-import { find, follow, isForgotten, stateOf } from '../state/transitions.ts';
+import { find, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 import { largeRead } from './large-reads.ts';
 
 /** Up to this size of its payload, progress and result, a task is described without `largeRead`. */
@@ -26,8 +26,8 @@ export const getTask = (engine: Engine, name: string, id: string): Promise<TaskI
 export function taskByMessageId(engine: Engine, name: string, messageId: string): Promise<TaskInfo> {
   checkMessageId(messageId, '/messageId');
   return readTask(engine, name, (topic, now) => {
-    const found = follow(engine.state, topic, messageIdKey(messageId), null);
-    if (found === null || isForgotten(found, now)) throw new QueueError('task-not-found');
+    const found = resolvePointer(engine.state, topic, messageIdKey(messageId), null);
+    if (found === null || isPastRetention(found, now)) throw new QueueError('task-not-found');
     return found;
   });
 }

@@ -12,14 +12,14 @@ import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { delayedPage, type Store } from '../../storage/store.ts';
-import { contentBytes, DELAYED_TIER, isApart, type TaskRow } from '../../storage/tables.ts';
+import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { STEP } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import { isDelayed, isForgotten, stateOf } from '../state/transitions.ts';
+import { isDelayed, isPastRetention, stateOf } from '../state/transitions.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
 import { known } from './topic-info.ts';
 
@@ -100,11 +100,14 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
 }
 
 const matchesState = ({ topic, state }: Page, task: AnyTask, now: number): boolean =>
-  task.status !== 'moved' && !isForgotten(task, now) && (state === undefined || stateOf(topic, task, now) === state);
+  task.status !== 'moved' &&
+  !isPastRetention(task, now) &&
+  (state === undefined || stateOf(topic, task, now) === state);
 
 /** Whether the page needs a large value that is stored outside of the task's row. */
 const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
-  ((isApart(task.payload) && (!page.preview || page.text !== '')) || (isApart(task.result) && !page.preview)) &&
+  ((isContentRef(task.payload) && (!page.preview || page.text !== '')) ||
+    (isContentRef(task.result) && !page.preview)) &&
   matchesState(page, task, now);
 
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
@@ -114,7 +117,7 @@ function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly
   let largeBytes = 0;
   for (const [index, row] of rows.entries()) {
     const isLarge = needsLarge(page, row, now);
-    if (isLarge || !(isApart(row.payload) || isApart(row.result))) page.readBytes += sizeOf(row);
+    if (isLarge || !(isContentRef(row.payload) || isContentRef(row.result))) page.readBytes += sizeOf(row);
     if (isLarge) largeBytes += sizeOf(row);
     if (largeBytes >= ANSWER_BYTES) return rows.slice(0, index + 1);
   }
@@ -165,7 +168,7 @@ const hasText = ({ payload, metadata, messageId, reason, history }: AnyTask, tex
   );
 
 function beginningOf({ payload }: AnyTask): string {
-  if (typeof payload === 'string' && !isApart(payload)) return payload.slice(0, PREVIEW_CHARACTERS);
+  if (typeof payload === 'string' && !isContentRef(payload)) return payload.slice(0, PREVIEW_CHARACTERS);
   return `${contentBytes(payload)} bytes`;
 }
 

@@ -5,7 +5,7 @@ import { invalid } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import type { Topic } from '../state/topic.ts';
-import { RANKED, rankingBelow, stuckSince } from './rankings.ts';
+import { RANKED, rankingBelow, stuckSince } from './rank-by-prefix.ts';
 import { areWorkersThere, summaryOf } from './topic-info.ts';
 import { readySince } from './topic-scan.ts';
 import { blockersOf } from './why.ts';

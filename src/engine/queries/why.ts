@@ -1,8 +1,8 @@
 /** Explains why workers cannot lease a topic or a task, and how an operator can change that. */
 
 import type { Blocker, Explanation, TaskInfo } from '../../api/queue.ts';
+import type { Limit } from '../../core/allowance.ts';
 import { TIERS } from '../../core/bounds.ts';
-import type { Limit } from '../../core/limits.ts';
 import { shellWord } from '../../core/shell-word.ts';
 import { duration } from '../../core/text.ts';
 import { DELAYED_TIER, type TaskRow } from '../../storage/tables.ts';

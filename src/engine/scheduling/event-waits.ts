@@ -47,7 +47,7 @@ export class EventWaits {
     }
   }
 
-  happened(event: string): void {
+  notify(event: string): void {
     if (this.isIdle) return;
     for (const end of this.#waiting.get(event) ?? []) end();
   }
@@ -60,6 +60,6 @@ export class EventWaits {
 
   /** Makes all calls read again, because their topics may have another owner now. */
   interrupt(): void {
-    for (const event of this.#waiting.keys()) this.happened(event);
+    for (const event of this.#waiting.keys()) this.notify(event);
   }
 }

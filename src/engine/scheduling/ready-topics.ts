@@ -6,9 +6,9 @@
  * logarithmic time, whatever it selects.
  */
 import type { CheckedLease } from '../../api/validate.ts';
+import { hasLimits } from '../../core/allowance.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
-import { hasLimits } from '../../core/limits.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { Topic } from '../state/topic.ts';
 import type { UndoLog } from '../state/undo-log.ts';

@@ -5,7 +5,7 @@
  * decision, rollback and load. A timer that fires too early finds no work, and is set again.
  */
 import type { Environment } from '../../api/environment.ts';
-import { Workers } from '../../api/workers.ts';
+import { RecentWorkers } from '../../api/recent-workers.ts';
 import { DUE_TICK_MS } from '../../core/bounds.ts';
 import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
 import type { Topic } from '../state/topic.ts';
@@ -62,7 +62,7 @@ export class Scheduler {
   readonly waiters: LeaseWaiters;
   readonly timers: Timers;
   readonly retention: Retention;
-  readonly workers = new Workers();
+  readonly workers = new RecentWorkers();
   /** The running promotions of delayed tasks, by topic. */
   readonly runs = new Map<string, DelayedRun>();
   readonly #env: Pick<Environment, 'monotonic' | 'now'>;

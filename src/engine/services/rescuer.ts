@@ -11,7 +11,7 @@ import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { NO_REPAIRS, type Repairs, type Suspect } from '../suspect.ts';
-import type { BackgroundJob } from './background-job.ts';
+import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';
 import type { ServiceContext } from './service.ts';
 
@@ -34,7 +34,7 @@ interface Symptom {
 
 /** The services to which the rescuer hands overdue work. */
 type Jobs = Readonly<
-  Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'purgeFinisher', BackgroundJob>
+  Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'purgeFinisher', KeyedJob>
 >;
 
 export class Rescuer {

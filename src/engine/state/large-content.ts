@@ -6,7 +6,14 @@
 import type { TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { type Store, StoreDamagedError } from '../../storage/store.ts';
-import { apart, type Content, type ContentRow, isApart, type KeyOf, type Task } from '../../storage/tables.ts';
+import {
+  type Content,
+  type ContentRow,
+  contentRef,
+  isContentRef,
+  type KeyOf,
+  type Task,
+} from '../../storage/tables.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
 
@@ -22,16 +29,16 @@ interface Storage {
 export function storeContent({ state, store }: Storage, key: KeyOf<'content'>, value: Content): Content {
   if (value.length <= store.largeBytes) return value;
   state.put('content', null, { ...key, version: 1, value });
-  return apart(value);
+  return contentRef(value);
 }
 
 /** Like `storeContent`, but replaces the content that the task has. @param before the current value of the column */
 export function replaceContent(engine: Storage, key: KeyOf<'content'>, before: Content, value: Content): Content {
-  const row = isApart(before) ? engine.state.get('content', key) : null;
+  const row = isContentRef(before) ? engine.state.get('content', key) : null;
   const isLarge = value.length > engine.store.largeBytes;
   if (row === null) return storeContent(engine, key, value);
   engine.state.put('content', row, isLarge ? { ...row, version: row.version + 1, value } : null);
-  return isLarge ? apart(value) : value;
+  return isLarge ? contentRef(value) : value;
 }
 
 /** Copies the bytes in a caller's input, because the caller may reuse its buffer while the engine loads rows. */
@@ -57,7 +64,7 @@ class Unread {
  * @throws CacheMiss
  */
 export function valueIn(state: State, task: Task, name: ContentRow['name']): Content | null {
-  if (!isApart(task[name])) return task[name];
+  if (!isContentRef(task[name])) return task[name];
   const row = state.get('content', { topic: task.topic, uid: task.uid, name });
   if (row !== null) return row.value;
   // The retention was shortened, and the task was deleted after its row was cached.
@@ -70,7 +77,7 @@ const missing = (name: string, topic: string): Error =>
 
 /** Returns the payload of a task that is being leased, or a placeholder if it is large. Pass the answer to `readLarge`. */
 export const contentOf = (task: Task, name: ContentRow['name']): TaskPayload =>
-  isApart(task[name]) ? (new Unread(task, name) as unknown as TaskPayload) : decode(task[name]);
+  isContentRef(task[name]) ? (new Unread(task, name) as unknown as TaskPayload) : decode(task[name]);
 
 /** Parses JSON text, and returns bytes unchanged. */
 export const decode = (content: Content | null): TaskPayload =>

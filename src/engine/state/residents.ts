@@ -2,9 +2,10 @@
  * A resident topic is a topic in memory. An active topic has tasks, or rows to delete, and stays resident while this server owns
  * it. An idle topic has neither. It stays only as a cache entry, because many idle topics are soon used again.
  */
+
+import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
 import { RowCache } from './row-cache.ts';
-import { SortedTopics } from './sorted-topics.ts';
 import type { Topic } from './topic.ts';
 
 export interface ResidentLimits {
@@ -14,7 +15,7 @@ export interface ResidentLimits {
 }
 
 export class Residents {
-  readonly topics = new SortedTopics();
+  readonly topics = new NameIndex();
   readonly prefixes: Prefixes;
   readonly cache: RowCache;
   /** The estimated memory of all resident topics, without their cached rows. */

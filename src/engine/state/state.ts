@@ -11,10 +11,10 @@ import type { CheckpointRow, KeyOf, PrefixCountRow, Rows, Table } from '../../st
 import { CacheMiss, type LoadRequest } from './cache-miss.ts';
 import type { CachedTable } from './cached-row.ts';
 import { assertCheckpoint, InvariantViolation } from './invariants.ts';
+import type { NameIndex } from './name-index.ts';
 import type { Prefix, Prefixes } from './prefixes.ts';
 import type { Residents } from './residents.ts';
 import type { RowCache } from './row-cache.ts';
-import type { SortedTopics } from './sorted-topics.ts';
 import { Log, type Topic, taskIn } from './topic.ts';
 import { type UndoEntries, UndoLog } from './undo-log.ts';
 
@@ -49,7 +49,7 @@ type Snapshots = Map<Log | Prefix, CheckpointRow | PrefixCountRow>;
 export class State {
   readonly undo = new UndoLog();
   readonly residents: Residents;
-  readonly topics: SortedTopics;
+  readonly topics: NameIndex;
   readonly prefixes: Prefixes;
   readonly #cache: RowCache;
   readonly #observer: StateObserver;

@@ -1,6 +1,6 @@
 /** Pure functions of a task's row: its stage, its next deadline, its size, and its next version. */
 import { DEAD_TIER } from '../../core/bounds.ts';
-import { COLUMNS } from '../../storage/columns.ts';
+import { COLUMNS } from '../../storage/row-accessors.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
 
 /** The server ends a lease this long after `leaseUntil`, so that it still accepts an ack that is slightly late. */

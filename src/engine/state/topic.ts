@@ -7,8 +7,8 @@
  */
 import { type Clock, settingsBy } from '../../api/environment.ts';
 import type { TopicCounts } from '../../api/queue.ts';
+import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/allowance.ts';
 import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
-import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/limits.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';

@@ -154,7 +154,7 @@ export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
   end(state, task, 'expired', { reason: 'ttlMs is over' }, now);
 
 /** Moves a task to the dead letters. Its dedup window starts now, as for a settled task. */
-export function bury(state: State, task: TaskRow, patch: Partial<Content>, now: number, byWorker = false): void {
+export function deadLetter(state: State, task: TaskRow, patch: Partial<Content>, now: number, byWorker = false): void {
   const keepUntil = now + state.topic(task.topic).settings.deadRetentionMs;
   const dead = move(state, task, { tier: DEAD_TIER }, { ...patch, keepUntil }, now, byWorker);
   settlePointers(state, dead, now);
@@ -212,14 +212,14 @@ export function find(state: State, topic: Topic, id: unknown, now: number): AnyT
   let task =
     'place' in parsed
       ? taskAt(state, topic, parsed.place, uid)
-      : follow(state, topic, messageIdKey(parsed.messageId), uid);
-  if (task === null || task.status === 'moved') task = follow(state, topic, uidKey(uid), uid);
-  if (task === null || isForgotten(task, now)) throw new QueueError('task-not-found');
+      : resolvePointer(state, topic, messageIdKey(parsed.messageId), uid);
+  if (task === null || task.status === 'moved') task = resolvePointer(state, topic, uidKey(uid), uid);
+  if (task === null || isPastRetention(task, now)) throw new QueueError('task-not-found');
   return task;
 }
 
 /** Returns the task to which a pointer leads. @param uid the expected task. Null: any task of the current generation */
-export function follow(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
+export function resolvePointer(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });
   if (row === null || (uid === null ? row.generation < topic.generation : row.uid !== uid)) return null;
   const place = parsePlace(row.place);
@@ -250,4 +250,5 @@ export function stateOf(topic: Topic, task: AnyTask, now: number): TaskState {
 }
 
 /** Whether the retention of a task is over. Callers no longer see it, even if its row still exists. */
-export const isForgotten = (task: AnyTask, now: number): boolean => task.keepUntil !== null && task.keepUntil <= now;
+export const isPastRetention = (task: AnyTask, now: number): boolean =>
+  task.keepUntil !== null && task.keepUntil <= now;

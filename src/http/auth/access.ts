@@ -7,7 +7,7 @@ import type { Keyring } from '../../api/keys.ts';
 import { type KeyRow, mayUse, narrowPrefix, type Role } from '../../core/api-key.ts';
 import { QueueError, show } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
-import type { Account } from '../overload/accounts.ts';
+import type { Account } from '../overload/key-accounts.ts';
 import { RateLimits } from '../overload/rate-limits.ts';
 import { ScopedQueue, type TopicQueue } from './scoped-queue.ts';
 

@@ -10,7 +10,7 @@ import type { FastifyReply } from 'fastify';
 import type { QueueLogger } from '../../api/logger.ts';
 import { ABSENT_WORKERS, LEASE_MS } from '../../core/bounds.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
-import type { Account } from '../overload/accounts.ts';
+import type { Account } from '../overload/key-accounts.ts';
 import type { LongPolls } from '../overload/long-polls.ts';
 
 /** The interval of the heartbeat byte. Proxies close connections that are silent for a minute. */

@@ -9,7 +9,7 @@ export interface GoneServer {
 
 /** Equals the longest span of the status history. */
 const KEPT_MS = 3 * 86_400_000;
-const MOST_KEPT = 100;
+const MAX_KEPT = 100;
 
 /** Lists the servers, and remembers each departed server until a new server replaces it. */
 export class DepartedServers {
@@ -41,7 +41,7 @@ export class DepartedServers {
     ];
     // A replacement often has a new address, so each unknown server cancels the most recent departure.
     const newcomers = [...addresses].filter((address) => known.every((one) => one.address !== address)).length;
-    this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MOST_KEPT);
+    this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MAX_KEPT);
     this.#last = { at: Date.now(), addresses };
   }
 }

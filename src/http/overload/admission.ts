@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { QueueError } from '../../core/errors.ts';
-import type { Account } from './accounts.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
+import type { Account } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
 import type { LongPolls } from './long-polls.ts';
 

@@ -10,9 +10,9 @@
  *   overload, tasks would pile up faster than workers can lease them.
  */
 import { QueueError } from '../../core/errors.ts';
-import { type Account, Accounts, BUDGET_NAMES, type Holding } from './accounts.ts';
-import type { BudgetLimits } from './budget-limits.ts';
+import { type Account, Accounts, BUDGET_NAMES, type Holding } from './key-accounts.ts';
 import { REFUSAL_REASONS, type RefusalReason } from './refusals.ts';
+import type { BudgetLimits } from './sizing.ts';
 
 export interface Usage {
   readonly now: number;
@@ -82,7 +82,7 @@ export class Budgets {
   readonly input: MemoryPool;
   /** Memory for other requests, and for answers. */
   readonly rest: MemoryPool;
-  readonly #leasesHeld: () => number;
+  readonly #leasedCount: () => number;
   readonly #onRefusal: (reason: RefusalReason) => void;
   readonly #refused = Object.fromEntries(REFUSAL_REASONS.map((reason) => [reason, 0])) as Record<RefusalReason, number>;
   #connections = 0;
@@ -96,12 +96,12 @@ export class Budgets {
   #shortAt = Number.NEGATIVE_INFINITY;
 
   /**
-   * @param leasesHeld tells how many tasks are leased; every enqueue and lease calls it
+   * @param leasedCount tells how many tasks are leased; every enqueue and lease calls it
    * @param refused called for each refusal
    */
   constructor(
     limits: BudgetLimits,
-    leasesHeld: () => number,
+    leasedCount: () => number,
     refused: (reason: RefusalReason) => void = () => {},
     accounts = new Accounts(false),
   ) {
@@ -111,7 +111,7 @@ export class Budgets {
     this.limits = limits;
     this.input = new MemoryPool('input', inputBytes);
     this.rest = new MemoryPool('rest', limits.memoryBytes - inputBytes);
-    this.#leasesHeld = leasesHeld;
+    this.#leasedCount = leasedCount;
   }
 
   usage(): BudgetUsage {
@@ -140,7 +140,7 @@ export class Budgets {
    * @param own how much the request has reserved already
    */
   fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
-    const limit = what === 'tasks' ? this.#unleased : what === 'enqueued' ? this.#mostEnqueued : this[what].limit;
+    const limit = what === 'tasks' ? this.#unleased : what === 'enqueued' ? this.#maxEnqueued : this[what].limit;
     return (
       account.holds(what) <= own || amount <= account.room(what, what === 'rest' ? limit * ANSWERS_OF_REST : limit)
     );
@@ -197,15 +197,15 @@ export class Budgets {
   // ── tasks ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
   get #tasks(): number {
-    return this.#enqueued + this.#awaited + this.#reserved + this.#leasesHeld() - this.#returning;
+    return this.#enqueued + this.#awaited + this.#reserved + this.#leasedCount() - this.#returning;
   }
 
   /** The task budget minus the leased tasks. The engine limits the leases of each key itself. */
   get #unleased(): number {
-    return this.limits.tasks - this.#leasesHeld();
+    return this.limits.tasks - this.#leasedCount();
   }
 
-  get #mostEnqueued(): number {
+  get #maxEnqueued(): number {
     return Math.max(ENQUEUES_AT_LEAST, this.limits.tasks * ENQUEUES_OF_TASKS);
   }
 
@@ -225,7 +225,7 @@ export class Budgets {
     }
     // The limit for enqueues applies only among several calls, or while lease calls lack capacity.
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
-    const most = isShort ? ENQUEUES_AT_LEAST : this.#mostEnqueued;
+    const most = isShort ? ENQUEUES_AT_LEAST : this.#maxEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
     if (isCrowded || this.#tasks + tasks > limit) throw this.tooManyTasks();
     this.#enqueued += tasks;
@@ -283,10 +283,10 @@ export class Budgets {
 
   /** Counts leased tasks as free while they are being released. */
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
-    const held = this.#leasesHeld();
+    const held = this.#leasedCount();
     const released = release();
     // The queue may have subtracted some of the leases synchronously. Those must not be subtracted twice.
-    const pending = Math.max(0, leases - (held - this.#leasesHeld()));
+    const pending = Math.max(0, leases - (held - this.#leasedCount()));
     this.#returning += pending;
     await released.finally(() => {
       this.#returning -= pending;

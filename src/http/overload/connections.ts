@@ -10,8 +10,8 @@ import { Server as TlsServer } from 'node:tls';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { endWith, lastAnswer } from '../errors/lingering-close.ts';
-import type { Account } from './accounts.ts';
 import type { Budgets } from './budgets.ts';
+import type { Account } from './key-accounts.ts';
 
 /** Beyond this number of guests, the server closes the oldest. */
 const GUESTS = 256;

@@ -12,7 +12,7 @@ import { setImmediate } from 'node:timers/promises';
 import { mayUse } from '../../core/api-key.ts';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import type { Account } from './accounts.ts';
+import type { Account } from './key-accounts.ts';
 
 /** How often the scheduler checks the calls of paused keys. */
 const TICK_MS = 10;

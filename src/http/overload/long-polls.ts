@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { FastifyReply } from 'fastify';
-import type { Account } from './accounts.ts';
+import type { Account } from './key-accounts.ts';
 
 /** One long poll. Call `end` when it is over. */
 interface Wait {

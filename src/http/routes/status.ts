@@ -1,6 +1,6 @@
 import { OBSERVERS } from '../../api/operations/operation.ts';
 import { Empty } from '../../api/schemas/common.ts';
-import { StatusAnswer } from '../../api/schemas/service.ts';
+import { StatusAnswer } from '../../api/schemas/server-status.ts';
 import type { App } from '../app.ts';
 import { type StatusCache, statusText } from '../observability/status-page.ts';
 

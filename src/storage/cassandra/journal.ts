@@ -11,6 +11,9 @@
  * restore rows whose tombstones Cassandra has since purged.
  *
  * Each record has a random id. After a time-out, the id tells whether Cassandra applied the batch (`conditional.ts`).
+ *
+ * Conditional-update preemption happens here: one conditional append stores all claims of a commit. Only the owner's append can
+ * succeed, so two workers never win the same task.
  */
 import { randomUUID } from 'node:crypto';
 import { FencedError } from '../store.ts';

@@ -3,16 +3,16 @@
  * store on the same keyspace.
  */
 
-import { createTable } from '../definition.ts';
+import { createTable } from '../create-table.ts';
 import { type Migration, StoreDamagedError, StoreOutdatedError } from '../store.ts';
 import { ActiveLogs } from './active-logs.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from './address.ts';
 import { Cluster } from './client.ts';
+import { CQL_TABLES } from './cql-tables.ts';
 import { createKeyspace } from './create-keyspace.ts';
 import type { DatabaseClock } from './database-clock.ts';
 import { initialise, readShardCount, SCHEMA } from './meta.ts';
 import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from './node-checks.ts';
-import { CQL_TABLES } from './schema.ts';
 import { TableReader } from './table-reader.ts';
 import { TableWriter } from './table-writer.ts';
 

@@ -12,8 +12,8 @@ import { LRUCache } from 'lru-cache';
 import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
-import type { Entry, PendingCommit } from './buffered-rows.ts';
 import { type Cells, contentText, hasParts, partitionName, rowName } from './layout.ts';
+import type { Entry, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
 
 const CONTENTS = ['payload', 'result', 'progress'] as const;

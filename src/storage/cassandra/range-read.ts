@@ -1,7 +1,7 @@
 /** A range read fetches one partition page by page, and merges the pages with the unwritten rows of the row buffer. */
 import type { Table } from '../tables.ts';
-import { isWithin } from './buffered-rows.ts';
 import { compareRows, layoutOf, type Row, rowName, valueIn } from './layout.ts';
+import { isWithin } from './pending-writes.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import { checkContent, type TableReader } from './table-reader.ts';
 

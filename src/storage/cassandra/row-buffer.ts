@@ -9,6 +9,7 @@
 
 import type { Change, TrimmedRange } from '../store.ts';
 import type { Table } from '../tables.ts';
+import { partitionName, type Row, rowName } from './layout.ts';
 import {
   addWrites,
   bySegment,
@@ -21,8 +22,7 @@ import {
   type PendingCommit,
   type Trim,
   unwrittenOf,
-} from './buffered-rows.ts';
-import { partitionName, type Row, rowName } from './layout.ts';
+} from './pending-writes.ts';
 import type { Write } from './record.ts';
 
 export class RowBuffer {

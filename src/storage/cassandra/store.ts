@@ -7,7 +7,7 @@
  */
 
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
-import type { Scanned, ScannedStore } from '../scanned-store.ts';
+import type { AuditableStore, Scanned } from '../auditable-store.ts';
 import {
   type Change,
   type DelayedPage,
@@ -20,12 +20,12 @@ import {
 import { type CheckpointRow, isActive, type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { compareLogs } from './active-logs.ts';
 import { TokenRangeWalk } from './checkpoint-walk.ts';
-import { GroupCommit } from './group-commit.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
 import { partitionName, type Row, rowName } from './layout.ts';
 import { RangeRead } from './range-read.ts';
+import { RecordBatcher } from './record-batcher.ts';
 import { withTimeout } from './request-limits.ts';
 import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
@@ -35,7 +35,7 @@ import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
 /** Backpressure: the server refuses new tasks while the row buffer holds more than this. */
 const MAX_UNWRITTEN_BYTES = 64 * 1024 * 1024;
 
-export class CassandraStore implements ScannedStore {
+export class CassandraStore implements AuditableStore {
   readonly description: string;
   readonly shards: number;
   readonly segmentSize = SEGMENT_SIZE;
@@ -50,7 +50,7 @@ export class CassandraStore implements ScannedStore {
   readonly #journal: Journal;
   readonly #large: LargeContent;
   readonly #buffer = new RowBuffer(() => performance.now());
-  readonly #commits: GroupCommit;
+  readonly #commits: RecordBatcher;
   readonly #writeBehind: WriteBehind;
   #closing: Promise<void> | null = null;
 
@@ -63,7 +63,7 @@ export class CassandraStore implements ScannedStore {
     this.#large = new LargeContent(keyspace.writer);
     this.shardTable = new ShardTable(keyspace, journal, () => this.commit([], []));
     this.#writeBehind = new WriteBehind(keyspace, journal, this.#buffer);
-    this.#commits = new GroupCommit(journal, this.#buffer, this.#large, () => {
+    this.#commits = new RecordBatcher(journal, this.#buffer, this.#large, () => {
       // Without this, a few large tasks would fill the buffer during the delay of the write-behind.
       if (this.#buffer.bytes > MAX_UNWRITTEN_BYTES / 4) this.#writeBehind.writeNow();
     });

@@ -1,6 +1,6 @@
 /** The format of a store file: the numbers in its header, the tables of the port, and the driver's own tables. */
 import type { Database } from 'better-sqlite3';
-import { type ColumnDefinition, createTable, type TableDefinition } from '../definition.ts';
+import { type ColumnDefinition, createTable, type TableDefinition } from '../create-table.ts';
 import { type Column, snakeCase, TABLES, type Table } from '../tables.ts';
 
 /** The `application_id` in the file's header: "Ebbk". */

@@ -15,7 +15,7 @@
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
-import { type CheckpointRow, isActive, isApart, type Table, type TaskRow } from '../tables.ts';
+import { type CheckpointRow, isActive, isContentRef, type Table, type TaskRow } from '../tables.ts';
 import type { RowChange, TableRows, Update } from './table-rows.ts';
 
 /**
@@ -236,7 +236,7 @@ function canWait({ table, before, after }: RowChange): boolean {
  * cannot, because a trim reads it from the table.
  */
 const fits = (before: unknown, after: unknown): boolean =>
-  after === before || !(after instanceof Uint8Array || isApart(before as string) || isApart(after as string));
+  after === before || !(after instanceof Uint8Array || isContentRef(before as string) || isContentRef(after as string));
 
 /** A checkpoint has no id, and counts as -1. */
 const idOf = (row: { readonly tier: number; readonly id?: number }): number => row.id ?? -1;

@@ -4,8 +4,8 @@
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { type AuditableStore, logsInOrder } from '../auditable-store.ts';
 import { afterTopic, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
-import { logsInOrder, type ScannedStore } from '../scanned-store.ts';
 import {
   type Change,
   type Listed,
@@ -52,7 +52,7 @@ const PROBE_BYTES = 64 * 1024;
 /** `whenIdle` waits for at most this many turns of the event loop. */
 const BUSY_TURNS = 8;
 
-export class SqliteStore implements ScannedStore, Writes {
+export class SqliteStore implements AuditableStore, Writes {
   readonly description: string;
   readonly shards = 1;
   readonly segmentSize: number;

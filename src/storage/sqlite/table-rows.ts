@@ -4,7 +4,7 @@
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
-import { COLUMNS, type Columns, type Value } from '../columns.ts';
+import { COLUMNS, type Columns, type Value } from '../row-accessors.ts';
 import { StoreDamagedError } from '../store.ts';
 import { type Rows, TABLES, type Table } from '../tables.ts';
 import { sqlName } from './format.ts';

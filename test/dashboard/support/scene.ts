@@ -15,7 +15,7 @@ export async function startFilled(fill: (queue: Queue) => Promise<unknown>, { ag
   await fill(queue);
   passedMs = agoMs;
   const server = await createServer(queue, {
-    leasesHeld: () => queue.leasesHeld,
+    leasedCount: () => queue.leasedCount,
     ...(needsKeys && { keys: queue.keys }),
   });
   return {

@@ -172,7 +172,7 @@ export const MUTANTS: readonly Mutant[] = [
     { profile: 'unavailable', seeds: 600 },
   ),
   one(
-    'gate-ignored',
+    'allowance-ignored',
     'a lease ignores the limits of its topic',
     LEASE,
     'Math.min(limit, topic.allowance(env).allowed)',
@@ -400,10 +400,10 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'job-runs-twice',
     'a background job starts again for a key whose first run is still loading rows',
-    'src/engine/services/background-job.ts',
+    'src/engine/services/keyed-job.ts',
     'if (this.#running.has(key)) this.#running.set(key, true); else',
     '',
-    { test: 'test/engine/background-job.test.ts' },
+    { test: 'test/engine/jobs.test.ts' },
   ),
   one(
     'all-in-one-step',
@@ -473,7 +473,7 @@ export const MUTANTS: readonly Mutant[] = [
     'trim-sees-old-reference',
     'a trim deletes the large payload of a task whose move is still in the journal',
     JOURNAL,
-    '|| isApart(before as string) ',
+    '|| isContentRef(before as string) ',
     '',
     { test: 'test/storage/sqlite/journal.test.ts' },
   ),

@@ -20,11 +20,11 @@ export function halfOfMemory(machineBytes = totalmem(), containerBytes = process
 }
 
 /** Parsed bodies and answers live in the heap, and the engine needs the other half of it. */
-const mostMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
+const maxMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
 
 /** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */
-export const limitsFrom = (given: Partial<BudgetLimits>, mostBytes = mostMemory()): BudgetLimits => ({
+export const limitsFrom = (given: Partial<BudgetLimits>, maxBytes = maxMemory()): BudgetLimits => ({
   tasks: given.tasks ?? DEFAULTS.tasks,
   connections: given.connections ?? DEFAULTS.connections,
-  memoryBytes: Math.min(given.memoryBytes ?? DEFAULTS.memoryBytes, mostBytes),
+  memoryBytes: Math.min(given.memoryBytes ?? DEFAULTS.memoryBytes, maxBytes),
 });

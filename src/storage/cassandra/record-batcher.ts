@@ -7,9 +7,9 @@
  */
 import { setImmediate } from 'node:timers/promises';
 import { FencedError, StoreUnavailableError } from '../store.ts';
-import type { Draft, PendingCommit } from './buffered-rows.ts';
 import { type Journal, RECORDS } from './journal.ts';
 import type { LargeContent } from './large-content.ts';
+import type { Draft, PendingCommit } from './pending-writes.ts';
 import { toRecord } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
@@ -28,7 +28,7 @@ interface Waiter {
   reject(error: unknown): void;
 }
 
-export class GroupCommit {
+export class RecordBatcher {
   /** Resolves when no commit waits. Null: none waits now. */
   running: Promise<void> | null = null;
   /** When the last record began, by the monotonic clock. */

@@ -1,6 +1,6 @@
 import { OBSERVERS } from '../../api/operations/operation.ts';
 import { Empty } from '../../api/schemas/common.ts';
-import { Health, Readiness } from '../../api/schemas/service.ts';
+import { Health, Readiness } from '../../api/schemas/server-status.ts';
 import type { App, RouteContext } from '../app.ts';
 import { errorsPage } from '../errors/help-page.ts';
 

@@ -3,9 +3,9 @@ import { QueueError } from '../../core/errors.ts';
 import { finishPurge } from '../commands/purge.ts';
 import { fire } from '../commands/schedules.ts';
 import type { Engine } from '../engine.ts';
-import { BackgroundJob } from './background-job.ts';
 import { CompletionScanner } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';
+import { KeyedJob } from './keyed-job.ts';
 import { reapLeases } from './lease-reaper.ts';
 import { trimLogs } from './log-trimmer.ts';
 import { PeriodicJob } from './periodic-job.ts';
@@ -30,7 +30,7 @@ export function createServices(context: ServiceContext) {
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {
       const stepIfOwned = async (key: string) =>
         engine.owns(table, { topic: key }) && run(() => step(engine, key)).catch(dropIfDamaged);
-      return new BackgroundJob({ action, concurrency, step: stepIfOwned }, env, warn);
+      return new KeyedJob({ action, concurrency, step: stepIfOwned }, env, warn);
     };
   const [perTopic, perSchedule] = [jobFor('topic'), jobFor('schedule')];
   const every = (pauseMs: number, action: string, step: () => Promise<unknown>) =>
@@ -45,7 +45,7 @@ export function createServices(context: ServiceContext) {
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);
-  const rescue = env.everywhere?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
+  const rescue = env.cluster?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
   const periodic = {
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:

@@ -1,12 +1,12 @@
 import { expect, test, vi } from 'vitest';
-import { BackgroundJob, type Job } from '../../src/engine/services/background-job.ts';
+import { type Job, KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { PeriodicJob } from '../../src/engine/services/periodic-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { Server } from './support/server.ts';
 
 function jobOf(step: Job['step']) {
   const [server, warn] = [new Server(), vi.fn()];
-  const job = new BackgroundJob(
+  const job = new KeyedJob(
     { action: 'sweep', concurrency: 200, step },
     { ...server.clock.environment, soon: queueMicrotask },
     warn,

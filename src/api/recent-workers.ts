@@ -9,7 +9,7 @@ const WORKERS_PER_TOPIC = 256;
 const SELECTORS = 10_000;
 
 /** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */
-export class Workers {
+export class RecentWorkers {
   /** For each topic, when each worker last got a task. A plain Map is ten times faster to create than an LRUCache. */
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
 

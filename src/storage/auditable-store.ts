@@ -4,7 +4,7 @@ import { DELAYED_TIER, type KeyOf, type Rows, type Table } from './tables.ts';
 export type Scanned = Exclude<Table, 'task' | 'delayed' | 'content'>;
 
 /** A store whose tables can be read whole. The audit needs this. */
-export interface ScannedStore extends Store {
+export interface AuditableStore extends Store {
   /** The rows after a key in the store's order, including idle checkpoints. Fewer than `limit` rows mean the end. */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /**

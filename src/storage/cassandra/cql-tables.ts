@@ -1,6 +1,6 @@
 /** The CQL tables of a keyspace: the tables of the port as `layout.ts` arranges them, then the driver's own tables. */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
-import type { ColumnDefinition, TableDefinition } from '../definition.ts';
+import type { ColumnDefinition, TableDefinition } from '../create-table.ts';
 import { type Column, snakeCase, TABLES, type Table } from '../tables.ts';
 import { computedOf, hasParts, layoutOf, STORED } from './layout.ts';
 import { optionsOf } from './table-options.ts';

@@ -8,7 +8,7 @@ import type { Topic } from './topic.ts';
 /** The list consists of chunks of at most this many topics. An insertion moves half a chunk on average. */
 const CHUNK_SIZE = 1_000;
 
-export class SortedTopics extends Map<string, Topic> {
+export class NameIndex extends Map<string, Topic> {
   /** A chunk is empty only if the whole list is empty. */
   readonly #chunks: Topic[][] = [[]];
 

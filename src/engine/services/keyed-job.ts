@@ -28,7 +28,7 @@ export interface Job {
   step(key: string): Promise<unknown>;
 }
 
-export class BackgroundJob implements Service {
+export class KeyedJob implements Service {
   readonly #job: Job;
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];

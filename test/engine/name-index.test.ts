@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { SortedTopics } from '../../src/engine/state/sorted-topics.ts';
+import { NameIndex } from '../../src/engine/state/name-index.ts';
 import type { Topic } from '../../src/engine/state/topic.ts';
 
 test('topics come in the order of their names, whatever was added and deleted', () => {
@@ -9,7 +9,7 @@ test('topics come in the order of their names, whatever was added and deleted', 
   const steps = fc.array(fc.record({ number, isDeleted: fc.boolean() }), { minLength: 1, maxLength: 500 });
   fc.assert(
     fc.property(steps, number, (steps, from) => {
-      const topics = new SortedTopics();
+      const topics = new NameIndex();
       const known = new Set<string>();
       const put = (index: number): void => {
         const name = `t${(index * 7_919) % 5_001}`;
