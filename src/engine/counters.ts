@@ -4,7 +4,7 @@ import { DEAD_TIER } from '../core/bounds.ts';
 import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';
 
-/** A command raises a counter only after its commit. Inside a decision, only `countTransition` may do so. */
+/** Raise a counter only after the commit. Inside a decision, use `countTransition`, which can be rolled back. */
 export class Counters {
   enqueued = 0;
   deduplicated = 0;

@@ -126,7 +126,7 @@ export class DerivedState implements StateObserver {
     this.#replaceInTotals(log, before, after);
     countTransition(this.#engine, before, after, 1);
     undo.record(() => {
-      // A handover removes the whole topic from the server's totals.
+      // After a shard handover there is nothing to undo: the handover has removed the whole topic from the totals.
       if (!log.topic.isHandedOver) this.#replaceInTotals(log, after, before);
       countTransition(this.#engine, before, after, -1);
     });

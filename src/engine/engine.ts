@@ -33,7 +33,7 @@ import { State } from './state/state.ts';
 import { WriteAhead } from './state/write-ahead.ts';
 import type { Repairs, Suspect } from './suspect.ts';
 
-/** Most decisions need at most this many rounds of reads: a topic, message ids, tasks, and their content. */
+/** The number of read rounds that most decisions stay within (topic, message ids, tasks, content). Later rounds yield. */
 const USUAL_LOADS = 4;
 /** After an outage of the store or a failover, no lease runs out for this long. */
 const LEASE_GRACE_MS = 10_000;
@@ -41,9 +41,9 @@ const DEFAULT_IDLE_TOPICS = 10_000;
 /** After a handover, the engine checks this many resident topics for eviction in each turn of the event loop. */
 const EVICTIONS_PER_TURN = 1_000;
 
-/** The calls of the engine that may concern another server's topics. */
+/** The calls that the engine routes through the cluster, because another server may own the topic. */
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic'> {
-  /** Passes the completion scanner's suspects to their owners. @returns the repairs of each owner */
+  /** Sends the logs that the completion scanner suspects to their owners. @returns the repairs of each owner */
   readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
 }
 
@@ -135,7 +135,7 @@ export class Engine {
           else if (state.hasChanges) void commits.join();
           return answer;
         }
-        // The call may now wait behind another call. It must not hold memory that the other call needs.
+        // The call may now wait for another call's write. It releases its memory reservation, which that call may need.
         if (answer.requests.some((request) => 'written' in request)) {
           releaseMemory?.();
           releaseMemory = null;
@@ -143,7 +143,7 @@ export class Engine {
         const reservation: Promise<() => void> | null =
           releaseMemory === null ? loader.reserve(loader.largeBytesOf(answer.requests)) : null;
         if (reservation !== null) {
-          // A pin that waits here would prevent the eviction of all rows that the calls ahead of it load.
+          // Unpins the cache while waiting. Otherwise no row that earlier calls load could be evicted.
           unpin?.();
           unpin = null;
           releaseMemory = await reservation;
@@ -156,7 +156,7 @@ export class Engine {
     } catch (error) {
       // This error reveals a settlement, which may not be durable yet.
       if (error instanceof QueueError && error.code === 'task-settled') await commits.join();
-      // Eviction runs after commits. Without one, failing calls would fill the heap with the rows that they load.
+      // Triggers a commit, because cache eviction runs only after commits. Otherwise failing calls would fill the heap.
       else if (unpin !== null) void commits.join();
       throw error;
     } finally {
@@ -166,7 +166,7 @@ export class Engine {
     }
   }
 
-  /** Like `execute`, for one step of long work. It waits while the event loop is overdue, so that calls go first (Q10). */
+  /** Like `execute`, for one step of long work. It first yields to a busy event loop, so that client calls go first (Q10). */
   async step<A>(decide: () => A): Promise<A> {
     for (let turn = this.env.yieldToEventLoop?.(); turn; turn = this.env.yieldToEventLoop?.()) await turn;
     return this.execute(decide);
@@ -190,7 +190,7 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, EVICTIONS_PER_TURN);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Hidden topics may have crowded ready topics out of a search, so the waiting calls search again.
+      // Handed-over topics may have hidden ready ones from a bounded search, so the waiting lease calls search again.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);

@@ -29,9 +29,9 @@ export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'time
 }
 
 interface CommitEvents {
-  /** The last chance for decisions to join the commit. */
+  /** Runs right before a commit is sent. Decisions made here still join that commit. */
   beforeSend(): void;
-  /** @param wasLate whether the store counted as down until now */
+  /** Runs when a commit is durable. @param wasLate whether the store counted as down until now */
   durable(wasLate: boolean): void;
   rolledBack(error: unknown): void;
 }

@@ -14,20 +14,22 @@ import { isSettled } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
 import { Semaphore } from './util/semaphore.ts';
 
-/** A read at the front of a log fetches up to this many tasks, if the cache has room for as many in each active topic. */
+/** The maximum number of tasks to read ahead in a log. It is lower if the cache cannot hold that many for each active topic. */
 const READ_AHEAD = 200;
-/** More than a topic can have, so one read returns all its checkpoints. */
+/** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
-/** The memory for large rows that calls have loaded and not yet committed. Loading topics has a second budget of this size. */
+/**
+ * The maximum bytes of large rows that calls have loaded and not yet committed. Topic loads have their own budget of this size.
+ */
 const LARGE_LOADS_BYTES = 8 * STEP_BYTES;
-/** A smaller load needs no reservation, so ordinary calls never wait behind large ones. */
+/** The smallest load that reserves memory. Smaller loads skip the semaphore, so they never wait behind large ones. */
 const MIN_RESERVED_BYTES = 256 * 1024;
 
 interface LoaderContext {
   readonly store: Store;
   readonly state: State;
   owns(table: Table, key: object): boolean;
-  /** @param open the topic's open tasks, without their content */
+  /** Runs when a topic has become resident. @param open the topic's open tasks, without their content */
   onLoaded(topic: Topic, open: readonly TaskRow[]): void;
 }
 
@@ -36,7 +38,9 @@ export class Loader {
   /** The reads in flight, by topic name, prefix or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly #callBudget = new Semaphore(LARGE_LOADS_BYTES);
-  /** A call may load a topic while it holds a reservation. With one budget for both, it could wait for itself. */
+  /**
+   * Limits topic loads. Separate from `#callBudget`: a call may hold that one while it loads a topic, so sharing could deadlock.
+   */
   readonly #topicBudget = new Semaphore(LARGE_LOADS_BYTES);
 
   constructor(context: LoaderContext) {
@@ -47,7 +51,7 @@ export class Loader {
     await Promise.all(mergedByTable(requests).map((request) => this.#load(request)));
   }
 
-  /** Loads many topics with few reads. It skips topics that are being read: the older of two results could arrive last. */
+  /** Loads many topics with few reads. It joins reads in flight, because with two reads the older result could arrive last. */
   async loadTopics(names: readonly string[]): Promise<void> {
     const loading = this.#loadTopics(names.filter((name) => !this.#reads.has(name)));
     await Promise.all([loading, ...names.map((name) => this.#share(name, () => loading))]);
@@ -109,7 +113,9 @@ export class Loader {
     return loading;
   }
 
-  /** Reads under a pin. It discards the result after a handover, because another server may have changed the rows. */
+  /**
+   * Reads with the cache pinned. Discards the result if shards moved meanwhile, because another server may have changed the rows.
+   */
   async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<void> {
     const { residents } = this.#context.state;
     const { handovers } = residents;
@@ -158,7 +164,7 @@ export class Loader {
       (loaded) => {
         for (const { name, row, checkpoints, open } of loaded) {
           if (state.topics.has(name)) continue;
-          // The cache may still have the row from an earlier residency. `State.put` accepts only that object.
+          // The cache may still have the topic's row from before its eviction. `State.put` accepts only that same object.
           const cached = state.peek('topic', { topic: name });
           const topic = new Topic(
             name,

@@ -52,7 +52,7 @@ export class EngineQueue extends QueueBase implements Queue {
   readonly #operations: Implementations<QueueOperation>;
   readonly #startedAt: number;
   readonly #services: Services;
-  /** Each function ends the pause of a service. */
+  /** The wake-up functions of sleeping services. `stop` calls them all. */
   readonly #sleepers = new Set<() => void>();
   #running = 0;
   #idle = (): void => {};
@@ -116,7 +116,7 @@ export class EngineQueue extends QueueBase implements Queue {
       for await (const page of pagesOf(store, 'checkpoint', shard)) {
         const names = [...new Set(page.map(({ topic }) => topic))];
         await this.#engine.loader.loadTopics(names.filter((name) => !state.topics.has(name)));
-        // A call may have loaded a topic before its page, without finishing its purge.
+        // Resumes interrupted purges, also for topics that a call had loaded before this page.
         this.#services.purgeFinisher.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
       }
       if (store.owns?.(shard) ?? true) this.#engine.loadedShards.add(shard);

@@ -28,7 +28,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
     changePrefix(state, name, { settings: JSON.stringify(own) });
   });
-  // A refused change was in force until its rollback, so the topics need an offer in that case too.
+  // Reschedules the prefix's topics even if the commit fails: the new settings applied until the rollback.
   await changing.finally(() => engine.topicScan.offer(name));
   return prefix(engine, name);
 }

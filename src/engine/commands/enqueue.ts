@@ -30,7 +30,7 @@ import {
   tierIn,
 } from '../state/transitions.ts';
 
-/** The maximum number of message ids that a read fetches in advance. */
+/** The maximum number of message ids to prefetch for later calls with the same idempotency key. */
 const IDS_AHEAD = 32;
 
 type Checked = CheckedTask | QueueError;
@@ -53,14 +53,14 @@ export async function enqueue(
   checkCount(inputs, '/tasks', ENQUEUE_TASKS, '[{"payload": 1}]');
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
-  // These inputs are the same in each run of the decision. Large content is written ahead under the task's uid and due time.
+  // Computed once, so they stay the same if the decision reruns. Large content is pre-written under the uid and due time.
   const now = env.now();
   const copies = inputs.map(withOwnBytes);
   const uids = inputs.map(() => once(() => env.ulid(now)));
   const checkAll = once((settings: TopicSettings) =>
     copies.map((input, index) => check(input, index, key, settings, now, engine.maxPayloadBytes)),
   );
-  // Content that is written ahead must not fill the store against its own task.
+  // Checked only once. Otherwise a task's own pre-written payload could fill the store, and the rerun would refuse it.
   const isStoreFull = once(() => engine.store.isFull());
   const results = await engine.execute(() => {
     const topic = state.topic(name);
@@ -265,7 +265,7 @@ function replace(
   return null;
 }
 
-/** Only the first task of a log needs memory from the budget, because it makes the log active. */
+/** Returns an error if the memory budget has no room for the task. Only a task that makes a log active needs room. */
 function memoryRefusal({ memory }: Engine, { topic, tenant }: Call, task: CheckedTask): QueueError | null {
   if (!memory.isTight) return null;
   const hasLog = topic.find(tierIn(topic, task.priority))?.isActive;

@@ -24,12 +24,12 @@ import { isRetry, successor, taskBytes } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** A large call spreads over this many topics, or over more if these have too few tasks. */
+/** The number of topics over which a large lease call spreads. It uses more topics if these have too few tasks. */
 const TOPICS_PER_CALL = 32;
-/** A call that only prefetches skips at most about this many topics whose next task is on its last attempt. */
+/** The approximate maximum number of topics that a call searches for a task that it may prefetch (see `mayPrefetch`). */
 const MAX_SKIPPED_TOPICS = 1_000;
 
-/** One topic's part in a call. */
+/** The tasks that one lease call has taken, and may still take, from one topic. */
 interface Share {
   readonly topic: Topic;
   /** The topic's logs, in the order in which the call takes from them. */
@@ -50,10 +50,10 @@ interface Call {
   readonly ended: Topic[];
   /** The number of settled tasks that the scan cursors have skipped. */
   skipped: number;
-  /** The size of the leased tasks, and of the large tasks in `misses`. */
+  /** The total bytes of the leased tasks, and of the large tasks in `misses`. */
   bytes: number;
   readonly misses: LoadRequest[];
-  /** The number of tasks that the call expects to get from `misses`. */
+  /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
   expected: number;
 }
 
@@ -114,7 +114,7 @@ function withinKeyShare({ state, leases }: Engine, request: CheckedLease): Check
   );
 }
 
-/** A worker that selects only quarantined topics gets the error instead of an empty answer. */
+/** Throws `topic-damaged` if all requested topics are quarantined, so that the worker does not just see an empty answer. */
 function checkNotAllDamaged({ topics }: State, { names, prefixes }: CheckedLease): void {
   if (prefixes.length > 0 || names === null) return;
   let damaged: Topic | undefined;
@@ -136,7 +136,7 @@ function throwMisses({ misses }: Call): void {
 /** Whether the worker will keep the call's next task in its buffer, instead of starting it at once. */
 const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
 
-/** A last attempt is never prefetched: a crash of the worker would turn the task into a dead letter without a run. */
+/** Whether a task may be prefetched. Never on its last attempt: a worker crash would dead-letter it before it has run. */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts }: TaskRow): boolean =>
   allowsPrefetch(settings) && attempt + 1 < (maxAttempts ?? settings.maxAttempts);
 
@@ -250,7 +250,7 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // A miss rolls the cursor back. So the call commits a long advance first, and lets the cache evict those rows.
+    // A cache miss would roll the scan cursor back. So commit a long advance first, which lets the cache evict those rows.
     if (retry !== undefined && skipped >= Math.min(STEP, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += STEP;
       return null;
@@ -263,7 +263,7 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
 }
 
-/** Null: the log has no ready retry. Undefined: a cache miss. */
+/** Returns the log's next ready retry. Null: there is none. Undefined: a cache miss. */
 function nextRetry({ undo }: State, log: Log): TaskRow | null | undefined {
   const { open } = log;
   if (open === null) return null;

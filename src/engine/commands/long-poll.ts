@@ -10,7 +10,7 @@ import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
-/** Even a call with `waitMs: 0` spends up to this long on clearing away purged and expired tasks. */
+/** How long a call may keep ending purged and expired tasks, even with `waitMs: 0`. */
 const CLEANUP_MS = 500;
 /** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
 const PEER_OFFER_MS = 200;
@@ -50,7 +50,7 @@ class LongPoll {
   readonly #request: CheckedLease;
   readonly #signal: AbortSignal | undefined;
   readonly #startedAt: number;
-  /** When the call started or was last woken. The latency of a lease excludes the time in line. */
+  /** When the call started or was last woken. The lease latency metric excludes the time spent waiting. */
   #activeSince: number;
   #state: PollState = { name: 'leasing' };
 
@@ -100,13 +100,13 @@ class LongPoll {
     if (previous.name === 'waiting') previous.wait.close();
   }
 
-  /** The transition is an effect of the decision. So no task can arrive between finding none and getting in line. */
+  /** Tries to lease, and changes state in the same synchronous step. So no task can arrive before the call is a waiter. */
   readonly #decide = (): void => {
     const tasks = lease(this.#engine, this.#request);
     this.#engine.state.undo.afterDecision(() => this.#onDecided(tasks));
   };
 
-  /** @param tasks null: the decision has only ended stale tasks */
+  /** Enters the next state after a lease attempt. @param tasks null: the attempt has only ended stale tasks */
   #onDecided(tasks: readonly LeasedTask[] | null): void {
     if (tasks === null || tasks.length > 0) {
       this.#enter({ name: 'committing', tasks: tasks ?? [], durable: this.#engine.commits.join() });
@@ -118,7 +118,7 @@ class LongPoll {
     }
   }
 
-  /** Runs right before a commit. @returns whether the call has left the line */
+  /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
   #onWoken(): boolean {
     this.#activeSince = this.#engine.env.monotonic();
     if (this.#engine.state.attempt(this.#decide) instanceof CacheMiss) this.#enter({ name: 'leasing' });
@@ -132,18 +132,18 @@ class LongPoll {
     return Math.ceil(limitMs - (env.monotonic() - this.#startedAt));
   }
 
-  /** After a failed commit the store may still have the leases, although no worker has the tasks. */
+  /** Releases the call's tasks after a failed commit. The store may have the leases, although no worker got the tasks. */
   #releaseTasks(): void {
     const tasks = this.#state.name === 'committing' ? this.#state.tasks : [];
     if (tasks.length > 0) settle(this.#engine, { release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
   }
 }
 
-/** A call's place in the line of waiting calls. */
+/** The handle of a call that is registered as a waiter. */
 interface Wait {
-  /** Resolves when the call has left the line, for any reason. Rejects if `serve` throws. */
+  /** Resolves when the call stops waiting, for any reason. Rejects if `serve` throws. */
   readonly ended: Promise<void>;
-  /** Leaves the line, and cancels the time-out. */
+  /** Removes the waiter, and cancels its time-out. */
   close(): void;
 }
 

@@ -43,7 +43,7 @@ export async function purgeTopics(
   for (let at = 0; at < topics.length; at += CONCURRENT_PURGES) {
     await Promise.all(topics.slice(at, at + CONCURRENT_PURGES).map((topic) => purgeTopic(topic, false)));
   }
-  // Message ids are freed last. Otherwise a task that arrives meanwhile would be cancelled, and its id would stay taken.
+  // Message ids are freed last. Otherwise the purge could cancel a newly enqueued task, and leave its id taken.
   if (forget) await forgetBelow(engine, name);
 }
 

@@ -13,9 +13,9 @@ import { changed } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
-/** A retry with a longer back-off moves to the delayed tasks, so that it does not hold the completion cursor back. */
+/** The maximum back-off that a retry spends in its row. With more, it becomes a delayed task and frees the completion cursor. */
 const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
-/** A retry in place takes memory for its id. Beyond this many in one log, retries move instead. */
+/** The maximum number of retries that stay in their rows in one log. Each takes memory, so further retries move to new rows. */
 const MAX_RETRIES_IN_PLACE = 10_000;
 
 interface Failure {

@@ -29,9 +29,9 @@ import { decode, metadataOf } from '../state/large-content.ts';
 import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
 
-/** The description of a schedule lists this many future firings. */
+/** The number of upcoming firings in the description of a schedule. */
 const NEXT = 3;
-/** A list reads this many schedules in one step. Each row has a payload. */
+/** The number of schedules in one read of a listing. Kept low, because each row has a payload. */
 const ROWS_PER_READ = 50;
 
 export async function setSchedule(
@@ -45,7 +45,7 @@ export async function setSchedule(
   const topic = checkScheduleTopic(input);
   const settings = await settingsOf(engine, topic);
   const definition = checkSchedule(name, input, settings, env.now());
-  // Firings that are due already use the old definition.
+  // Enqueues due firings first, so that they still use the old definition.
   await fire(engine, name, log);
   const row = await engine.execute(() => {
     const before = state.get('schedule', { name });
@@ -130,7 +130,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const fired = await engine.execute(() => {
-      // If the schedule has changed meanwhile, the loop runs again. Its repeated firings are duplicates then.
+      // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
       if (state.get('schedule', { name }) !== row) return null;
       const enqueued = results.flatMap(({ id }, index) => (id === null ? [] : [{ at: due.times[index]!, id }]));
       state.put('schedule', row, {
@@ -180,7 +180,7 @@ function stateAfterChange(
     };
   }
   const keepsTimes = row.pattern === pattern && row.timeZone === timeZone && !row.paused;
-  // A paused schedule may still have a time from a clock that was ahead.
+  // `firedUpTo` of a paused schedule may lie in the future, if the clock was ahead when it was stored.
   const last = isAhead(row, now) ? now : row.firedUpTo;
   const firedUpTo = keepsTimes ? last : Math.max(last, now);
   const nextAt = paused ? null : timetable.next(firedUpTo);

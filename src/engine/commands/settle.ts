@@ -113,7 +113,7 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   const { leaseId, place } = item.token;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');
-  // The lease has ended by a report. A repetition of that report gets the same answer.
+  // An earlier ack, nack or release has ended this lease. Repeating that report succeeds again (idempotence).
   if (row.status !== 'leased') {
     const isSame =
       row.status === 'done' ? kind === 'ack' : (kind === 'nack' || kind === 'release') && row.status !== 'cancelled';

@@ -15,10 +15,10 @@ import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 import { largeRead } from './large-reads.ts';
 
-/** Up to this size of its payload, progress and result, a task is described without `largeRead`. */
+/** The maximum size of payload, progress and result that is decoded without waiting for the `largeRead` limiter. */
 const SMALL_BYTES = 16 * 1024;
 
-/** @throws QueueError `task-not-found` */
+/** Returns a task by its id. @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
   readTask(engine, name, (topic, now) => find(engine.state, topic, id, now));
 
@@ -61,7 +61,7 @@ export const withContent = (state: State, task: AnyTask): AnyTask => ({
   result: valueIn(state, task, 'result'),
 });
 
-/** @throws CacheMiss */
+/** Describes a task for the caller, including its large content. @throws CacheMiss */
 export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
   infoOf(state.topic(task.topic), withContent(state, task), now);
 
@@ -69,7 +69,7 @@ export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
 export const outlineOf = (topic: Topic, task: AnyTask, now: number): TaskInfo =>
   infoOf(topic, { ...task, payload: 'null', progress: null, result: null }, now);
 
-/** @param task must hold its large values, not references to them (see `withContent`) */
+/** Converts a task's row to its API form. @param task must hold its large values, not references (see `withContent`) */
 export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   const state = stateOf(topic, task, now);
   const isSettled = state !== 'ready' && state !== 'delayed' && state !== 'leased';
@@ -95,7 +95,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   };
 }
 
-/** A purged or expired task has no stored reason until a service updates its row. */
+/** Why a task has ended. A purged or expired task has no stored reason until a service updates its row. */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
   task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? 'ttlMs is over' : 'purged';
 

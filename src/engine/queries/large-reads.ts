@@ -4,12 +4,12 @@
  */
 import type { Engine } from '../engine.ts';
 
-/** Parsed JSON can take 20 times the bytes of its text. */
+/** The maximum number of bytes being decoded at once. Kept low, because parsed JSON can be 20 times larger than its text. */
 const MAX_RUNNING_BYTES = 1024 * 1024;
 
 interface Reads {
   runningBytes: number;
-  /** The oldest first. */
+  /** The reads that wait for room, the oldest first. */
   readonly queued: { readonly bytes: number; readonly start: () => void }[];
 }
 

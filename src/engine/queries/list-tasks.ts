@@ -23,7 +23,7 @@ import { isDelayed, isPastRetention, stateOf } from '../state/transitions.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
 import { known } from './topic-info.ts';
 
-/** A page ends after this many rows, or this many bytes of rows. */
+/** The maximum number of rows, and of bytes, that one page reads. */
 const ROWS_PER_PAGE = 5_000;
 const BYTES_PER_PAGE = 4 * ANSWER_BYTES;
 /** The length of a payload in a preview. */
@@ -112,7 +112,7 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
-/** Cuts the rows off where their large values reach the size of an answer. */
+/** Returns the leading rows whose large payloads and results fill one answer (`ANSWER_BYTES`). */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;
   for (const [index, row] of rows.entries()) {
@@ -148,7 +148,7 @@ async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTas
   );
 }
 
-/** @returns whether the page is full */
+/** Adds a task to the page if it matches the filters. @returns whether the page is full */
 function add(page: Page, task: AnyTask, now: number): boolean {
   const { topic, text, preview, found } = page;
   if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, text)) return false;
@@ -181,7 +181,7 @@ interface Reader {
   after(row: AnyTask): string;
 }
 
-/** A reader stays within the ids that the log has, even if the caller sends a cursor outside of them. */
+/** Creates the reader of a log. It stays within the log's ids, even if the caller's cursor lies outside of them. */
 function readerOf(store: Store, log: Log, order: ListRequest['order'], state: ListRequest['state']): Reader {
   const { tier, nextId } = log;
   const topic = log.topic.name;

@@ -20,7 +20,7 @@ export interface Ranking {
   readonly prefixes: readonly TopicPrefix[];
 }
 
-/** @param only the prefixes of the caller's API key. Null: the caller sees all topics */
+/** Returns the cached ranking of a prefix. @param only the prefixes of the caller's API key. Null: all topics */
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
   engine.scanCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
@@ -123,7 +123,7 @@ export function stuckSince(topic: Topic): number {
   return Math.max(stats.readySince, stats.leasedAt);
 }
 
-/** A longer wait ranks higher. */
+/** Converts a start time to a rank, so that a longer wait ranks higher. */
 const byAge = (since: number): number => Number.MAX_SAFE_INTEGER - since;
 
 /** The rank of a topic in each order. A higher rank comes first, and 0 leaves the topic out. */

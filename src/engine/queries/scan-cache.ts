@@ -1,6 +1,6 @@
 import { LRUCache } from 'lru-cache';
 
-/** The cache keeps a result for ten times the duration of its scan. So one query takes at most a tenth of the time. */
+/** A result stays cached for this multiple of its scan's duration. So one query takes at most a tenth of the server's time. */
 const CACHE_FACTOR = 10;
 /** After a scan that took longer than this, callers get the cached result while the next scan runs. */
 const SLOW_MS = 50;
@@ -29,7 +29,7 @@ export class ScanCache {
     this.#monotonic = monotonic;
   }
 
-  /** @param only the prefixes of the caller's API key. Null: the caller sees all topics */
+  /** Returns a query's cached result, or scans for it. @param only the prefixes of the caller's API key. Null: all topics */
   async share<T>(query: string, scan: () => Promise<T>, only: readonly string[] | null = null): Promise<T> {
     const tenant = JSON.stringify(only);
     const key = `${tenant}${query}`;

@@ -12,14 +12,14 @@ import { prefixesOf } from '../state/prefixes.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
 
-/** `busiest` returns this many topics. */
+/** The number of topics that `busiest` returns. */
 const BUSIEST = 20;
-/** `cursors` lists this many open ids for each priority. */
+/** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
 /** `cursors` sorts only this many open ids. Tasks open in the order of their ids, so the lowest ids are among them. */
 const OPEN_SORTED = 10_000;
 
-/** @throws QueueError `topic-not-found` if the topic never had a task or a setting */
+/** Describes a topic or a prefix. @throws QueueError `topic-not-found` if the topic never had a task or a setting */
 export const topic = async (engine: Engine, name: string): Promise<TopicInfo> =>
   isPrefix(checkTopics(name)) ? prefix(engine, name) : engine.execute(() => infoOf(engine, known(engine, name)));
 

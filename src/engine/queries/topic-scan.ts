@@ -9,7 +9,7 @@ import { TopK } from '../util/top-k.ts';
 
 /** The number of topics in one slice. That is 0.02 to 2 ms of work. */
 const SLICE = { min: 50, max: 5_000 };
-/** A slice grows with the time that other work took before it. So a scan gets about a tenth of a busy server. */
+/** The topics in the next slice for each millisecond that other work took. So a scan gets about a tenth of a busy server. */
 const TOPICS_PER_BUSY_MS = 250;
 /** Up to this many active topics, `readySince` computes an exact value at each call. */
 const FEW_TOPICS = 1_000;
@@ -24,7 +24,7 @@ export class TopicScan {
   readonly #env: EventLoop;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
-  /** The last pause in the queue of pauses. */
+  /** The promise of the latest `pause` call. Each pause waits for the previous one. */
   #lastPause: Promise<unknown> = Promise.resolve();
   /** The number of running calls of `offer`. */
   #offers = 0;
@@ -47,7 +47,7 @@ export class TopicScan {
     return best.take();
   }
 
-  /** Schedules the topics below a prefix again, after the settings of the prefix have changed. */
+  /** Recomputes the timers and readiness of all topics below a prefix, after the prefix's settings have changed. */
   async offer(prefix: string): Promise<void> {
     const visit = (topic: Topic): void => {
       this.#scheduler.update(topic);
@@ -61,7 +61,7 @@ export class TopicScan {
     return this.#offers > 0;
   }
 
-  /** @returns the names of the topics below a prefix such as `crawl/*` */
+  /** Returns the names of the active topics below a prefix such as `crawl/*`. */
   async below(prefix: string, isWanted = (_topic: Topic) => true): Promise<readonly string[]> {
     const names: string[] = [];
     await this.each((topic) => isWanted(topic) && names.push(topic.name), prefix.slice(0, -1));

@@ -19,7 +19,7 @@ import { areWorkersThere, known } from './topic-info.ts';
 
 const LEASES_SHOWN = 10;
 
-/** @throws QueueError `topic-not-found`, `task-not-found` */
+/** Lists what blocks a topic, or one of its tasks. @throws QueueError `topic-not-found`, `task-not-found` */
 export const why = (engine: Engine, name: string, id: string | undefined): Promise<Explanation> =>
   engine.execute(() => {
     const topic = known(engine, name);
@@ -40,7 +40,7 @@ export const why = (engine: Engine, name: string, id: string | undefined): Promi
   });
 
 /**
- * The limits and the order that hold a topic back.
+ * Lists what blocks a topic: its limits, and in an ordered topic an earlier task.
  * @param namesTasks whether to name the blocking tasks. This needs their rows, so it works only inside a decision
  */
 export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): readonly Blocker[] {
@@ -55,7 +55,7 @@ export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): re
   return [...limits, ...inOrder(engine, topic, namesTasks)];
 }
 
-/** The task that an ordered topic waits for, as a blocker. */
+/** For an ordered topic, returns a blocker that names what the topic waits for. */
 function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Blocker[] {
   const name = shellWord(topic.name);
   const what = waitsFor(topic);

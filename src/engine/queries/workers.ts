@@ -76,7 +76,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     };
   });
 
-/** Lets the leases of a worker run out now. */
+/** Expires all leases of a worker now. */
 export async function endLeases(engine: Engine, worker: string, only: readonly string[] | null): Promise<void> {
   const leased: Lease[] = [];
   await eachLease(engine, (lease) => {
@@ -85,7 +85,7 @@ export async function endLeases(engine: Engine, worker: string, only: readonly s
   await runOut(engine, leased, (row) => row.worker === worker);
 }
 
-/** Lets the leases of API keys run out now. */
+/** Expires all leases of these API keys now. */
 export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>): Promise<void> {
   if (![...ids].some((id) => engine.leases.countOf(id) > 0)) return;
   const isTheirs = (key: string | null): boolean => key !== null && ids.has(key);

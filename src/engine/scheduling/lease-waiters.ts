@@ -1,5 +1,5 @@
 /**
- * A waiter is a lease call that waits in line for a task. Woken waiters are served right before the next commit.
+ * A waiter is a lease call that waits for a task (a long poll). Woken waiters are served right before the next commit.
  *
  * A topic wakes only as many waiters as its ready tasks can satisfy. A woken waiter may then take fewer tasks, take them from
  * another topic, or leave. So the topic is offered again after its waiters were served.
@@ -13,16 +13,16 @@ export interface Waiter {
   readonly request: CheckedLease;
   /** Whether the waiter only tells a peer about ready tasks. The peer leases them with a later call. */
   readonly isPeer: boolean;
-  /** Tries to lease. @returns whether the waiter leaves the line */
+  /** Tries to lease. @returns whether the waiter is done, and can be removed */
   serve(): boolean;
-  /** Runs once, when the waiter has left the line. */
+  /** Runs once, when the waiter is removed. */
   end(): void;
 }
 
 interface WaiterEvents {
-  /** Asks for a call of `serve`. */
+  /** Runs when a waiter is woken. The listener must arrange a call of `LeaseWaiters.serve`. */
   woken(): void;
-  /** The topic may have tasks left for other waiters. */
+  /** Runs when a topic may have tasks left for other waiters. */
   offerAgain(topic: Topic): void;
 }
 
@@ -37,7 +37,7 @@ export class LeaseWaiters {
   readonly #woken = new Map<Waiter, Topic | null>();
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
-  /** The offers that `serve` postpones to the end of a round. An offer after each waiter would take quadratic time. */
+  /** The topics to offer again at the end of a `serve` round. Offering after each waiter would take quadratic time. */
   #postponed: Set<Topic> | null = null;
   readonly #on: WaiterEvents;
 
@@ -66,7 +66,7 @@ export class LeaseWaiters {
     if (this.isStopped) this.remove(waiter);
   }
 
-  /** Takes a waiter out of the line, if it is still there. If a topic had woken it, the topic is offered to the others. */
+  /** Removes a waiter, if it is still registered. If a topic had woken it, that topic is offered to the other waiters. */
   remove(waiter: Waiter): void {
     if (!this.#all.delete(waiter)) return;
     for (const name of waiter.request.names ?? []) deleteFrom(this.#byName, name, waiter);

@@ -17,9 +17,9 @@ import { RankSearch, RankTree } from '../util/rank-tree.ts';
 /** The part of a lease request that selects topics. */
 export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead'>;
 
-/** A topic with turns left gets a rank between minus this number and 0, so it stays in front. */
+/** The size of the range of negative ranks. A topic with turns left gets such a rank, so it stays at the front. */
 const NEGATIVE_RANKS = 2 ** 30;
-/** One search removes at most about this many topics that were handed over and are not evicted yet. */
+/** The approximate maximum number of topics of lost shards that one search removes from the trees. */
 const MAX_HANDED_OVER = 4_000;
 
 /**
@@ -36,7 +36,6 @@ export class ReadyTopics {
   readonly #topics: ReadonlyMap<string, Topic>;
   #additions = 0;
 
-  /** @param topics the resident topics by name */
   constructor(topics: ReadonlyMap<string, Topic>) {
     this.#topics = topics;
   }

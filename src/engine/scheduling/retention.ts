@@ -11,7 +11,7 @@ import type { State } from '../state/state.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '../state/trim-marks.ts';
 
-/** Tasks that are settled within one window are deleted together. So a task stays at most a sixteenth longer than asked. */
+/** The time window whose settled tasks are deleted together. So a task outlives its retention by at most a sixteenth. */
 const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
 const trimTime = (log: Log, { at }: TrimMark): number => at + windowMs(log) + log.topic.settings.retentionMs;
 
@@ -24,7 +24,7 @@ export class Retention {
     this.#store = store;
   }
 
-  /** Makes sure that an open mark covers the tasks that the running decision has settled in a log. */
+  /** Makes sure that an open trim mark covers the tasks that the running decision has settled in a log. */
   mark(log: Log, now: number): void {
     const last = log.marks.at(-1);
     if (last?.segments === null) {
@@ -36,7 +36,7 @@ export class Retention {
     }
   }
 
-  /** Returns the marks of a log that was just loaded. */
+  /** Returns the trim marks of a log that was just loaded. */
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : null);
     // An old mark must be closed at once. Otherwise the next settlement would move it, and prolong the retention of its tasks.
@@ -61,7 +61,7 @@ export class Retention {
     const { segmentSize, trimRows } = this.#store;
     state.undo.set(log, 'marks', this.#closed(log, log.marks, now));
     let rowsLeft = trimRows;
-    /** @returns the id up to which the range is deleted */
+    /** Deletes as much of a range as the row budget allows. @returns the id up to which the range is deleted */
     const deleteRange = (from: number, to: number): number => {
       const end = Math.min(to, from + rowsLeft);
       if (end > from) state.trim({ topic: log.topic.name, tier: log.tier, from, to: end });
@@ -99,7 +99,7 @@ export class Retention {
     this.#state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
   }
 
-  /** Returns the marks with the last one closed, if its window is over. */
+  /** Returns the trim marks, with the last one closed if its time window is over. */
   #closed(log: Log, marks: readonly TrimMark[], now: number): readonly TrimMark[] {
     const last = marks.at(-1);
     if (last?.segments !== null || last.at + windowMs(log) > now) return marks;

@@ -68,7 +68,7 @@ export class Scheduler {
   readonly #env: Pick<Environment, 'monotonic' | 'now'>;
   readonly #on: Listeners;
 
-  /** @param on `woken` asks for a commit, because woken lease calls are served right before a commit */
+  /** @param on the listeners. `woken` must schedule a commit, because woken lease calls are served right before one */
   constructor(
     topics: ReadonlyMap<string, Topic>,
     retention: Retention,
@@ -102,7 +102,7 @@ export class Scheduler {
     this.offer(topic);
   }
 
-  /** Like `update`, after a load or a rollback. Both can bring delayed tasks for which no timer is set. */
+  /** Like `update`, after a load or a rollback. It also sets the timer for delayed tasks, which may be missing then. */
   restore(topic: Topic): void {
     const log = topic.find(DELAYED_TIER);
     if (log?.wakeAt != null && log.delayed > 0 && topic.damage === null) this.addDelayed(topic, log.wakeAt);
@@ -116,7 +116,7 @@ export class Scheduler {
     if (run !== undefined) run.nextAt = Math.min(run.nextAt, dueAt);
   }
 
-  /** Adds a topic to the ready topics and wakes waiting calls if it can give a task now. Otherwise removes it. */
+  /** Adds a topic to the ready topics and wakes waiting calls, if a task can be leased now. Otherwise removes the topic. */
   offer(topic: Topic): void {
     this.#on.changed(topic);
     if (!topic.hasReady(null) || topic.damage !== null || topic.isHandedOver) {
@@ -143,7 +143,7 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // Each run of the expirer checks all blocks of a long log, so such a log runs at most once a tick.
+      // With `expiries`, each expirer run checks all blocks of the log. Rounding up limits that to once a tick.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

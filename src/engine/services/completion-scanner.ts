@@ -5,7 +5,7 @@
  * Timers and wake-ups do this work much sooner, but they live in memory, and a bug can lose one. The scanner reads only the
  * store. So it recovers from such a loss, and it is the audit that needs no stop. See docs/adr/0012-the-completion-scanner.md.
  *
- * The walk only suspects, because the tables can be a second old. The owner of each topic decides, in `rescuer.ts`.
+ * The walk only reports suspects, because the tables can be a second old. The owner of each topic decides, in `rescuer.ts`.
  */
 import type { ScannerOptions } from '../../api/environment.ts';
 import type { ScannerStatus } from '../../api/types.ts';
@@ -21,7 +21,7 @@ import { PeriodicJob } from './periodic-job.ts';
 import { isOverdue } from './rescuer.ts';
 import type { Service, ServiceContext } from './service.ts';
 
-/** The first page after a start, and the next page after a failure, wait at most this long. */
+/** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
 
 export class CompletionScanner implements Service {
@@ -88,14 +88,16 @@ export class CompletionScanner implements Service {
     return 0;
   }
 
-  /** A running pass goes first. A pass that ended in the future, by a clock that was ahead, counts as long ago. */
+  /**
+   * When a slice is next due. An unfinished pass comes first, then a slice whose last finish is unknown or lies in the future.
+   */
   #dueAt({ afterTopic, lastFinishedAt }: ScannerRow): number {
     if (afterTopic !== '') return 0;
     const isKnown = lastFinishedAt !== null && lastFinishedAt <= this.#context.engine.env.now();
     return isKnown ? lastFinishedAt + this.#options.intervalMs : 1;
   }
 
-  /** Each active log is a suspect, because only its owner can see whether a timer or a wake-up is missing. */
+  /** Reports each active log as a suspect, because only its owner can see whether a timer or a wake-up is missing. */
   async #suspectsAmong(logs: readonly CheckpointRow[]): Promise<readonly Suspect[]> {
     if (logs.length === 0) return [];
     const { engine } = this.#context;
@@ -137,7 +139,7 @@ export class CompletionScanner implements Service {
     }
   }
 
-  /** Waits for as long as the budget needs to pay for these rows. */
+  /** Rate limit: counts scanned rows, and sleeps long enough to stay within `rowsPerSecond`. */
   #spend(rows: number): Promise<void> {
     const { engine, sleep } = this.#context;
     engine.counters.scannedRows += rows;

@@ -16,7 +16,7 @@ import { expireTasks } from './task-expirer.ts';
 
 export type Services = ReturnType<typeof createServices>;
 
-/** A retry cannot help a quarantined topic, and would occupy one of the job's slots for ever. */
+/** Ignores `topic-damaged`, and rethrows other errors. Retrying a quarantined topic would occupy a job slot for ever. */
 function dropIfDamaged(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
 }
@@ -24,7 +24,7 @@ function dropIfDamaged(error: unknown): void {
 export function createServices(context: ServiceContext) {
   const { engine, log, warn, run } = context;
   const { env, store } = engine;
-  /** A job skips keys whose shard has moved. The new owner does their work. */
+  /** Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server. */
   const jobFor =
     (table: 'topic' | 'schedule') =>
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {

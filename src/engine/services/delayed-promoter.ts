@@ -24,7 +24,7 @@ export async function promoteDelayed(engine: Engine, topic: string): Promise<boo
   return next !== null;
 }
 
-/** @returns the key at which the next page begins. Null: no more tasks are due */
+/** Moves the due tasks of one page. @returns the key at which the next page begins. Null: no more tasks are due */
 async function promotePage(engine: Engine, topic: string, run: DelayedRun): Promise<KeyOf<'delayed'> | null> {
   const { state, loader, env, scheduler } = engine;
   const { cursor } = run;

@@ -20,9 +20,9 @@ export interface JobEnvironment extends Pick<Environment, 'timer' | 'yieldToEven
 }
 
 export interface Job {
-  /** Completes the log line «failed to …; will retry». */
+  /** What the job does, for the log message «failed to ACTION; will retry». */
   readonly action: string;
-  /** The budget: how many keys run at the same time. A failed key keeps its slot during its back-off. */
+  /** The maximum number of keys that run at the same time. A failed key keeps its slot during its back-off. */
   readonly concurrency: number;
   /** Does the work for one key, or one step of it. @returns true if the key needs another step */
   step(key: string): Promise<unknown>;
@@ -33,7 +33,7 @@ export class KeyedJob implements Service {
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
   readonly #waiting = new Set<string>();
-  /** The job keeps one iterator, because a new one would step over all deleted entries of the Set. */
+  /** One long-lived iterator over `#waiting`. A new iterator would have to skip all deleted entries of the Set. */
   readonly #line = this.#waiting.values();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
@@ -86,7 +86,7 @@ export class KeyedJob implements Service {
     });
   }
 
-  /** Starts at least one key, so that a busy server still makes progress. */
+  /** Starts waiting keys until the time slice ends. It starts at least one, so that a busy server still makes progress. */
   #startSome(): void {
     // The first call in an iteration of the event loop starts the time slice.
     void this.#env.yieldToEventLoop?.();

@@ -13,7 +13,7 @@ import { changed, dueTime } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** A lease is checked again after this delay while the store writes the large result of its settlement. */
+/** The delay before an overdue lease is checked again, while its worker's report waits for a write of large content. */
 const REPORTED_MS = 500;
 
 /** Handles the overdue open tasks of a topic, in the order of their ids. An ordered topic depends on that order. */

@@ -4,11 +4,11 @@ import type { QueueLogger } from '../../api/logger.ts';
 import type { Service } from './service.ts';
 
 export interface Periodic {
-  /** Completes the log line «failed to …; will retry». */
+  /** What the job does, for the log message «failed to ACTION; will retry». */
   readonly action: string;
-  /** The budget: the pause before each run, also after a failure. */
+  /** The pause before each run, also after a failure. */
   readonly pauseMs: number;
-  /** @returns a number to replace the next pause, in milliseconds */
+  /** Runs the job once. If it resolves to a number, that is the next pause in milliseconds, instead of `pauseMs`. */
   step(): Promise<unknown>;
 }
 

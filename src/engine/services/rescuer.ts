@@ -15,7 +15,7 @@ import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';
 import type { ServiceContext } from './service.ts';
 
-/** Work is overdue this long after its time. */
+/** How long after its due time work counts as overdue. */
 const OVERDUE_MS = 1_000;
 /** The pause between the two examinations. After a jump of the clock, a timer needs up to a second to notice. */
 const CONFIRM_MS = 3_000;
@@ -25,7 +25,7 @@ export const isOverdue = (at: number | null, now: number): boolean => at !== nul
 interface Symptom {
   readonly kind: keyof Repairs;
   readonly topic: string;
-  /** Names the symptom within its topic, also in the log. */
+  /** Identifies the symptom within its topic. It also appears in the log message. */
   readonly what: string;
   /** Two examinations have seen the same symptom if these values are identical. */
   readonly evidence: readonly unknown[];
@@ -69,7 +69,7 @@ export class Rescuer {
     const isLoaded = (log: Suspect): boolean => loadedShards.has(shardOfRow('checkpoint', log, store.shards));
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isLoaded(suspect));
     const symptoms = await this.#ofIndex(owned);
-    // While the store is late, or new prefix settings are being applied, the services fall behind for a good reason.
+    // Skips these checks while the store is down or prefix settings are being applied: services are expected to lag then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !isServed(log.topic)) continue;
@@ -87,7 +87,7 @@ export class Rescuer {
     const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
     const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
     const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
-    // The pin keeps a topic resident that becomes idle during the read.
+    // Pins the cache, so that a topic that becomes idle during the read is not evicted.
     const unpin = state.residents.cache.pin();
     const rows = await (absent.length === 0 ? Promise.resolve([]) : store.read('checkpoint', absent)).finally(unpin);
     const unloaded = rows.filter((row) => row !== null && isActive(row) && !state.topics.has(row.topic));
@@ -199,10 +199,10 @@ export class Rescuer {
   }
 }
 
-/** A quarantined topic needs `ebbmark audit`, and a topic that was handed over has another owner. */
+/** Whether this server serves the topic: it is neither quarantined nor handed over to another server. */
 const isServed = (topic: Topic): boolean => topic.damage === null && !topic.isHandedOver;
 
-/** Evidence that a topic has not changed. Each change would have set its timers and offered it to waiting calls. */
+/** A fingerprint that shows whether a topic has changed. Any change would have set its timers and woken waiting calls. */
 const stateOf = (topic: Topic): readonly unknown[] => [
   topic,
   topic.settings,

@@ -15,6 +15,6 @@ export interface ServiceContext {
   readonly warn: QueueLogger['warn'];
   /** Runs a step as a call of the queue. A queue that stops waits for the step before it closes the store. */
   run<T>(step: () => Promise<T>): Promise<T>;
-  /** @throws QueueError `shutting-down` as soon as the queue stops */
+  /** Waits for some time. @throws QueueError `shutting-down` as soon as the queue stops */
   sleep(ms: number): Promise<void>;
 }

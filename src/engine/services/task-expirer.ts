@@ -50,11 +50,11 @@ function markAllBlocksDue({ state }: Engine, log: Log): Deadlines {
 /** How far the expirer is in a block. A block of large tasks takes several steps. */
 interface Progress {
   readonly from: number;
-  /** The earliest expiry among the tasks that stay. */
+  /** The earliest expiry among the tasks so far that have not expired. */
   readonly earliest: number;
 }
 
-/** @returns null when the block is finished */
+/** Expires the due tasks in the next part of a block. @returns where to continue. Null: the block is finished */
 function expireStep(engine: Engine, log: Log, expiries: Deadlines, block: number, start: Progress): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);

@@ -18,14 +18,16 @@ export interface RangeRequest {
   readonly limit: number;
 }
 
-/** With `written`, the decision needs no row. It waits until the store has written its large content. */
+/** What a decision waits for: rows by key, a range of tasks, a topic, or (`written`) the write of its large content. */
 export type LoadRequest =
   | KeysRequest
   | RangeRequest
   | { readonly topic: string }
   | { readonly written: Promise<unknown> };
 
-/** It does not extend Error, because a stack trace costs more than the decision. */
+/**
+ * Thrown by a decision that needs uncached rows. It does not extend Error, because a stack trace costs more than the decision.
+ */
 export class CacheMiss {
   readonly requests: readonly LoadRequest[];
 

@@ -2,14 +2,14 @@
 import type { Rows, Table } from '../../storage/tables.ts';
 import { inlineBytes } from './task-row.ts';
 
-/** The tables whose rows are cached one by one. `Log` and `Prefix` hold the columns of the other two. */
+/** The tables whose rows are cached one by one. Checkpoints and prefix counts live in `Log` and `Prefix` objects instead. */
 export type CachedTable = Exclude<Table, 'checkpoint' | 'prefixCount'>;
 
 export interface CachedRow {
   readonly table: CachedTable;
-  /** The log whose map holds this row. Null: the row is no task, and the cache's own map holds it. */
+  /** The log whose `cached` map holds this task row. Null: the row is not a task, and `RowCache` holds it directly. */
   readonly log: { cached: Map<string | number, CachedRow> | null; readonly scanCursor: number } | null;
-  /** The row's key in that map: the id of a task, or else the table and the key columns as text. */
+  /** The row's key in the map that holds it: the id of a task, or else the table and the key columns as text. */
   readonly name: string | number;
   /** Null: the row does not exist. */
   row: Rows[CachedTable] | null;
@@ -17,7 +17,7 @@ export interface CachedRow {
   stored: Rows[CachedTable] | null;
   /** Whether a decision has written the row since the last commit was sent. */
   isDirty: boolean;
-  /** The cache's write count when the row was last loaded, written or sent. Pins compare it with their own. */
+  /** The cache's write count when the row was last loaded, written or sent. It tells whether a pin protects the row. */
   sequence: number;
   /** The estimated memory of the row. */
   bytes: number;

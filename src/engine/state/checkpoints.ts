@@ -37,7 +37,7 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
     draft.delayed++;
     draft.bytes += taskBytes(after);
     draft.wakeAt = Math.min(draft.wakeAt ?? after.dueAt, after.dueAt);
-    // Delayed tasks have no ids, so the id 0 stands for all of them.
+    // Delayed tasks have no ids, so their size is tracked under the id 0.
     trackSize(draft, after, 0);
   }
   if (draft.delayed === 0) draft.largeBytes = 0;
@@ -50,7 +50,7 @@ export function advanceCursors(state: State, log: Log): void {
   while (canAdvanceScan(log)) draft.scanCursor++;
   while (log.completionCursor < log.scanCursor && !log.open?.has(log.completionCursor)) draft.completionCursor++;
   if (log.scanCursor < log.nextId) return;
-  // No task waits for its first lease, so none can expire there.
+  // No task waits for its first lease, so the log needs no expiry timer.
   draft.wakeAt = null;
   if (log.expiries !== null) state.undo.set(log, 'expiries', null);
 }

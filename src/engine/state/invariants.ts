@@ -18,7 +18,7 @@ export class InvariantViolation extends Error {
   }
 }
 
-/** @param fault describes the violation to an operator @throws InvariantViolation */
+/** Asserts a condition about a topic. @param fault describes the violation to an operator @throws InvariantViolation */
 export function invariant(holds: boolean, { topic }: { readonly topic: string }, fault: string): asserts holds {
   if (!holds) throw new InvariantViolation(topic, fault);
 }

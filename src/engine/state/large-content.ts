@@ -67,7 +67,7 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
   if (!isContentRef(task[name])) return task[name];
   const row = state.get('content', { topic: task.topic, uid: task.uid, name });
   if (row !== null) return row.value;
-  // The retention was shortened, and the task was deleted after its row was cached.
+  // The task was cached, but has since been deleted from the store, because its retention was shortened.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missing(name, task.topic);
 }

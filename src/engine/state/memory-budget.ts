@@ -23,7 +23,7 @@ const MAX_TOPIC_BYTES = 10_000 * MIB;
 export const MAX_CACHE_BYTES = 64 * MIB;
 
 const RESERVE = 0.25;
-/** A tenant may use the reserve while it has fewer topics than the budget divided by this number. */
+/** Defines a small tenant, which may use the reserve: its number of topics times this size is below the budget. */
 const BYTES_PER_SMALL_TENANT_TOPIC = 20_000;
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
@@ -84,7 +84,7 @@ export class MemoryBudget {
     return this.#refusal('another priority in this topic');
   }
 
-  /** Checks growth that may not use the reserve. @param what for example «new schedules» @throws QueueError `store-full` */
+  /** Throws if only the memory reserve is left. @param what for example «new schedules» @throws QueueError `store-full` */
   checkRoom(what: string): void {
     if (this.isTight) throw this.#refusal(what);
   }

@@ -9,7 +9,7 @@ import type { Topic } from './topic.ts';
 const CHUNK_SIZE = 1_000;
 
 export class NameIndex extends Map<string, Topic> {
-  /** A chunk is empty only if the whole list is empty. */
+  /** The topics, sorted by name, in chunks. A chunk is empty only if there is no topic. */
   readonly #chunks: Topic[][] = [[]];
 
   override get(name: string): Topic | undefined {
@@ -21,7 +21,7 @@ export class NameIndex extends Map<string, Topic> {
     return this.get(name) !== undefined;
   }
 
-  /** Returns the topic of this name if it is hidden. */
+  /** Returns a topic that was handed over to another server, and is not evicted yet. `get` hides such topics. */
   handedOver(name: string): Topic | undefined {
     const topic = super.get(name);
     return topic?.isHandedOver ? topic : undefined;

@@ -7,9 +7,9 @@ import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
 import { Deadlines, type Recorder } from '../util/deadlines.ts';
 import { dueTime, isRetry } from './task-row.ts';
 
-/** `CheckpointRow.openRanges` has at most this many ranges. */
+/** The maximum number of ranges in `CheckpointRow.openRanges`. */
 const MAX_RANGES = 64;
-/** A shorter run of settled tasks stays inside its range, because reading it is cheaper than one more query. */
+/** The minimum run of settled ids that splits a range. Reading a shorter run is cheaper than one more query. */
 const MIN_GAP = 100;
 
 interface Retry {
@@ -79,7 +79,7 @@ export class OpenTasks extends Deadlines {
   }
 }
 
-/** `openRanges` only saves reads. So a value that does not match this pattern is ignored. */
+/** The format of `openRanges`. A value that does not match is ignored, which is safe because the column only saves reads. */
 const BOUNDS = /^\[0(,[1-9]\d*)*\]$/;
 
 /** Returns the ranges of ids that a load must read to find all open tasks of a log. `to` is exclusive. */

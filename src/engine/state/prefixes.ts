@@ -1,6 +1,6 @@
 /**
- * A prefix stands for all topics whose names start with it. It holds their common settings and the sums of their counts. A topic
- * has one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
+ * A prefix groups all topics whose names start with it. It holds their common settings and the sums of their counts. A topic has
+ * one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
  *
  * The sums change with each task, so reading them takes constant time for any number of topics. A prefix is resident while one
  * of its topics is. The store keeps only the number of completed tasks. Loading the topics restores the other sums.
@@ -66,7 +66,7 @@ export class Prefix {
   readonly dead: number = 0;
   #version = 0;
   #done = 0;
-  /** The generation to which `#done` belongs. */
+  /** The generation (see `generation`) in which `#done` was counted. */
   #doneGeneration = 0;
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
@@ -97,13 +97,13 @@ export class Prefix {
     return this.#doneGeneration === this.generation ? this.#done : 0;
   }
 
-  /** Call it through `State.countCompleted`, which records the inverse. */
+  /** Counts a completed task. Call it only through `State.countCompleted`, which records the undo entry. */
   countCompleted(): void {
     this.#done = this.done + 1;
     this.#doneGeneration = this.generation;
   }
 
-  /** Adds to a sum of this prefix and of all shorter ones. A decision must record the inverse. */
+  /** Adds to a sum of this prefix and of all shorter ones. Inside a decision, the caller must record the undo entry. */
   add(name: keyof TopicCounts, amount: number): void {
     addToCount(this, name, amount);
     this.parent?.add(name, amount);
@@ -124,7 +124,7 @@ export class Prefix {
   }
 }
 
-/** Estimates for the memory budget, for long names. */
+/** The estimated memory of a prefix and of its settings, assuming long names. */
 const BYTES = { prefix: 700, config: 1_500 };
 
 /** The resident prefixes, and the settings of all prefixes. */

@@ -81,7 +81,7 @@ export class Residents {
   handOver(isLost: (shard: number) => boolean, topicsPerStep: number): Iterator<void> {
     this.handovers++;
     this.prefixes.handOver(isLost);
-    // Rows of the remaining shards can be read again. That is simpler than hashing each key to find its shard.
+    // Evicts all non-task rows, also those of shards that stay. Reading them again is simpler than finding each row's shard.
     this.cache.evictAllButTasks();
     return this.#evictHandedOver(topicsPerStep);
   }

@@ -12,10 +12,10 @@ import { bytesOf, type CachedRow, type CachedTable, EvictionOrder } from './cach
 import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
-/** When the cache is half full, it keeps only this many new tasks after the scan cursor of a log. */
+/** The maximum number of new tasks after a log's scan cursor that stay cached once the cache is half full. */
 const FRONT_TASKS = 1_000;
 
-/** The numbers of writes and of commits at the moment when a pin was taken. */
+/** A pin prevents the eviction of rows that are loaded or written after it. It holds the write and commit counts at its start. */
 export interface Pin {
   readonly writes: number;
   readonly commits: number;
@@ -102,7 +102,7 @@ export class RowCache {
       if (!isSameRow(stored, row)) changes.push({ table, before: stored, after: row } as Change);
       cached.stored = row;
       cached.isDirty = false;
-      // A read that began between the write and this commit misses the row too, so its pin must cover the row.
+      // A read that began between the write and this commit returns the old row, so that read's pin must cover this row too.
       cached.sequence = this.#writes;
       if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
       else if (this.#has(cached)) this.#order.push(cached);
@@ -166,7 +166,7 @@ export class RowCache {
   }
 }
 
-/** Two objects can be the same row: a decision may delete a row, and a later one may create it again with equal columns. */
+/** Compares rows by value. A decision may delete a row, and a later one may create an equal row as a new object. */
 const isSameRow = (a: CachedRow['row'], b: CachedRow['row']): boolean =>
   a === b ||
   (a !== null &&

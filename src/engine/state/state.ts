@@ -28,7 +28,7 @@ export type CheckpointDraft = {
 export interface StateObserver {
   /** Runs inside the decision, to update derived state through the undo log. */
   onRowChanged(change: RowChange): void;
-  /** Runs when a decision stands, once for each topic that it has changed. */
+  /** Runs after a decision has succeeded, once for each topic that it has changed. */
   onTopicChanged(topic: Topic): void;
   /** Runs after a rollback, once for each topic that the refused commits had changed. */
   onTopicRolledBack(topic: Topic): void;
@@ -43,7 +43,7 @@ export interface Commit {
   readonly topics: ReadonlySet<Topic>;
 }
 
-/** Logs and prefixes are stored as rows, but change in place. Each entry has the row from before the first change. */
+/** For each log or prefix that was changed in place, its row from before the first change. */
 type Snapshots = Map<Log | Prefix, CheckpointRow | PrefixCountRow>;
 
 export class State {
@@ -71,14 +71,14 @@ export class State {
 
   // ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** @throws CacheMiss */
+  /** Returns a resident topic. @throws CacheMiss */
   topic(name: string): Topic {
     const topic = this.topics.get(name);
     if (topic === undefined) throw new CacheMiss([{ topic: name }]);
     return topic;
   }
 
-  /** Null: the row does not exist. @throws CacheMiss */
+  /** Returns a cached row. Null: the row does not exist. @throws CacheMiss */
   get<T extends CachedTable>(table: T, key: KeyOf<T>): Rows[T] | null {
     const row = this.peek(table, key);
     if (row === undefined) throw this.#miss(table, [key]);
@@ -95,7 +95,7 @@ export class State {
     return (log === undefined ? null : taskIn(log, id)) as Rows[T] | null | undefined;
   }
 
-  /** @throws CacheMiss with all keys that the cache lacks, so that one read fetches them */
+  /** Ensures that these rows are cached. @throws CacheMiss with all missing keys, so that one read fetches them */
   need<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): void {
     const missing = keys.filter((key) => this.peek(table, key) === undefined);
     if (missing.length > 0) throw this.#miss(table, missing);
@@ -108,7 +108,7 @@ export class State {
     return rows.filter((row) => row != null);
   }
 
-  /** The cache accepts a task only if its topic is resident. So the miss asks for absent topics first. */
+  /** Builds the cache miss for these keys. It asks for absent topics first, because only a resident topic can cache tasks. */
   #miss<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): CacheMiss {
     const names = table === 'task' ? (keys as readonly KeyOf<'task'>[]).map(({ topic }) => topic) : [];
     const topics = [...new Set(names)].filter((name) => !this.topics.has(name)).map((topic) => ({ topic }));

@@ -11,7 +11,7 @@ import type { Log, Topic } from './topic.ts';
 export const STEP = 200;
 /** The maximum size of the large rows in one step. A single row may exceed it. */
 export const STEP_BYTES = 4 * 1024 * 1024;
-/** A checkpoint tracks rows above this size. A full step of smaller rows takes less than 1 MB. */
+/** The size above which a row counts as large, and its checkpoint tracks it. A full step of smaller rows takes less than 1 MB. */
 export const LARGE_ROW_BYTES = 4 * 1024;
 
 /** How many tasks of a log, starting at an id, fit into `STEP_BYTES`. Infinity: they are all small. */
@@ -25,7 +25,7 @@ export const stepSize = (log: Log, from: number): number => Math.min(STEP, rowsW
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
   topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
 
-/** Returns the longest start of a list whose sizes fit into `STEP_BYTES`, and at least one item. */
+/** Returns the leading items whose total size fits into `STEP_BYTES`, but at least one item. */
 export function withinBytes<T>(items: readonly T[], bytesOf: (item: T) => number): readonly T[] {
   let bytes = 0;
   const end = items.findIndex((item) => {
@@ -56,5 +56,5 @@ export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
   }
 }
 
-/** The waiting tasks of a log expire in blocks of `STEP` ids. Returns the block of an id. */
+/** Returns the block of a task id. The task expirer tracks expiry times for each block of `STEP` consecutive ids. */
 export const blockOf = (id: number): number => Math.floor(id / STEP);

@@ -56,7 +56,7 @@ export class Log {
   readonly marks: readonly TrimMark[] = NO_MARKS;
   /** The segments above the completion cursor that are already deleted. */
   readonly holes: ReadonlySet<number> | null = null;
-  /** The topic's `leaseCalls` when a lease last took a task from this log. */
+  /** The value of `Topic.leaseCalls` when a lease last took a task from this log. It finds the least recently served tier. */
   readonly lastLeaseCall: number = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
   cached: Map<string | number, CachedRow> | null = null;

@@ -1,7 +1,8 @@
 /**
  * A transition is one change in a task's life: it is placed, moved, ended or dead-lettered. Commands are built from transitions.
  *
- * A pointer is a row of the table `message` that leads to a task. Each transition updates the task's pointers in the same decision.
+ * A pointer is a row of the table `message`: it maps a message id or uid to the task's current row. Each
+ * transition updates the task's pointers in the same decision.
  */
 
 import type { TaskState } from '../../api/queue.ts';
@@ -36,7 +37,7 @@ export function place(state: State, topic: Topic, content: Content, to: Destinat
   return row;
 }
 
-/** Lists each column, because `content` may be a whole row whose lease and key must not be copied. */
+/** Builds a ready task row. It lists each column, because `content` may be a whole row whose lease and key must not be copied. */
 const freshRow = (topic: string, content: Content, tier: number, id: number): TaskRow => ({
   tier,
   id,
@@ -92,7 +93,7 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // The server's log output names a failed task by its place, even if it has a message id. That id must stay valid.
+  // Warnings name a failed task as `UID.PLACE`, even if it has a message id. That id must stay valid after a move.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
@@ -169,8 +170,8 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * Returns the pointers of a task. The pointer by message id lasts until another task takes that id. The pointer by uid exists
- * after that, and also after the task has left the place that its id names.
+ * Returns the `message` rows that point to a task. The row by message id lasts until another task takes that id. The row by uid
+ * exists after that, and also after the task has left the position that its id names.
  */
 export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
   if (messageId === null && taskId === null) return [];
@@ -182,7 +183,7 @@ export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyT
 
 export const isByUid = ({ key, uid }: MessageRow): boolean => key === uidKey(uid);
 
-/** Creates the pointer that finds a task by its uid. */
+/** Creates the `message` row that finds a task by its uid. */
 export function pointByUid(state: State, task: AnyTask, settledAt: number | null): void {
   const { topic, uid } = task;
   const keepUntil = settledAt === null ? null : task.keepUntil;
@@ -193,7 +194,7 @@ export function pointByUid(state: State, task: AnyTask, settledAt: number | null
 function settlePointers(state: State, task: AnyTask, now: number): void {
   const { settings } = state.topic(task.topic);
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
-  // When a dead letter expires, its row stays for one more retention, so its pointers must too.
+  // An expired dead letter stays for one more retention period, so its `message` rows must too.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
     // A dead letter keeps the dedup window that began when it died.
@@ -218,7 +219,7 @@ export function find(state: State, topic: Topic, id: unknown, now: number): AnyT
   return task;
 }
 
-/** Returns the task to which a pointer leads. @param uid the expected task. Null: any task of the current generation */
+/** Returns the task that a `message` row points to. @param uid the expected task. Null: any task of the current generation */
 export function resolvePointer(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });
   if (row === null || (uid === null ? row.generation < topic.generation : row.uid !== uid)) return null;

@@ -10,7 +10,7 @@ export interface TrimMark {
   readonly to: number;
   /** The segments between the cursors that had no open task at the end of the window. Null: the window is still open. */
   readonly segments: readonly number[] | null;
-  /** The id up to which one of those segments is already deleted. */
+  /** The id up to which the first of `segments` is already deleted. */
   readonly partlyTo?: number;
 }
 
@@ -22,7 +22,7 @@ export const NO_SEGMENTS: readonly number[] = [];
 export const formatMarks = (marks: readonly TrimMark[]): string | null =>
   marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, to }) => [at, to]).slice(0, -1));
 
-/** The inverse of `formatMarks`. The last mark is open again. */
+/** Parses `CheckpointRow.trimMarks`, as written by `formatMarks`. The last mark's window counts as still open. */
 export function parseMarks(text: string, completionCursor: number, now: number): readonly TrimMark[] {
   const numbers = JSON.parse(text) as readonly number[];
   return Array.from({ length: Math.ceil(numbers.length / 2) }, (_, index) => {

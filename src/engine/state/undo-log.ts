@@ -5,7 +5,7 @@
  * first entry. A commit that the store refuses is rolled back with all later entries. So a command need not know whether it
  * will run a second time: an aborted run leaves nothing behind.
  *
- * An effect is an action without an inverse, such as setting a timer or waking a call. It runs only once its decision stands.
+ * An effect is an action without an inverse, such as setting a timer or waking a call. It runs only if its decision succeeds.
  */
 import assert from 'node:assert';
 import type { CheckpointRow } from '../../storage/tables.ts';
@@ -53,7 +53,7 @@ export class UndoLog {
     target[field] = value;
   }
 
-  /** Runs an effect when the running decision stands. A refused commit does not revoke the effect. */
+  /** Runs an effect once the running decision has succeeded. A refused commit does not revoke the effect. */
   afterDecision(effect: () => void): void {
     assert(this.#effects !== null, 'an effect was added outside a decision');
     this.#effects.push(effect);

@@ -2,10 +2,10 @@
  * Write-ahead stores the large content of a decision before its commit. Commits are in order, so a commit of many megabytes
  * would delay all later ones.
  *
- * The engine shows each decision to the store. If the store starts a write, the engine rolls the decision back, and runs it again
- * when the write has finished. Two rules hold in between:
+ * The engine passes each decision's changes to `Store.writeAhead`. If that starts a write, the engine rolls the decision back,
+ * and runs it again when the write has finished. Two rules hold in between:
  *
- * - Calls that append to the same log wait in line. So the tasks keep their order, and the large task gets the same id again.
+ * - Calls that append to the same log wait their turn. So the tasks keep their order, and the large task gets the same id again.
  * - A lease that the waiting call settles does not run out, because its worker has reported in time.
  *
  * If the second run decides differently, or the write fails, the commit writes the content itself.
@@ -23,7 +23,7 @@ interface Pending {
   /** The uids of the leased tasks that the call changes. */
   readonly leased: ReadonlySet<string>;
   readonly ended: Deferred<void>;
-  /** A call writes ahead at most once, so it cannot loop. */
+  /** Whether the call has started its write. Each call writes ahead at most once, so it cannot loop. */
   hasWritten: boolean;
 }
 
@@ -49,7 +49,7 @@ export class WriteAhead {
     return answer;
   }
 
-  /** Returns null if the decision can stand. Otherwise the promise resolves when the call may decide again. */
+  /** Checks whether a call must wait for a write, its own or an earlier call's. @returns a promise to wait for, or null */
   #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
     const pending = this.#pending.get(call);
     if (changes.length === 0 || pending?.hasWritten) return null;
@@ -66,7 +66,7 @@ export class WriteAhead {
     return writing.catch(() => {});
   }
 
-  /** Takes a call out of the line, after its decision stands or has failed. */
+  /** Unregisters a call whose decision has succeeded or failed, and unblocks the calls that wait for it. */
   end(call: object): void {
     const pending = this.#pending.get(call);
     if (pending === undefined) return;
@@ -75,7 +75,7 @@ export class WriteAhead {
     pending.ended.resolve();
   }
 
-  /** Whether a worker's report on this task is waiting for its write. */
+  /** Whether a worker's ack, nack or other report on this task is pending, because it waits for a write of large content. */
   isReported({ uid }: TaskRow): boolean {
     for (const { leased } of this.#pending.values()) if (leased.has(uid)) return true;
     return false;

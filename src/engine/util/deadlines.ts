@@ -3,15 +3,15 @@
  * their deadline: setting and deleting must be cheap, and a search may be slow.
  */
 
-/** Takes the inverse of each change. The undo log implements it. */
+/** Records how to undo each change. The undo log implements it. */
 export interface Recorder {
   record(inverse: () => void): void;
 }
 
-/** For a map that is being built, whose content needs no rollback. */
+/** A recorder that discards undo entries, for a map that is still being built. */
 export const UNRECORDED: Recorder = { record: () => {} };
 
-/** A search takes about a millisecond for this many ids. The next search waits at least as long. */
+/** The number of ids that `due` scans in about a millisecond. The next scan waits at least as long as the last one took. */
 const IDS_PER_PAUSE_MS = 2_000;
 
 export class Deadlines {
@@ -35,7 +35,7 @@ export class Deadlines {
     return this.#times.keys();
   }
 
-  /** @param at Infinity: the id is never due. Undefined: delete the id */
+  /** Sets the deadline of an id. @param at Infinity: the id is never due. Undefined: delete the id */
   set(id: number, at: number | undefined, undo: Recorder): void {
     const before = this.#times.get(id);
     undo.record(() => this.#write(id, before));

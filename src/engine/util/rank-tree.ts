@@ -26,7 +26,7 @@ export class RankTree<T extends Ranked> {
   /** The state of a xorshift generator (Marsaglia, 2003). */
   #random = 1;
 
-  /** The tree must not contain an item of the same name. */
+  /** Adds an item. The tree must not contain an item of the same name. */
   add(item: T): void {
     this.#random ^= this.#random << 13;
     this.#random ^= this.#random >>> 17;
@@ -35,7 +35,7 @@ export class RankTree<T extends Ranked> {
     this.root = insert(this.root, node);
   }
 
-  /** The tree must contain the item. */
+  /** Removes an item, which must be in the tree. */
   delete(item: T): void {
     this.root = remove(this.root!, item);
   }
@@ -101,7 +101,7 @@ export class RankSearch<T extends Ranked> {
   }
 }
 
-/** @returns the new root of the subtree */
+/** Inserts a node into a subtree, and returns the subtree's new root. */
 function insert<T extends Ranked>(root: Node<T> | null, node: Node<T>): Node<T> {
   if (root === null) return node;
   if (node.item.name < root.item.name) {
@@ -114,7 +114,7 @@ function insert<T extends Ranked>(root: Node<T> | null, node: Node<T>): Node<T> 
   return link(child, link(root, root.left, child.left), child.right);
 }
 
-/** @returns the new root of the subtree */
+/** Removes an item from a subtree, and returns the subtree's new root. */
 function remove<T extends Ranked>(root: Node<T>, item: T): Node<T> | null {
   if (root.item === item) return merge(root.left, root.right);
   if (item.name < root.item.name) return link(root, remove(root.left!, item), root.right);

@@ -1,6 +1,6 @@
 /** A set index maps each key to a set of values. These functions keep it free of empty sets. */
 
-/** @returns whether the value is the first of its key */
+/** Adds a value to the set of a key. @returns whether the key is new */
 export function addTo<T>(index: Map<string, Set<T>>, key: string, value: T): boolean {
   const values = index.get(key);
   if (values === undefined) index.set(key, new Set([value]));
@@ -8,7 +8,7 @@ export function addTo<T>(index: Map<string, Set<T>>, key: string, value: T): boo
   return values === undefined;
 }
 
-/** @returns whether the value was the last of its key */
+/** Removes a value from the set of a key. @returns whether that has removed the key too */
 export function deleteFrom<T>(index: Map<string, Set<T>>, key: string, value: T): boolean {
   const values = index.get(key);
   if (!values?.delete(value) || values.size > 0) return false;
