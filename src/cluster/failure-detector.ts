@@ -16,7 +16,7 @@ import { type Peers, PeerUnreachableError } from './peer-client.ts';
 export const HEARTBEAT_MS = 1_000;
 const DEAD_MS = 6_000;
 const REFUSED_MS = 2_500;
-/** The time-out of the ping that tests for a refusal. The poll of the shard table waits for it. */
+/** The time-out of the ping that tests whether a peer refuses connections. Kept short, because the shard poll waits for it. */
 const PROBE_MS = 50;
 
 interface PeerState {
@@ -36,11 +36,11 @@ export class FailureDetector {
   readonly #peers: Peers;
   readonly #links: LinkMonitor;
   readonly #states = new Map<string, PeerState>();
-  /** This server's own revision, and when the detector first saw it. */
+  /** This server's own journal revision, and when the detector first saw that value. */
   #own: { readonly revision: number | null; readonly seenAt: number };
   #observedAt = Number.NEGATIVE_INFINITY;
 
-  /** @param env `now` must be the database's clock */
+  /** @param env its `now` must be the database's clock */
   constructor(self: string, env: Pick<Environment, 'monotonic' | 'now'>, peers: Peers, links: LinkMonitor) {
     this.#self = self;
     this.#env = env;
@@ -70,7 +70,7 @@ export class FailureDetector {
    */
   async observe(servers: readonly Server[]): Promise<boolean> {
     const now = this.#env.monotonic();
-    // A long gap between two reads counts as a short one. Otherwise an outage of the database would make all peers seem dead.
+    // Caps the time between two reads. Otherwise an outage of the database would make all peers seem dead.
     const elapsedMs = Math.min(now - this.#observedAt, 2 * HEARTBEAT_MS);
     this.#observedAt = now;
     for (const name of this.#states.keys()) {

@@ -5,7 +5,7 @@
 import { LRUCache } from 'lru-cache';
 import type { LeasedTask } from '../api/queue.ts';
 
-/** The maximum of cached leases. If a peer abandons an evicted lease, the lease simply expires. */
+/** The maximum number of remembered lease ids. If a peer abandons a call that was evicted, its leases simply expire. */
 const LEASES = 50_000;
 const ABANDONED: readonly string[] = [];
 
@@ -21,7 +21,7 @@ export class Handouts {
     this.#release = release;
   }
 
-  /** Records a handout. @returns the tasks, or none if the peer has already abandoned the call */
+  /** Records the leases given to a peer's call. @returns the tasks, or none if the peer has already abandoned the call */
   add(callId: string, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
     if (tasks.length === 0) return tasks;
     const leaseIds = tasks.map(({ leaseId }) => leaseId);

@@ -43,9 +43,9 @@ export interface LeaseHere {
 const WAIT_MS = 20_000;
 /** The minimum pause between two long polls of one watch. */
 const REPOLL_MS = 250;
-/** A call that holds tasks spends at most this fraction of their lease on further servers. */
+/** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
 const FAN_OUT_SHARE = 0.25;
-/** The name of this server as a source. */
+/** The `Source.name` of the local server. */
 const HERE = '';
 
 type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
@@ -57,7 +57,7 @@ interface Round {
   readonly errors: Map<string, unknown>;
   /** When the call must answer, by the monotonic clock. Null: it has no tasks yet. */
   answerBy: number | null;
-  /** The size of `tasks`. */
+  /** The total size of `tasks`, in bytes. */
   bytes: number;
 }
 
@@ -146,7 +146,7 @@ export class Leasing {
     const env = this.#env;
     const { max = 1 } = request;
     const had = round.tasks.length;
-    // Assumes that further tasks have the average size so far, so that few need to be released.
+    // Estimates how many more tasks fit into the answer from the average size so far, so that few must be released.
     const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
     if (room <= 0) return true;
     const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {
@@ -180,7 +180,7 @@ export class Leasing {
     return round.tasks.length >= max || round.answerBy <= env.monotonic();
   }
 
-  /** Waits for this server's tasks until a peer reports ready tasks, or the time is over. */
+  /** Long-polls the local engine, if it is a source. Ends early when a peer reports ready tasks. */
   async #wait(
     { isHere, others }: Sources,
     request: LeaseRequest,
@@ -201,7 +201,7 @@ export class Leasing {
     }
   }
 
-  /** Adds a waiting call to the watch at a peer. @returns a function that removes the call */
+  /** Subscribes a waiting call to the shared long poll at a peer. @returns a function that unsubscribes it */
   #watch(source: Source, { topics, priorities }: LeaseRequest, wake: () => void): () => void {
     const key = JSON.stringify([source.name, topics ?? null, priorities ?? null]);
     let watch = this.#watches.get(key);

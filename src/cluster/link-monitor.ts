@@ -9,9 +9,9 @@ import type { Environment } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
 import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError } from './peer-client.ts';
 
-/** A link is cut after pings have failed for this time. It exceeds the time after which a frozen peer is presumed dead. */
+/** How long pings must fail before a link counts as cut. Longer than it takes to presume a frozen peer dead. */
 const CUT_MS = 8_000;
-/** A cut also needs this many failed pings, because a pause of this server can make one or two fail. */
+/** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;
 
 interface Link {
@@ -70,7 +70,9 @@ export class LinkMonitor {
     return [...this.#links.values()].filter(({ isCut }) => isCut).map(({ peer }) => peer.address!);
   }
 
-  /** Whether this server is connected to less than half of all servers. In a tie, the half with the first name wins. */
+  /**
+   * Whether this server reaches less than half of all servers. In a tie, the half with the lowest server name is the majority.
+   */
   get isInMinority(): boolean {
     const names = [this.#self, ...this.#links.keys()].sort();
     const margin = names.length - 2 * this.cut.length;

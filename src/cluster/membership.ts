@@ -93,7 +93,7 @@ export class Membership {
     }
   }
 
-  /** Retries after any error, because an operator may fix its cause meanwhile. */
+  /** Retries opening the store after any kind of error, because an operator may fix the cause meanwhile. */
   async #retryOpen(open: () => Promise<Keyspace>): Promise<void> {
     for (let failures = 1; !this.isStopped; failures++) {
       await pause(this.env, retryMs(this.env, failures));
@@ -111,7 +111,7 @@ export class Membership {
     this.#log.warn({ err: error }, 'failed to open the store; will retry');
   }
 
-  /** @throws QueueError `store-unavailable` */
+  /** The current session. @throws QueueError `store-unavailable` if the server has not reached the database yet */
   get joined(): Session {
     if (this.session === null) throw new QueueError('store-unavailable', this.#openFailure);
     return this.session;

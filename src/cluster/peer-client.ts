@@ -45,6 +45,7 @@ export class Peers {
   }
 
   /**
+   * Makes one RPC to a peer.
    * @param timeoutMs bounds the whole call, from connecting to the last byte of the response
    * @throws the peer's QueueError, or PeerUnreachableError
    */

@@ -6,10 +6,10 @@
  * list. So the owner refuses invalid input with the same error as for its own callers.
  */
 
-/** An extra's path in the value, its kind, and its content as text. */
+/** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
 
-/** Rebuilds an extra of each kind. Most invalid kinds come back empty, because the owner refuses them anyway. */
+/** The decoder for each type that JSON cannot hold. Most invalid types come back empty, because the owner refuses them anyway. */
 const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Uint8Array: (text) => new Uint8Array(Buffer.from(text, 'base64')),
   Undefined: () => undefined,
@@ -35,7 +35,7 @@ export function toWire(value: unknown): Uint8Array {
   const extras: Extra[] = [];
   const path: (string | number)[] = [];
   const ancestors = new Set<unknown>();
-  /** Replaces extras with null. It copies only the arrays and objects that contain one. */
+  /** Moves values that JSON cannot hold to `extras`, and leaves null. It copies only the arrays and objects that contain one. */
   const strip = (value: unknown): unknown => {
     if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
       return value;

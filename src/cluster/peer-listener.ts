@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
 
-/** @returns the listener's URL, and a function that closes it */
+/** Starts the listener. @returns its URL, and a function that closes it */
 export async function listenForPeers(
   queue: PeerAnswers,
   host: string,

@@ -6,7 +6,7 @@ import type { KeyStore } from '../api/keys.ts';
 import { OPERATIONS, QUEUE_OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import type { EngineQueue } from '../engine/queue.ts';
 
-/** The columns of the table of operations that routing needs. */
+/** The properties of an operation (see `OPERATIONS`) that routing needs. */
 interface Traits {
   readonly waits?: string;
   readonly repeatable?: boolean | ((...args: never[]) => boolean);

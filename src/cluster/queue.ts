@@ -104,7 +104,7 @@ export class ClusterQueue extends QueueBase implements Queue {
     return this.#router.of(String(topic), name, args as never);
   }
 
-  /** A call to a peer has a time-out, so a long wait consists of several calls. */
+  /** Waits until a topic or prefix is drained. It repeats shorter waits, because each call to a peer has a time-out. */
   async #waitForDrain(
     topic: string,
     { timeoutMs, signal }: { timeoutMs?: number; signal?: AbortSignal },
@@ -207,7 +207,7 @@ export class ClusterQueue extends QueueBase implements Queue {
     };
   }
 
-  /** If a shard moves meanwhile, its old owner ignores the suspects. The next pass finds them again. */
+  /** Sends the completion scanner's suspects to their owners. If a shard moves meanwhile, the next pass finds them again. */
   readonly rescue = (suspects: readonly Suspect[]) => {
     const { members, store } = this.#self.joined;
     const byOwner = new Map<string | undefined, Suspect[]>();

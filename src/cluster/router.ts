@@ -24,14 +24,14 @@ import { retryMs } from './triggered-job.ts';
 
 /** How long a call waits for its topic to get an owner that answers. */
 const OWNER_MS = 30_000;
-/** The time-out of a call to a peer. The peer itself gives up on a commit after 20 seconds. */
+/** The time-out of a call to a peer. Longer than the 20 seconds after which the peer itself gives up on a commit. */
 const ANSWER_MS = 30_000;
 /** The time-out of a bulk call to a peer. A cut link or a dead peer ends it earlier. */
 const BULK_MS = 3_600_000;
 /** How often a server tries to tell a peer that it has abandoned a lease call. */
 const ABANDON_ATTEMPTS = 8;
 
-/** One server's answer for all topics that it owns. */
+/** One server's answer to a call that goes to all owners. It covers all topics that the server owns. */
 interface Share<A> {
   /** The shards that the answer covers. Empty: the server's shards changed during the call. */
   readonly shards: readonly number[];
@@ -98,7 +98,7 @@ export class Router {
     >;
   }
 
-  /** @throws QueueError `not-owner` unless the answers cover each shard exactly once */
+  /** Checks that the answers cover each shard exactly once. @throws QueueError `not-owner` */
   #checkComplete(shares: readonly Share<unknown>[]): void {
     const shards = shares.flatMap((share) => share.shards);
     const all = this.#self.joined.keyspace.shards;
@@ -161,7 +161,7 @@ export class Router {
     return invoke((method in KEY_STORE_METHODS ? queue.keyStore : queue) as never, method, args);
   }
 
-  /** @param isShare asks for a `Share` */
+  /** Calls a method on a peer. @param isShare wraps the answer in a `Share`, which lists the shards that it covers */
   #callPeer(peer: Peer, method: Method, args: readonly unknown[], isShare = false): Promise<unknown> {
     const { bulk, waits } = PEER_METHODS[method];
     const timeoutMs = bulk ? BULK_MS : ANSWER_MS + (waits === undefined ? 0 : WAIT_MS);
@@ -173,7 +173,7 @@ export class Router {
     return signal?.aborted ? send(args.with(-1, { ...options, [waits]: 0 })) : send(args.with(-1, options), signal);
   }
 
-  /** @param label names the call in the metrics */
+  /** Sends one RPC and records its duration. Fails at once if the link is cut. @param label names the call in the metrics */
   async #send(
     peer: Peer,
     method: string,
@@ -249,7 +249,7 @@ export class Router {
     }
   }
 
-  /** Returns no tasks if the server is stopping or dead, because its topics get a new owner soon. */
+  /** Runs a lease call. Returns no tasks instead of an error if the owner is stopping, unreachable or no longer the owner. */
   async unlessMoved(lease: () => Promise<readonly LeasedTask[]>): Promise<readonly LeasedTask[]> {
     try {
       return await lease();

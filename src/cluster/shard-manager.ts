@@ -26,11 +26,11 @@ import { plan } from './shard-plan.ts';
 import { TriggeredJob } from './triggered-job.ts';
 
 const POLL_MS = 1_000;
-/** The delay of a poll that a call waits for. Calls that arrive meanwhile share the poll. */
+/** The delay before a poll that `refresh` requests. Requests that arrive meanwhile share that poll. */
 const REFRESH_MS = 50;
 const PING_MS = 1_000;
 const CLEAN_UP_MS = 60_000;
-/** A failover makes the server unready only if a shard has had no live owner for this time. */
+/** How long a shard may lack a live owner before this server reports that it is not ready. */
 const ORPHANED_MS = 10_000;
 
 const JOIN_FAILED =
@@ -60,14 +60,14 @@ export class ShardManager {
   #address: string | null = null;
   #isAnnounced = false;
   #hasWithdrawn = false;
-  /** Whether `isComplete` has held since the server joined. */
+  /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
   /** When all shards last had a live owner. */
   #allOwnedAt: number;
   #cancelPoll = (): void => {};
   /** The poll that `refresh` has scheduled, until it begins. */
   #refreshing: Promise<void> | null = null;
-  /** Each poll waits for the previous one. */
+  /** The latest poll. Each poll waits for the previous one. */
   #lastPoll: Promise<void> = Promise.resolve();
   #isStopped = false;
 
@@ -127,7 +127,7 @@ export class ShardManager {
     return this.detector.alive;
   }
 
-  /** Null: the shard has no live owner. */
+  /** Returns the owner of a shard. Null: the shard has no live owner. */
   ownerOf(shard: number): Server | null {
     const owner = this.#view.shards[shard]?.owner;
     return this.servers.find(({ name }) => name === owner) ?? null;
@@ -218,7 +218,7 @@ export class ShardManager {
       onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
     else if (this.links.isInMinority) this.#jobs.withdraw.trigger();
-    // If a move ended during the read, the view may be older than that move.
+    // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
   }
 

@@ -22,7 +22,7 @@ export interface ShardMoverContext {
 
 export class ShardMover {
   isMoving = false;
-  /** The number of plans that the mover has carried out, or failed at. */
+  /** The number of plans that the mover has attempted, including failed ones. */
   moves = 0;
   readonly #context: ShardMoverContext;
   readonly #warn: QueueLogger['warn'];
@@ -50,7 +50,7 @@ export class ShardMover {
     this.#isStopped = true;
   }
 
-  /** @returns false if the plan is empty, or must wait for a load */
+  /** Takes and gives the shards that a plan lists. @returns false if the plan is empty, or must wait for a load */
   async move({ take, give }: Plan): Promise<boolean> {
     const { store, leave, log } = this.#context;
     if (take.length + give.size === 0) return false;
@@ -63,7 +63,7 @@ export class ShardMover {
         if (taken.length > 0) await this.load(taken);
       }
       for (const [recipient, shards] of give) {
-        // `leave` discards all running reads, also those of a load. The server would never serve the topics of that load.
+        // Gives nothing away during a load: `leave` discards all reads in flight, so the loading topics would never be served.
         if (this.isLoading) return false;
         const released = leave(() => store.shardTable.release(shards));
         if (released.length === 0) continue;
@@ -96,7 +96,7 @@ export class ShardMover {
     }
   }
 
-  /** Retries until the shard table names the recipient, because no server serves a released shard before that. */
+  /** Gives released shards to a server. Retries until the shard table names it, because until then no server serves them. */
   async #give(released: readonly Shard[], recipient: string): Promise<void> {
     const { store, env } = this.#context;
     for (let failures = 1; !this.#isStopped; failures++) {

@@ -31,7 +31,7 @@ export function plan(self: string, shards: readonly Shard[], alive: readonly Ser
   for (const { shard, owner } of shards) {
     if (owner !== self) continue;
     const [recipient, least] = [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
-    // A server without an address has no count, and so gives all its shards away.
+    // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
     const own = counts.get(self) ?? Number.POSITIVE_INFINITY;
     if (own <= least + 1) break;
     if (counts.has(self)) counts.set(self, own - 1);

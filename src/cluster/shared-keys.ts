@@ -13,7 +13,7 @@ import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 
 /**
- * The time-out of a read from the owner. A refresh makes up to two reads, and the keyring allows two seconds for both.
+ * The time-out of a read from the owner of shard 0. The keyring allows two seconds for a refresh, which makes up to two reads.
  */
 const OWNER_MS = 400;
 /** The time-out for a revocation to reach the tables. The write-behind usually needs about a second. */
