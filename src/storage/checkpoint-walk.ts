@@ -1,4 +1,4 @@
-/** The part of the store port that the completion scanner uses: a walk over all checkpoints, and a check of the index. */
+/** The part of the `Store` interface that the completion scanner uses: a walk over all checkpoints, and a check of the index. */
 import type { CheckpointRow, KeyOf } from './tables.ts';
 
 export interface CheckpointPage {
@@ -10,15 +10,15 @@ export interface CheckpointPage {
 
 export interface CheckpointWalk {
   /**
-   * Reads the checkpoint table itself, without an index. The table has one slice for each shard. A slice can hold topics of
-   * any shard.
+   * Reads a page of one slice of the checkpoint table, bypassing the index of active logs. There are as many slices as shards,
+   * but a slice can hold topics of any shard.
    * @param after `next` of the previous page. Null: the first page
    * @param limit the maximum number of rows. It must exceed the 13 rows that one topic can have
    */
   page(slice: number, after: string | null, limit: number): Promise<CheckpointPage>;
   /**
-   * Of these logs, the active ones that the index of active logs lacks. Only the owner of a log gets a reliable answer. Other
-   * servers can mistake a pointer that is not written yet for a missing one.
+   * Returns those of the logs that are active but have no index entry. Only the owner of a log gets a reliable answer: other
+   * servers cannot tell a missing entry from one that is not written yet.
    */
   unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly KeyOf<'checkpoint'>[]>;
   /** Adds an active log to the index. Only the owner of the log may call this. */
@@ -29,7 +29,9 @@ export interface CheckpointWalk {
 export const afterTopic = (topic: string | null): KeyOf<'checkpoint'> | null =>
   topic === null ? null : { topic, tier: Number.MAX_SAFE_INTEGER };
 
-/** Makes a page of a read with a limit. If the read reached its limit, its last topic may be incomplete, and is left out. */
+/**
+ * Turns the rows of a read into a page of whole topics. If the read hit its limit, drops the last topic, which may be cut off.
+ */
 export function wholeTopics(read: readonly CheckpointRow[], limit: number): CheckpointPage {
   if (read.length < limit) return { rows: read, next: null };
   const rows = read.filter(({ topic }) => topic !== read.at(-1)!.topic);

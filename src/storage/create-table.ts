@@ -1,6 +1,6 @@
-/** A definition describes a table in the terms of one database. Both drivers print their `CREATE TABLE` statements from it. */
+/** Database-specific table definitions, from which both drivers generate their `CREATE TABLE` statements. */
 
-/** The type is SQL or CQL. */
+/** A column's name, its SQL or CQL type, and its description. */
 export type ColumnDefinition = readonly [name: string, type: string, about: string];
 
 export interface TableDefinition {

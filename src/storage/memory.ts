@@ -22,7 +22,7 @@ import {
   type TaskRow,
 } from './tables.ts';
 
-/** The same value as on SQLite. */
+/** The size above which content gets its own row. The same value as on SQLite. */
 const LARGE_BYTES = 4_096;
 
 type Row = Rows[Table];

@@ -1,9 +1,7 @@
-/**
- * A piece is a part of a large payload or result. Both drivers write such values piece by piece, before their commit.
- */
+/** Both drivers write a large payload or result in chunks («pieces» in the code and the schema), before its commit. */
 import type { Content } from './tables.ts';
 
-/** Cuts content into pieces of at most `length`. It never splits a surrogate pair, so each piece is valid text. */
+/** Cuts content into chunks of at most `length`. It never splits a surrogate pair, so each chunk is valid text. */
 export function* piecesOf<C extends Content>(content: C, length: number): Generator<C> {
   for (let [from, to] = [0, 0]; from < content.length; from = to) {
     to = from + length;

@@ -39,7 +39,7 @@ function make<T extends Table>(table: T): Columns<T> {
   };
 }
 
-/** The source text contains only names of columns, never input. */
+/** Compiles an expression to a function. This is safe, because the source has only column names, never user input. */
 const compile = <F>(parameters: string, expression: string): F => new Function(parameters, `return ${expression}`) as F;
 
 export const COLUMNS = Object.fromEntries(

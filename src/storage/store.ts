@@ -1,8 +1,8 @@
 /**
- * The store port is the interface between the engine and a database. The engine decides everything in memory, and a
- * store only keeps rows.
+ * `Store` is the interface between the engine and a database. The engine decides everything in memory, and a store only keeps
+ * rows.
  *
- * Each shard has one owner, and only the owner changes its rows. How servers choose owners is not part of this port. A
+ * Each shard has one owner, and only the owner changes its rows. How servers choose owners is not part of this interface. A
  * server's commits are ordered: the engine sends a commit without waiting for earlier ones, and may build on them.
  *
  * A commit resolves when it is durable. Reads include all commits sent before, even those that are not durable yet. So
@@ -62,13 +62,13 @@ export interface Store {
   readonly owns?: (shard: number) => boolean;
   /** The number of ids in one segment of a log. Deleting a whole segment is cheapest. */
   readonly segmentSize: number;
-  /** The maximum of rows that one commit may trim. More would delay other calls. */
+  /** The maximum number of rows that one commit may trim. More would delay other calls. */
   readonly trimRows: number;
   /** The operations of a store in a single file. Null: the database manages its own files. */
   readonly file: StoreFile | null;
   /** Payloads and results above this size get their own row (`ContentRow`). Infinity: the driver handles them. */
   readonly largeBytes: number;
-  /** For the completion scanner and the audit. */
+  /** Reads the whole checkpoint table and checks its index, for the completion scanner and the audit. */
   readonly checkpoints: CheckpointWalk;
   /** The time, in milliseconds since 1970. All servers of a store share this clock. It never goes back. */
   now(): number;
@@ -92,7 +92,7 @@ export interface Store {
     limit: number,
   ): Promise<readonly Rows[T][]>;
 
-  /** Implements `delayedPage` for a driver whose reads pass over deleted rows. These count towards `limit`. */
+  /** Implements `delayedPage` for a driver whose reads must skip deleted rows. Skipped rows count towards `limit`. */
   readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
 
   /**
@@ -186,7 +186,7 @@ export interface StoreSpace {
 export interface Snapshot {
   readonly bytes: number;
   /**
-   * Returns the next piece, or null at the end. Make one call at a time.
+   * Returns the next chunk, or null at the end. Make one call at a time.
    * @throws StoreUnavailableError if the snapshot was closed, or was cancelled because it took too long
    */
   read(): Promise<Uint8Array | null>;

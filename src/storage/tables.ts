@@ -266,9 +266,9 @@ interface TableShape<R> {
   readonly about: string;
   /** The key columns, in the order in which they sort the table. */
   readonly key: readonly (keyof R & string)[];
-  /** All rows of one `readRange` agree in this many key columns. */
+  /** The number of leading key columns that are equal in all rows of one `readRange`. */
   readonly within: number;
-  /** The key columns come first. */
+  /** All columns, the key columns first. */
   readonly columns: { readonly [C in keyof R & string]: Column };
 }
 

@@ -2,8 +2,8 @@
  * The index of active logs lists the logs of each shard that have work. A new owner reads it instead of all
  * checkpoints.
  *
- * A pointer is one row of the index. The commit that activates a log adds its pointer, and the commit that makes the
- * log idle deletes it (`record.ts`). So a pointer is as durable as its checkpoint, and has the same timestamp.
+ * An index entry (`pointer` in the code) is one row of the index. The commit that activates a log adds its entry, and the commit
+ * that makes it idle deletes it (`record.ts`). So an entry is as durable as its checkpoint, with the same timestamp.
  */
 import { shardOf } from '../../core/message.ts';
 import type { KeyOf } from '../tables.ts';
@@ -39,7 +39,7 @@ export class ActiveLogs {
     return rows.map(({ topic, tier }) => ({ topic: topic as string, tier: numberOf(tier) }));
   }
 
-  /** The logs that have no pointer. It reads pointers by their keys, one shard after the other. */
+  /** Returns the logs that have no index entry. It reads the entries by their keys, one shard after the other. */
   async missing(logs: readonly Key[]): Promise<readonly Key[]> {
     const query = `SELECT topic, tier FROM ${this.#cluster.keyspace}.active WHERE shard = ? AND topic IN ?`;
     const byShard = new Map<number, Set<string>>();

@@ -51,7 +51,7 @@ const PARAMETERS = ['dc', 'replication', 'consistency'];
 const KEYSPACE = /^[a-z][a-z0-9_]{0,47}$/;
 const HOST = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9](?:[a-z0-9._-]*[a-z0-9])?))(?::(\d{1,5}))?$/i;
 
-/** @throws QueueError `invalid-input` that names the value, the rule and an example */
+/** Parses a `cassandra://` address. @throws QueueError `invalid-input` that names the value, the rule and an example */
 export function parseCassandraAddress(text: string): CassandraAddress {
   const match = /^cassandra:\/\/([^/?#]*)(?:\/([^?#]*))?(?:\?([^#]*))?$/.exec(text);
   const authority = match?.[1] ?? '';

@@ -1,6 +1,6 @@
 /**
- * The completion scanner's walk on Cassandra. The checkpoint table is sorted by the tokens of its partitions. So slice s of n
- * is the s-th n-th of the token ring, and its topics belong to all shards.
+ * The completion scanner's walk on Cassandra. It divides the token ring into equal slices, one for each shard. The checkpoint
+ * table is sorted by token, so each slice holds topics of all shards.
  */
 import { type CheckpointPage, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
 import { type Store, StoreUnavailableError } from '../store.ts';
@@ -48,13 +48,13 @@ export class TokenRangeWalk implements CheckpointWalk {
     });
   }
 
-  /** Whether the log is active in each state that write-behind holds of it. Otherwise its pointer is about to change. */
+  /** Whether the log is active in all its buffered states. Otherwise a write of its index entry is still pending. */
   #hasNoPendingPointer(log: Key): boolean {
     const entry = this.#buffer.entry('checkpoint', log);
     return entry === undefined || [entry.written, entry.durable, entry.latest].every(isActiveRow);
   }
 
-  /** Commits the unchanged checkpoint together with its pointer. So the journal fences this write like any other. */
+  /** Restores an index entry by committing the unchanged checkpoint with it. So the journal fences this write like any other. */
   reindex(log: Key): Promise<void> {
     return this.#buffer.during(async () => {
       const [stored] = await this.#store.read('checkpoint', [log]);

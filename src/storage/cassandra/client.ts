@@ -14,18 +14,18 @@ import { RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
 import { atMost, withTimeout } from './request-limits.ts';
 
-/** Exceeds Cassandra's own time-outs (2 s for writes, 5 s for reads), whose errors are more informative. */
+/** The driver's request time-out. Above Cassandra's own (2 s for writes, 5 s for reads), whose errors are more informative. */
 const REQUEST_MS = 6_000;
 const CONNECT_MS = 5_000;
-/** Bounds a whole call. The driver's own time-outs miss some waits, such as the wait for a connection. */
+/** The time-out of a whole call. The driver's own time-outs miss some waits, such as the wait for a connection. */
 const CALL_MS = 20_000;
 /** The time-out of a schema change, which waits for all nodes. */
 const DEFINE_MS = 30_000;
 /** The delay between attempts to reconnect to a node. */
 const RECONNECT_MS = { first: 250, most: 500 } as const;
-/** The attempts for a read or a plain write. */
+/** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
-/** The maximum of concurrent requests. The driver refuses more than 2,048 on one connection. */
+/** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
 const MAX_REQUESTS = 1_024;
 /** The default page size. With small payloads, a page stays below a megabyte. */
 export const PAGE_ROWS = 500;
@@ -91,6 +91,7 @@ export class Cluster {
   }
 
   /**
+   * Connects to a cluster.
    * @throws StoreUnavailableError if no node can be reached
    * @throws QueueError if the datacenter does not exist
    */
@@ -243,7 +244,7 @@ export class Cluster {
   }
 }
 
-/** `verdictOf` treats this error like the driver's own time-out: the outcome is unknown. */
+/** Creates a time-out error. `verdictOf` treats it like the driver's own: the outcome is unknown. */
 const timedOut = (message: string): Error => new cassandra.errors.OperationTimedOutError(message);
 
 /** Converts a CQL bigint from the driver. */

@@ -16,11 +16,11 @@ type Answer =
   | { readonly kind: 'refused' }
   | { readonly kind: 'unknown'; readonly error: unknown };
 
-/** A write fails after this time, provided that no attempt can have been applied. */
+/** How long a write is retried while Cassandra is unavailable. A write with an unknown outcome is retried without a limit. */
 const GIVE_UP_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
-/** @throws StoreUnavailableError if Cassandra has not applied the statements, and never will */
+/** Sends a conditional write once. @throws StoreUnavailableError if Cassandra has not applied it, and never will */
 async function sendOnce(cluster: Cluster, statements: readonly Statement[]): Promise<Answer> {
   try {
     const rows = await cluster.conditional(statements);

@@ -8,7 +8,7 @@
 import type { Client } from 'cassandra-driver';
 
 interface ControlConnection {
-  /** @param hosts set when a running refresh calls itself to try the next host */
+  /** Reconnects the control connection. @param hosts set when a running refresh calls itself to try the next host */
   _refresh(hosts?: unknown): Promise<void>;
 }
 

@@ -19,7 +19,7 @@ const SUSPECT_MS = 10_000;
 export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalancingPolicy {
   readonly #consistency: 'local' | 'global';
   readonly #monotonic: () => number;
-  /** When the suspicion of each node ends, by its address. */
+  /** For each node that has timed out, by its address: the time until which it comes last in query plans. */
   readonly #suspects = new Map<string, number>();
   #dc: string | null;
   #client: Client | null = null;
@@ -37,7 +37,7 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
     this.#monotonic = monotonic;
   }
 
-  /** Null: the address names no datacenter, and the client has not connected yet. */
+  /** This server's datacenter. Null: the address names none, and the client has not connected yet. */
   get dc(): string | null {
     return this.#dc;
   }

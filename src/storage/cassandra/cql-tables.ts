@@ -1,4 +1,4 @@
-/** The CQL tables of a keyspace: the tables of the port as `layout.ts` arranges them, then the driver's own tables. */
+/** The CQL tables of a keyspace: those of `tables.ts` as `layout.ts` arranges them, then the driver's own tables. */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import type { ColumnDefinition, TableDefinition } from '../create-table.ts';
 import { type Column, snakeCase, TABLES, type Table } from '../tables.ts';
@@ -105,7 +105,7 @@ const OWN_TABLES: readonly Omit<TableDefinition, 'options'>[] = [
   },
 ];
 
-/** In the order of creation. The journal comes last, so a keyspace with a journal is complete. */
+/** All CQL tables, in the order of creation. The journal comes last, so a keyspace with a journal is complete. */
 export const CQL_TABLES: readonly TableDefinition[] = [
   ...STORED.filter((table) => table !== 'topic').map(definitionOf),
   ...OWN_TABLES,

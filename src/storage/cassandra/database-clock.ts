@@ -45,7 +45,7 @@ export class DatabaseClock {
     this.#monotonic = monotonic;
   }
 
-  /** Whether the time is recent and undisputed. Otherwise the server is not ready. */
+  /** Whether the clock was measured recently, and no unconfirmed jump is pending. Otherwise the server is not ready. */
   get isSure(): boolean {
     return this.#outliers.length === 0 && this.#monotonic() - this.#measuredAt < STALE_MS;
   }

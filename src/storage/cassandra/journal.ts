@@ -22,7 +22,7 @@ import { numberOf, numberOrNull } from './client.ts';
 import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
 
-/** A journal has few records, so that a failover can read them all quickly. */
+/** The number of record slots in a journal. Kept low, so that a failover can read them all quickly. */
 export const RECORDS = 64;
 const HEADER = -1;
 /** The page size for reading a journal. Eight records have a few megabytes. */
@@ -44,7 +44,7 @@ export class Journal {
     this.#now = now;
   }
 
-  /** @param now milliseconds since 1970 */
+  /** Creates a new, open journal. @param now returns milliseconds since 1970 */
   static async open(cluster: Cluster, now: () => number): Promise<Journal> {
     const journal = new Journal(cluster, now);
     journal.#revision = journal.nextTime();

@@ -16,7 +16,9 @@ import { checkSettings, checkVersions, clockOf, type StoreLog, silentLog } from 
 import { TableReader } from './table-reader.ts';
 import { TableWriter } from './table-writer.ts';
 
-/** 32 shards spread topics evenly over a dozen servers. With more, fewer index rows would share a batch. */
+/**
+ * The number of shards of a new keyspace. 32 spread evenly over a dozen servers. With more, fewer index entries share a batch.
+ */
 const SHARDS = 32;
 
 export interface CassandraOptions extends CassandraCredentials {

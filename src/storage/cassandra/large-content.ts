@@ -1,10 +1,9 @@
 /**
- * Large content is a payload, result or progress that bypasses the journal. The driver writes it to the tables in
- * pieces, and the record holds only the name of the pieces. So Cassandra stores the content once, and records stay
- * small.
+ * Large content is a payload, result or progress that bypasses the journal. The driver writes it to the tables in chunks
+ * («pieces»), and the journal record holds only their name. So Cassandra stores the content once, and records stay small.
  *
- * The pieces lie under their task's key, and are deleted with the task. If a delayed task is never committed, its
- * pieces remain unread in the table.
+ * The chunks are stored under their task's key, and are deleted with the task. If a delayed task is never committed, its chunks
+ * remain unread in the table.
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
@@ -17,12 +16,12 @@ import type { Entry, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
 
 const CONTENTS = ['payload', 'result', 'progress'] as const;
-/** The driver writes content of this size before the engine decides, so that it delays no other commit. */
+/** The minimum size of content that is written before its commit is sent, so that it delays no other commit. */
 const AHEAD_BYTES = 128 * 1024;
 
 interface Ahead {
   readonly content: Content;
-  /** The name of the pieces. Null: their write has not finished. */
+  /** The name under which the content's chunks are stored. Null: their write has not finished. */
   name: string | null;
 }
 
@@ -51,8 +50,8 @@ export class LargeContent {
   }
 
   /**
-   * Writes each new value of at least `bytes` in these commits. If a write fails, the value goes into the record
-   * instead.
+   * Writes each new value of at least `bytes` in these commits to the tables, in chunks. If a write fails, the value goes into
+   * the journal record instead.
    */
   writeOf(commits: readonly PendingCommit[], bytes: number, time: number): Promise<unknown> {
     const writes: Promise<void>[] = [];
@@ -78,12 +77,14 @@ export class LargeContent {
     entry.parts = new Map(entry.parts).set(column, { content, name });
   }
 
-  /** Deleting a row also deletes its pieces. So a delayed task that returns to the same key must write new ones. */
+  /**
+   * Forgets the pre-written content of a deleted row. The deletion removes its chunks, so a new row of that key needs new ones.
+   */
   #dropAhead(entry: Entry): void {
     if (this.#ahead.size > 0) for (const column of CONTENTS) this.#ahead.delete(cellOf(entry.table, entry.key, column));
   }
 
-  /** @returns the name of the pieces */
+  /** Writes content in chunks under its task's key. @returns the random name that the chunks share */
   async #write(table: Table, key: object, content: Content, time: number): Promise<string> {
     const name = randomUUID();
     await this.#writer.writePart(table, key as Cells, name, contentText(content), time);

@@ -1,10 +1,10 @@
 /**
- * The layout maps the tables of the port to Cassandra's partitions. Rows of different tables can share a partition key,
- * and then share a batch. So the first task of a topic and its checkpoint cost one write.
+ * The layout maps the tables of `tables.ts` to Cassandra's partitions. Rows of different tables can share a partition key, and
+ * then share a batch. So the first task of a topic and its checkpoint cost one write.
  *
  *     table         partition      | rows
  *     task          topic, segment | tier, id      a segment is a fixed range of ids, in all tiers
- *     checkpoint    topic, 0       | tier          tier -1 holds the port's table `topic`
+ *     checkpoint    topic, 0       | tier          tier -1 holds the row of the table `topic`
  *     message       topic, bucket  | key
  *     delayed       topic, 0       | due_at, uid
  *     prefix        0              | prefix
@@ -12,8 +12,8 @@
  *     schedule      0              | name
  *     api_key       0              | id
  *
- * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The pieces of large content follow their
- * task's row, with `NAME/N` in the column `part`. The task's row then holds `@NAME`.
+ * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their task's row,
+ * with `NAME/N` in the column `part`. The task's row then holds `@NAME`.
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { bucketOf, keyIn } from '../../core/message.ts';
@@ -25,7 +25,7 @@ export type Value = string | number | null;
 export type Cells = Readonly<Record<string, Value>>;
 export type Row = Rows[Table];
 
-/** The number of partitions for a topic's message ids. With 64, a topic can keep hundreds of millions. */
+/** The number of partitions for a topic's message ids. With 64, a topic can keep hundreds of millions of ids. */
 const BUCKETS = 64;
 
 interface Layout {
@@ -40,7 +40,7 @@ interface Layout {
 
 const OF_TOPIC = ['topic', 'segment'];
 
-/** The table `content` is absent: this driver keeps large content beside its task. */
+/** The layout of each table. `content` is absent, because this driver keeps large content beside its task. */
 const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   task: { name: 'task', partition: OF_TOPIC, within: ['tier'], order: ['id'] },
   checkpoint: { name: 'checkpoint', partition: OF_TOPIC, within: [], order: ['tier'] },
@@ -58,7 +58,7 @@ export const STORED = Object.keys(LAYOUT) as readonly Table[];
 
 export const layoutOf = (table: Table): Layout => LAYOUT[table as keyof typeof LAYOUT];
 
-/** Computes the key columns that the port's rows lack. */
+/** Computes the CQL key columns that the rows of `tables.ts` lack. */
 const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
   segment: ({ id }) => (id === undefined ? 0 : Math.floor((id as number) / SEGMENT_SIZE)),
   // The message ids of one idempotency key share a bucket, because the engine reads and writes them together.
@@ -75,16 +75,14 @@ export const computedOf = (table: Table): readonly string[] =>
 export const valueIn = (table: Table, key: object, column: string): Value =>
   column in columnsOf(table) ? (key as Cells)[column]! : COMPUTED[column]!(key as Cells);
 
-/** Whether a table stores large content in pieces. */
+/** Whether a table stores large content in chunks, as extra rows with a `part` column. */
 export const hasParts = (table: Table): boolean => table === 'task' || table === 'delayed';
 
-/** The values of the partition key and the `within` columns. */
+/** The key values that all rows of one range read share: the partition key, then the leading clustering columns (`within`). */
 export const placeOf = (table: Table, key: object): readonly Value[] =>
   [...layoutOf(table).partition, ...layoutOf(table).within].map((column) => valueIn(table, key, column));
 
-/**
- * Identifies a row's partition key, regardless of its table. The number precedes the topic, so names are unambiguous.
- */
+/** Returns a row's partition key as a string, without the table. The number precedes the topic, so no two keys collide. */
 export const partitionName = (table: Table, key: object): string => {
   const { partition } = layoutOf(table);
   const [first, second] = partition as [string, string?];
@@ -110,7 +108,7 @@ export function compareRows(table: Table, a: object, b: object): number {
   return 0;
 }
 
-/** Cassandra orders text by its bytes in UTF-8. */
+/** Compares two strings as Cassandra does: by their bytes in UTF-8. */
 export const compareText = (a: string, b: string): number => Buffer.compare(Buffer.from(a), Buffer.from(b));
 
 export const columnsOf = (table: Table): Readonly<Record<string, Column>> => TABLES[table].columns;
@@ -129,7 +127,7 @@ export function contentOf(text: string): Content {
   return new Uint8Array(bytes);
 }
 
-/** Converts a CQL row to a row of the port. */
+/** Converts a CQL row to the engine's row type (`tables.ts`). */
 export function rowOf(table: Table, found: Readonly<Record<string, unknown>>): Row {
   const row: Record<string, unknown> = {};
   for (const [column, [type]] of Object.entries(columnsOf(table))) {

@@ -25,13 +25,13 @@ export async function initialise(cluster: Cluster, address: CassandraAddress, sh
 }
 
 /**
- * With local quorums, the value includes the datacenter. Servers in another datacenter could miss the latest writes.
+ * The consistency as `meta` stores it. `local` includes the datacenter, because servers elsewhere could miss the latest writes.
  */
 const consistencyOf = (cluster: Cluster, { consistency }: CassandraAddress): string =>
   consistency === 'local' ? `local ${cluster.dc}` : 'global';
 
 /**
- * @returns the number of shards
+ * Checks the table `meta` against this server's version and address, and returns the number of shards.
  * @throws StoreDamagedError if a value is missing, or the schema is too new
  * @throws QueueError `invalid-input` if the address has another consistency
  */

@@ -40,7 +40,7 @@ async function queryEach(cluster: Cluster, hosts: readonly Host[], query: string
   return answered;
 }
 
-/** @throws QueueError `invalid-input` if a node is older than 4.1 */
+/** Checks the Cassandra version of each node. @throws QueueError `invalid-input` if a node is older than 4.1 */
 export async function checkVersions(cluster: Cluster): Promise<void> {
   for (const { host, rows } of await queryEach(cluster, cluster.hosts, 'SELECT release_version FROM system.local')) {
     const version = String(rows[0]?.release_version ?? '');

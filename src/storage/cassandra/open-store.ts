@@ -8,7 +8,7 @@ import { serversOf } from './shard-table.ts';
 import { CassandraStore } from './store.ts';
 
 const RETRY_MS = 500;
-/** A server without a heartbeat for this time is not running. */
+/** A server counts as running if its last heartbeat is more recent than this. */
 const ALIVE_MS = 10_000;
 
 /** Opens a store with a new journal and no shards. Several stores can share a keyspace. */

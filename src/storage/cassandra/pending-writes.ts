@@ -11,7 +11,7 @@ const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];
 export interface Entry {
   readonly partition: Partition;
   readonly table: Table;
-  /** Some state of the row. Only its key columns matter. */
+  /** Any version of the row. Only its key columns are used. */
   readonly key: object;
   latest: Row | null;
   durable: Row | null;
@@ -20,13 +20,13 @@ export interface Entry {
   time: number;
   /** The number of the last commit that changes the row. */
   lastCommit: number;
-  /** The number of the last read that began before the tables had the written state. */
+  /** The sequence number of the last read that began before `written` reached the tables. That read may see an older state. */
   missedBy: number;
   /** The estimated size of the unwritten changes. */
   bytes: number;
-  /** The index lacks the pointer of this checkpoint, so each write of the row includes the pointer. */
+  /** Whether this checkpoint's index entry is missing. If so, each write of the row also writes the index entry. */
   lacksPointer: boolean;
-  /** For each column with large content, the value and the name of its pieces. Null: the row has no such column. */
+  /** For each column with large content: the value, and the name of its stored chunks. Null: the row has no such column. */
   parts: Map<string, { readonly content: unknown; readonly name: string }> | null;
 }
 
@@ -34,7 +34,7 @@ export interface Trim {
   readonly range: TrimmedRange;
   /** The timestamp of the deletion. Null: it is not durable yet. */
   time: number | null;
-  /** The number of the last read that began before the tables had the deletion. Null: they lack it still. */
+  /** The sequence number of the last read that began before the deletion reached the tables. Null: it has not reached them. */
   missedBy: number | null;
 }
 
@@ -62,12 +62,12 @@ export interface Draft {
   readonly upTo: number;
   readonly states: ReadonlyMap<Entry, Row | null>;
   readonly trims: readonly (readonly [Partition, Trim])[];
-  /** Partitions that this record takes over from the record that it overwrites. */
+  /** Partitions whose unwritten changes this record repeats, because it overwrites the journal record that held them. */
   readonly moved: ReadonlySet<Partition>;
   readonly writes: readonly Write[];
 }
 
-/** The changed columns of a row, with `@NAME` in the place of large content. */
+/** The changed columns of a row. Large content is replaced by `@NAME`, a reference to its stored chunks. */
 function cellsOf({ table, parts }: Entry, before: Row | null, after: Row): Cells {
   if (parts === null) return difference(table, before, after);
   const named: Record<string, unknown> = {};
@@ -89,9 +89,7 @@ export function bytesOf(before: Row | null, after: Row | null): number {
   return bytes;
 }
 
-/**
- * Appends the writes that change a row from `before` to `after`. A checkpoint may also need a change of its pointer.
- */
+/** Appends the writes that change a row from `before` to `after`. For a checkpoint, that may include its index entry. */
 export function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row | null, time: number): void {
   const { table, key } = entry;
   if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });

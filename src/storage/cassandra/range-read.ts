@@ -5,9 +5,9 @@ import { isWithin } from './pending-writes.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import { checkContent, type TableReader } from './table-reader.ts';
 
-/** Use it only inside `RowBuffer.during`, which keeps each row that changes after the first page. */
+/** One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it ends. */
 export class RangeRead {
-  /** The last key that the fetched pages cover. Null: no page was fetched yet, or the last page was. */
+  /** The last key that the fetched pages cover. Null: before the first page, and after the last one. */
   last: Row | null = null;
   isEnd = false;
   readonly #reader: TableReader;
@@ -26,7 +26,7 @@ export class RangeRead {
     this.#from = from;
   }
 
-  /** Fetches the next page. A page of deletion markers adds no rows. */
+  /** Fetches the next page. It may add no rows, if it holds only placeholders of deleted rows (`statements.ts`). */
   async fetch(limit: number): Promise<void> {
     const operator = this.last === null ? this.#operator : '>';
     const { rows, last } = await this.#reader.range(

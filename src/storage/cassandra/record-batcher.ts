@@ -13,13 +13,13 @@ import type { Draft, PendingCommit } from './pending-writes.ts';
 import { toRecord } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
-/** Commits share a record up to this size. A larger commit gets a record of its own. */
+/** The maximum size of the commits that share a journal record. A larger commit gets a record of its own. */
 const RECORD_BYTES = 1024 * 1024;
-/** Cassandra accepts at most 16 MiB in one write, including overhead. */
+/** The maximum size of a journal record. Cassandra accepts at most 16 MiB in one write, including overhead. */
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
-/** Content of at least this size goes to the tables first, and the record holds only its name. */
+/** The size from which content is written straight to the tables. The journal record then holds only a reference. */
 const LARGE_BYTES = { inLargeRecord: 1024, else: 16 * 1024 };
-/** A worker needs one turn of the event loop for its next lease, and the engine one to commit it. Each may yield once. */
+/** The event-loop turns to wait between records: one for a worker's next lease call, one for its commit, and a yield for each. */
 const TURNS_BETWEEN_RECORDS = 4;
 
 interface Waiter {
@@ -93,7 +93,7 @@ export class RecordBatcher {
     return draft;
   }
 
-  /** Removes the oldest waiters, as many as fit into one record. */
+  /** Removes and returns the oldest waiting commits, as many as fit into one journal record. */
   #takeGroup(): readonly Waiter[] {
     let [count, bytes] = [0, 0];
     for (const { commit } of this.#waiters) {

@@ -56,7 +56,7 @@ export function keyOf(table: Table, row: object): Cells {
   return Object.fromEntries(TABLES[table].key.map((column) => [column, (row as Cells)[column as string]!]));
 }
 
-/** Writes with the same kind, table, timestamp and columns. A record stores these only once for the group. */
+/** Writes with the same kind, table, timestamp and column names. A record stores those four only once for the group. */
 interface Group {
   readonly kind: Write['kind'];
   readonly table: Table;

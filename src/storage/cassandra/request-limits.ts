@@ -1,4 +1,4 @@
-/** Limits for requests to Cassandra: their duration, their concurrency, and their number. */
+/** Helpers that limit requests to Cassandra: a time-out, a concurrency limit, and batching. */
 
 /** Rejects with the error from `timedOut` if the work takes longer than `ms`. The work itself goes on. */
 export function withTimeout<T>(work: Promise<T>, ms: number, timedOut: (message: string) => Error): Promise<T> {

@@ -37,7 +37,7 @@ export class RowBuffer {
   readonly #monotonic: () => number;
   #lastCommit = 0;
   #durableCommit = 0;
-  /** The numbers of the running reads, oldest first. */
+  /** The sequence numbers of the running reads, oldest first. */
   readonly #reads = new Set<number>();
   #lastRead = 0;
   #evictable: { readonly since: number; readonly partition: Partition }[] = [];
@@ -142,7 +142,7 @@ export class RowBuffer {
     }
     for (const [entry, after] of states) {
       entry.durable = after;
-      // Deleting the row also deletes its pieces.
+      // Deleting the row also deletes the chunks of its large content.
       if (after === null) entry.parts = null;
       entry.time = after === null ? time - 1 : time;
       this.#markDirty(entry.partition, record);
@@ -231,7 +231,7 @@ export class RowBuffer {
     const [oldest = Number.POSITIVE_INFINITY] = this.#reads;
     while (this.#evictable.length > 0 && this.#evictable[0]!.since < oldest) {
       const { partition } = this.#evictable.shift()!;
-      // The end of the running write queues the partition again.
+      // Skips a partition that is being written. It is queued for eviction again when that write ends.
       if (this.#writing.has(partition)) continue;
       const { entries, trims } = partition;
       for (const [name, entry] of entries) {

@@ -43,7 +43,7 @@ export interface View {
   readonly shards: readonly Shard[];
 }
 
-/** The only partition of the tables `shard` and `server`. One batch can therefore move several shards. */
+/** The only partition key of the tables `shard` and `server`. With one partition, a single batch can move several shards. */
 const PART = 'all';
 /**
  * How long a dead server's journal stays. A server that was only paused reads it to learn the outcome of its last
@@ -58,9 +58,7 @@ export class ShardTable {
   readonly #commit: () => Promise<void>;
   /** The `since` of each shard that this server owns. */
   readonly #owned = new Map<number, number>();
-  /**
-   * The latest `since` of each shard that this server has released. It exposes stale reads that still name this server.
-   */
+  /** The latest `since` of each shard that this server has released. It detects stale reads that still name this server. */
   readonly #given = new Map<number, number>();
 
   constructor(keyspace: Keyspace, journal: Journal, commit: () => Promise<void>) {
@@ -79,7 +77,7 @@ export class ShardTable {
   }
 
   /**
-   * Publishes this server's address and secret. An empty secret means that the server has left, so its journal may go.
+   * Publishes this server's address and secret. An empty secret means that the server has left, so its journal may be deleted.
    */
   async announce(address: string | null, secret: string): Promise<void> {
     const { cluster } = this.#keyspace;
@@ -111,7 +109,7 @@ export class ShardTable {
       this.#journal.advancePast(revision);
     }
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // Stores the advanced timestamp as the revision, from which the next owner will advance its own.
+    // Commits the advanced timestamp as this journal's revision, so that the next owner starts above it.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -144,7 +142,7 @@ export class ShardTable {
     });
   }
 
-  /** Names the recipient of released shards. Call it only when the tables have all their rows. */
+  /** Writes the recipient into the shard table as the owner of released shards. The tables must already have all their rows. */
   async give(shards: readonly Shard[], recipient: string): Promise<void> {
     const since = await this.#setOwner(recipient, shards);
     if (since !== null) for (const { shard } of shards) this.#given.set(shard, since);

@@ -1,17 +1,17 @@
 /**
- * The CQL statements for the tables of the port.
+ * The CQL statements for the tables of `tables.ts`.
  *
  * A read fails in Cassandra after 100,000 tombstones, and its `LIMIT` counts only live rows. So each deletion also writes a
- * marker: a live row with version 0. The marker expires when Cassandra may purge the tombstone. A `LIMIT` therefore also bounds
- * the tombstones of a read. See docs/adr/0006-tombstones-and-pointers.md.
+ * placeholder («marker» in the code): a live row with version 0. It expires when Cassandra may purge the tombstone. A `LIMIT`
+ * therefore also bounds the tombstones of a read. See docs/adr/0006-tombstones-and-pointers.md.
  */
 import { snakeCase, type Table } from '../tables.ts';
 import { columnsOf, computedOf, hasParts, layoutOf, STORED } from './layout.ts';
 import { GRACE_S } from './table-options.ts';
 
-/** Added to each TTL, because the nodes' clocks may differ. */
+/** The seconds added to each TTL, because the nodes' clocks may differ. */
 export const EXPIRY_SLACK_S = 60;
-/** With a shorter TTL, a row would count as a tombstone for the rest of the grace period. */
+/** The minimum TTL. With a shorter one, an expired row would count as a tombstone for the rest of `gc_grace_seconds`. */
 export const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 
 interface Statements {

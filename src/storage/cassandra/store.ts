@@ -64,7 +64,7 @@ export class CassandraStore implements AuditableStore {
     this.shardTable = new ShardTable(keyspace, journal, () => this.commit([], []));
     this.#writeBehind = new WriteBehind(keyspace, journal, this.#buffer);
     this.#commits = new RecordBatcher(journal, this.#buffer, this.#large, () => {
-      // Without this, a few large tasks would fill the buffer during the delay of the write-behind.
+      // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
       if (this.#buffer.bytes > MAX_UNWRITTEN_BYTES / 4) this.#writeBehind.writeNow();
     });
     this.#writeBehind.start();
@@ -90,7 +90,7 @@ export class CassandraStore implements AuditableStore {
     }
   }
 
-  /** Merges the tables with the buffer after the last `await`, so all returned rows are from one moment. */
+  /** Reads rows by key. It merges the tables with the row buffer after the last `await`, so all rows are from one moment. */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
     return this.#buffer.during(async () => {
       const stored = new Map<string, Row | null>();
@@ -167,7 +167,7 @@ export class CassandraStore implements AuditableStore {
   ): Promise<readonly KeyOf<'checkpoint'>[]> {
     return this.#buffer.during(async () => {
       const keys = [...(await this.#keyspace.activeLogs.page(shard, after, limit))];
-      // Adds the active logs whose pointers the write-behind has not written yet.
+      // Adds the active logs whose index entries the write-behind has not written yet.
       for (const { latest } of this.#buffer.of('checkpoint')) {
         const log = latest as CheckpointRow | null;
         if (log === null || !isActive(log) || shardOfRow('checkpoint', log, this.shards) !== shard) continue;
@@ -195,7 +195,7 @@ export class CassandraStore implements AuditableStore {
     return new RangeRead(this.#keyspace.reader, this.#buffer, table, operator, key);
   }
 
-  /** Flushes the row buffer first, because a scan reads only the tables. */
+  /** Reads a page of a whole table. It flushes the row buffer first, because a scan reads only the tables. */
   async scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
     await this.#writeBehind.flush();
     return (await this.#keyspace.reader.scan(table, after, limit)) as unknown as readonly Rows[T][];
@@ -233,7 +233,7 @@ export class CassandraStore implements AuditableStore {
     if (running === null && performance.now() - startedAt >= idleMs) await this.commit([], []);
   }
 
-  /** Writes all rows of released shards to the tables, and then names their recipient. */
+  /** Flushes all rows of released shards to the tables, and then makes the recipient their owner. */
   async give(shards: readonly Shard[], recipient: string): Promise<void> {
     await this.commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));

@@ -1,6 +1,6 @@
 /**
- * The table reader reads rows from the tables at a quorum. It drops deletion markers (`statements.ts`), and joins the
- * pieces of large content. It knows nothing of the row buffer, so its rows can be about a second old.
+ * The table reader reads rows from the tables at a quorum. It drops the placeholders of deleted rows (`statements.ts`), and joins
+ * the chunks of large content. It knows nothing of the row buffer, so its rows can be about a second old.
  */
 import { StoreDamagedError } from '../store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, snakeCase, type Table } from '../tables.ts';
@@ -23,15 +23,15 @@ import {
 import { batched } from './request-limits.ts';
 import { type StatementsByTable, statementsIn } from './statements.ts';
 
-/** The page size for tasks. A row can hold one piece of 64 KiB. */
+/** The page size for reading tasks. Kept low, because each row can hold a 64 KiB chunk of large content. */
 const PAGE_ROWS = 100;
 /** The page size for scans of a whole table. */
 const SCAN_ROWS = 250;
-/** The maximum of keys in one `IN` clause. */
+/** The maximum number of keys in one `IN` clause. */
 const READ_KEYS = 100;
-/** The maximum of topics in one read of checkpoints. */
+/** The maximum number of topics in one read of checkpoints. */
 const READ_TOPICS = 40;
-/** The smallest `LIMIT` of a range read. Pieces count as rows, so a smaller page would often hold no whole task. */
+/** The smallest `LIMIT` of a range read. Chunks of large content count as rows, so less would often yield no whole task. */
 const READ_ROWS = 10;
 type CqlRow = Readonly<Record<string, unknown>>;
 
@@ -108,7 +108,7 @@ export class TableReader {
       const params = [...placeOf(table, place), ...values, count];
       const found = await this.#cluster.rows(query, params, { pageRows: PAGE_ROWS });
       if (found.length < count) return { rows: assemble(table, found), last: null };
-      // Drops the last task, because the page may end between its pieces.
+      // Drops the last task, because the page may end between the chunks of its large content.
       const open = rowOf(table, found.at(-1)!);
       const end = found.findLastIndex((row) => compareRows(table, rowOf(table, row), open) !== 0);
       if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
@@ -184,7 +184,7 @@ const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table ===
 
 const CONTENTS = Object.keys(columnsOf('task')).filter((column) => isContent('task', column));
 
-/** Converts CQL rows to rows of the port. It drops markers, and replaces each `@NAME` with the joined pieces. */
+/** Converts CQL rows to engine rows. It drops placeholders of deleted rows, and replaces each `@NAME` with its joined chunks. */
 function assemble(table: Table, found: readonly CqlRow[]): readonly Row[] {
   if (!hasParts(table)) return found.flatMap((row) => (isMarker(row) ? [] : [rowOf(table, row)]));
   const parts = new Map<string, string>();
@@ -204,8 +204,8 @@ function assemble(table: Table, found: readonly CqlRow[]): readonly Row[] {
 }
 
 /**
- * Checks that a fetched row has all its large content. Call it only for rows that the buffer does not replace: a
- * concurrent deletion can remove a task's pieces between two pages.
+ * Checks that a fetched row has all its large content. Call it only for rows that the row buffer does not replace: a concurrent
+ * deletion can remove a task's content chunks between two pages.
  * @throws StoreDamagedError
  */
 export function checkContent(table: Table, row: Row): Row {

@@ -19,9 +19,9 @@ const WRITE_ROWS = 100;
 const WRITE_BYTES = 512 * 1024;
 /** The limits of a batch that spans partitions. Cassandra logs a warning above them. */
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
-/** The maximum of concurrent batches. */
+/** The maximum number of concurrent batches. */
 const MAX_BATCHES = 32;
-/** The length of one piece of large content. With 512 KiB, a page had 50 MB, and a small node failed to read it. */
+/** The length of one chunk of large content. With 512 KiB, a result page had 50 MB, and a small node failed to read it. */
 const PIECE_CHARACTERS = 64 * 1024;
 /** The latest expiry that Cassandra can store in its compatible format, in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
@@ -48,7 +48,7 @@ export class TableWriter {
     this.#trim = `DELETE FROM ${cluster.keyspace}.task USING TIMESTAMP ? WHERE topic = ? AND segment = ? AND tier = ? AND id >= ? AND id < ?`;
   }
 
-  /** Writes rows of one partition, and the pointers of its checkpoints. */
+  /** Writes rows of one partition, and the index entries of its checkpoints. */
   async write(writes: readonly Write[]): Promise<void> {
     const pointers = writes.filter((write) => write.kind === 'pointer').map((write) => this.#active.write(write));
     await Promise.all([this.#writeRows(writes.filter((write) => write.kind !== 'pointer')), ...pointers]);
@@ -74,7 +74,7 @@ export class TableWriter {
   }
 
   /**
-   * Writes the pieces of one large value. Reads ignore them until the task's row refers to `name`.
+   * Writes one large value in chunks. Reads ignore them until the task's row refers to `name`.
    * @param key the key of the task
    */
   async writePart(table: Table, key: Cells, name: string, content: string, time: number): Promise<void> {
@@ -114,7 +114,7 @@ export class TableWriter {
       const log = [topic, Math.floor(from / SEGMENT_SIZE), tier];
       return [
         { query: this.#trim, params: [time, ...log, from, to] },
-        // A marker at id -1 bounds the tombstones that a scan of the whole table reads.
+        // A live placeholder row at id -1 counts towards `LIMIT`, which bounds the tombstones that a full table scan reads.
         { query: this.#statements.task.mark, params: [time, ...log, -1] },
       ];
     }
@@ -129,7 +129,7 @@ export class TableWriter {
     if (write.kind === 'gone') {
       return [
         { query: statements.delete, params: [time, ...key] },
-        // The marker is 1 µs later than the deletion. Commits are 2 µs apart, so a later row still replaces it.
+        // The placeholder row is 1 µs newer than the deletion. Commits are 2 µs apart, so a later write still replaces it.
         { query: statements.mark, params: [write.time + 1, ...key] },
       ];
     }
@@ -153,6 +153,6 @@ function bytesOf(write: RowWrite): number {
   let bytes = 32;
   for (const value of Object.values(write.cells))
     bytes += 24 + (typeof value === 'string' ? Buffer.byteLength(value) : 8);
-  // A deletion stores its key three times: in both bounds of the tombstone, and in the marker.
+  // A deletion stores its key three times: in both bounds of the tombstone, and in the placeholder row.
   return write.kind === 'gone' ? 3 * bytes : bytes;
 }

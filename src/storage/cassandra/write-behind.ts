@@ -13,7 +13,7 @@ import type { Keyspace } from './keyspace.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
-/** The service writes a partition this long after its change, or earlier if half of the journal is in use. */
+/** The delay between a partition's change and its write. The write comes earlier if half of the journal is in use. */
 const DELAY_MS = 1_000;
 const TICK_MS = 250;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };

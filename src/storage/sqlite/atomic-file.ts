@@ -59,7 +59,7 @@ export async function copyFile(from: string, to: string, progress: CopyOptions['
 
 const COPY_BYTES = 1024 * 1024;
 
-/** @returns the SHA-256 of the content */
+/** Writes a snapshot to a new file, and syncs it. @returns the SHA-256 of the content */
 async function writePieces(snapshot: Snapshot, path: string, progress: CopyOptions['progress']): Promise<string> {
   const hash = createHash('sha256');
   const file: FileHandle = await withFileErrors(path, () => open(path, 'wx', 0o600));

@@ -1,4 +1,4 @@
-/** Classifies SQLite's errors, and converts them to the errors of the store port. */
+/** Classifies SQLite's errors, and converts them to store errors (`../store.ts`). */
 import Database from 'better-sqlite3';
 import { StoreDamagedError, StoreInUseError, StoreUnavailableError } from '../store.ts';
 
@@ -6,7 +6,7 @@ import { StoreDamagedError, StoreInUseError, StoreUnavailableError } from '../st
 export const sqliteCode = (error: unknown): string | null =>
   error instanceof Database.SqliteError ? error.code : null;
 
-/** Extended codes begin with their primary code: SQLITE_IOERR_FSYNC is an SQLITE_IOERR. */
+/** Whether a result code has one of these primary codes. For example, SQLITE_IOERR_FSYNC is an SQLITE_IOERR. */
 const isKind = (code: string, kinds: readonly string[]): boolean =>
   kinds.some((kind) => code === kind || code.startsWith(`${kind}_`));
 
@@ -43,7 +43,7 @@ export const isDiskError = (error: unknown): boolean =>
 /** Whether an fsync failed. The transaction may be on the disk nevertheless. */
 export const isUnconfirmed = (error: unknown): boolean => sqliteCode(error) === 'SQLITE_IOERR_FSYNC';
 
-/** Converts SQLite's error to the port's error. Any other error is a bug, and passes unchanged. */
+/** Converts a SQLite error to a store error. Any other error is a bug, and passes unchanged. */
 export function storeError(error: unknown, path: string): unknown {
   const code = sqliteCode(error);
   if (code === null) return error;

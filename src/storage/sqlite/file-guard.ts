@@ -23,7 +23,7 @@ export class FileGuard {
     this.#log = log;
   }
 
-  /** @param onWalLost runs at each check that finds the file, but not its WAL */
+  /** Starts the periodic check. @param onWalLost runs at each check that finds the file, but not its WAL */
   start(onWalLost: () => void): void {
     this.#timer = setInterval(() => {
       if (this.#check() === null && !this.#file.isWalInPlace()) onWalLost();
@@ -34,7 +34,7 @@ export class FileGuard {
     clearInterval(this.#timer);
   }
 
-  /** @throws StoreUnavailableError if the file is not at its path */
+  /** Checks that the file is still at its path. @throws StoreUnavailableError */
   assertInPlace(): void {
     const error = this.#check();
     if (error !== null) throw error;
@@ -48,7 +48,7 @@ export class FileGuard {
     this.#log?.error({ path: this.#path }, 'replaced the log (-wal) of the store, which was deleted or moved');
   }
 
-  /** Logs when the file goes or returns. @returns the error for callers, or null if the file is in place */
+  /** Checks the file, and logs when it disappears or returns. @returns the error for callers, or null if the file is in place */
   #check(): StoreUnavailableError | null {
     const wasInPlace = this.#wasInPlace;
     this.#wasInPlace = this.#file.isInPlace();

@@ -1,4 +1,4 @@
-/** The format of a store file: the numbers in its header, the tables of the port, and the driver's own tables. */
+/** The format of a store file: the numbers in its header, the tables of `tables.ts`, and the driver's own tables. */
 import type { Database } from 'better-sqlite3';
 import { type ColumnDefinition, createTable, type TableDefinition } from '../create-table.ts';
 import { type Column, snakeCase, TABLES, type Table } from '../tables.ts';
@@ -7,10 +7,10 @@ import { type Column, snakeCase, TABLES, type Table } from '../tables.ts';
 export const APPLICATION_ID = 0x4562626b;
 /** The `user_version` in the file's header. */
 export const SCHEMA = 1;
-/** With 4 KiB, a task took a tenth more processor time. With 16 KiB, a small commit takes longer. */
+/** The page size. With 4 KiB, a task took a tenth more processor time. With 16 KiB, a small commit takes longer. */
 export const PAGE_BYTES = 8_192;
 
-/** Without this column, each lease would split a full page. That took a tenth of a task's processor time. */
+/** Padding that reserves room for the lease in a task's row. Without it, leases split full pages, which cost 10 % of CPU time. */
 const SPARE: ColumnDefinition = [
   'spare',
   `BLOB DEFAULT x'${'00'.repeat(56)}'`,
@@ -19,7 +19,7 @@ const SPARE: ColumnDefinition = [
 
 const TYPES = { text: 'TEXT', integer: 'INTEGER', content: 'ANY' } as const;
 
-/** The quoted SQL name of a table or column of the port. */
+/** The quoted SQL name of a table or column of `tables.ts`. */
 export const sqlName = (name: string): string => `"${snakeCase(name)}"`;
 
 function definitionOf(table: Table): TableDefinition {

@@ -11,8 +11,8 @@ const HEADER_BYTES = 100;
 const MAGIC = 'SQLite format 3\0';
 
 /**
- * A start checks every page of a file up to this size, which takes about a second. It checks only the tables of larger
- * files.
+ * The maximum file size for which a start checks every page, which takes about a second. For larger files, it checks only that
+ * the tables are readable.
  */
 const FULL_CHECK_BYTES = 256 * 1024 * 1024;
 
@@ -50,7 +50,7 @@ export function checkHeader(file: string, name = file): boolean {
   return false;
 }
 
-/** @throws StoreDamagedError if the file has another schema version */
+/** Checks the schema version of a file. @throws StoreDamagedError if it is not `SCHEMA` */
 function checkSchemaNumber(number: number, path: string): void {
   if (number === SCHEMA) return;
   if (number < SCHEMA) throw otherFormat(path, `it has schema ${number}`);

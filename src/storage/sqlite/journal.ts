@@ -19,18 +19,18 @@ import { type CheckpointRow, isActive, isContentRef, type Table, type TaskRow } 
 import type { RowChange, TableRows, Update } from './table-rows.ts';
 
 /**
- * A commit gets a record if it updates at least this many checkpoints. With one, a record saved nothing: 20 µs a task
- * against 18.
+ * The minimum number of checkpoints that a commit must update to use the journal. With only one, the journal saved nothing: a
+ * task took 20 µs instead of 18.
  */
 const RECORD_LOGS = 8;
-/** The number of consecutive task ids in one group. A group fills a few pages. */
+/** The number of consecutive task ids whose deferred updates are written together. Such a group fills a few pages. */
 const NEIGHBOURS = 64;
-/** The maximum of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
+/** The maximum number of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
 const MAX_ROWS = 16_000;
-/** A row waits for at most this many commits, and this total length of records. Both limits bound the next replay. */
+/** The maximum age of a deferred row, in commits and in total length of later records. Both limits bound the next replay. */
 const MAX_COMMITS = 1_000;
 const MAX_LENGTH = 8 * 1024 * 1024;
-/** Records are deleted in bulk, because each deletion writes several pages. */
+/** The number of obsolete records that are deleted together, because each deletion writes several pages. */
 const DELETED_TOGETHER = 64;
 
 type Row = TaskRow | CheckpointRow;
@@ -47,10 +47,10 @@ interface Group {
   readonly rows: Map<number, Deferred>;
 }
 
-/** The values of each update, by its shape. */
+/** One journal record: the bound values of its updates, grouped by table and changed columns (`Update.shape`). */
 type JournalRecord = Record<Update['shape'], Update['values'][]>;
 
-/** The work that the journal leaves to the store in one commit. */
+/** The changes of one commit that the journal does not defer, and the deferred rows that are due now. */
 export interface Rest {
   /** The store must write these changes to the tables, in this order. */
   readonly changes: readonly RowChange[];
@@ -224,7 +224,7 @@ const mayWait = (table: Table): boolean => table === 'task' || table === 'checkp
 
 function canWait({ table, before, after }: RowChange): boolean {
   if (before === null || after === null || !mayWait(table)) return false;
-  // The index of active logs sees only the table, so a change of activity cannot wait.
+  // The index of active logs is built from the table, so a log that becomes active or idle must be written at once.
   if (table === 'checkpoint') return isActive(before as never) === isActive(after as never);
   return (
     fits(before.payload, after.payload) && fits(before.result, after.result) && fits(before.progress, after.progress)
@@ -232,13 +232,13 @@ function canWait({ table, before, after }: RowChange): boolean {
 }
 
 /**
- * Whether a change of content can wait. Bytes cannot, because a record is JSON. A reference to the table `content`
- * cannot, because a trim reads it from the table.
+ * Whether a change of content can be deferred to the journal. Binary content cannot, because a record is JSON. A reference to the
+ * table `content` cannot either, because a trim reads the reference from the task table.
  */
 const fits = (before: unknown, after: unknown): boolean =>
   after === before || !(after instanceof Uint8Array || isContentRef(before as string) || isContentRef(after as string));
 
-/** A checkpoint has no id, and counts as -1. */
+/** The id of a task. A checkpoint has no id, and counts as -1. */
 const idOf = (row: { readonly tier: number; readonly id?: number }): number => row.id ?? -1;
 
 const groupOf = (row: Pick<Row, 'topic' | 'tier'> & { readonly id?: number }): string =>

@@ -1,6 +1,6 @@
 /**
- * Large content is a payload or result that would block the process if one transaction wrote it. So the driver writes
- * it before its commit, with one transaction for each piece. The pieces are loose until a commit refers to them.
+ * Large content is a payload or result that would block the process if one transaction wrote it. So the driver writes it before
+ * its commit, in chunks («pieces») of one transaction each. Chunks are «loose» until a commit refers to them.
  *
  *     written ──▶ loose ──a row of `content` names it──▶ in use ──that row is deleted──▶ deleted by a trigger
  *                   └──no commit names it, or the process dies──▶ deleted by `sweep`
@@ -14,7 +14,7 @@ import { type Change, StoreDamagedError } from '../store.ts';
 import type { Content, ContentRow } from '../tables.ts';
 import type { Writes } from './space.ts';
 
-/** Writing a piece of this length blocks the process for about 3 ms. Shorter content goes into its commit whole. */
+/** The length of one chunk. Writing it blocks the process for about 3 ms. Shorter content goes into its commit whole. */
 const PIECE_LENGTH = 256 * 1024;
 
 interface Ahead {
@@ -24,12 +24,12 @@ interface Ahead {
 
 const isLarge = ({ table, after }: Change): boolean => table === 'content' && (after?.value.length ?? 0) > PIECE_LENGTH;
 
-/** Whether a value is the name of pieces. JSON text never begins with `@`. */
+/** Whether a value is a reference to chunks in the table `piece`. JSON text never begins with `@`. */
 const isName = (value: Content): value is string => typeof value === 'string' && value.startsWith('@');
 
 export class LargeContent {
   readonly #writes: Writes;
-  /** Loose content that a commit may still name. */
+  /** Pre-written content that a commit may still refer to, by the name of its chunks. */
   readonly #ahead = new LRUCache<string, Ahead>(WRITTEN_AHEAD_CACHE);
   readonly #addPiece: (name: string, index: number, piece: Content) => void;
   readonly #deletePieces: (name: string) => void;
@@ -72,7 +72,7 @@ export class LargeContent {
         }
         ahead.isWritten = true;
       } catch (error) {
-        // Frees the written pieces at once, because small tasks may still fit on a full disk.
+        // Deletes the written chunks at once, because small tasks may still fit on a full disk.
         this.#ahead.delete(name);
         await this.sweep();
         throw error;
@@ -81,8 +81,7 @@ export class LargeContent {
   }
 
   /**
-   * Replaces a row's value with the name of its pieces, if it was written ahead. Call it inside the commit's
-   * transaction.
+   * Replaces a row's value with a reference to its chunks, if they were written ahead. Call it inside the commit's transaction.
    */
   named(row: ContentRow): ContentRow {
     for (const [name, { content, isWritten }] of this.#ahead) {
@@ -94,7 +93,7 @@ export class LargeContent {
     return row;
   }
 
-  /** Replaces the name of pieces with the joined value. @throws StoreDamagedError */
+  /** Replaces a reference to chunks with the joined value. @throws StoreDamagedError */
   whole(row: ContentRow): ContentRow {
     if (!isName(row.value)) return row;
     const pieces = this.#pieces.all(row.value);
@@ -104,9 +103,9 @@ export class LargeContent {
     return { ...row, value: new Uint8Array(buffer, byteOffset, length) };
   }
 
-  /** Deletes loose content that no commit will name. */
+  /** Deletes pre-written chunks that no commit will refer to. */
   async sweep(): Promise<void> {
-    // No commit can name content that the cache has evicted, so the list stays valid across the awaits.
+    // No commit can refer to content that `#ahead` has evicted, so the list stays valid across the awaits.
     const names = this.#loose.all().filter((name) => !this.#ahead.has(name));
     for (const name of names) await this.#writes.whenIdle(() => this.#deletePieces(name));
   }

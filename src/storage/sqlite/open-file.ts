@@ -150,7 +150,7 @@ function openExclusively(
   });
 }
 
-/** @throws StoreOutdatedError if the database is empty, and `mayCreate` is false */
+/** Creates the tables in an empty database. @throws StoreOutdatedError if it is empty, and `mayCreate` is false */
 function createIfEmpty(db: Database.Database, path: string, mayCreate: boolean): Migration {
   const isEmpty = Number(db.pragma('user_version', { simple: true })) === 0;
   if (isEmpty && !mayCreate) throw noStore(path);
@@ -214,7 +214,7 @@ function identityOf(file: string): string | null {
   throw new StoreUnavailableError(`${file} is not a file; a store is one file, for example ./ebbmark.db`);
 }
 
-/** @throws StoreUnavailableError if the directory does not exist */
+/** Checks that a directory exists. @throws StoreUnavailableError */
 export function checkDirectory(directory: string): void {
   if (statSync(directory, { throwIfNoEntry: false })?.isDirectory()) return;
   throw new StoreUnavailableError(`the directory ${directory} does not exist: create it, or correct the path`);

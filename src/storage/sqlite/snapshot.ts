@@ -66,7 +66,7 @@ export class Snapshots {
     return this.#current;
   }
 
-  /** @returns whether the file has all commits now */
+  /** Copies the WAL into the file. @returns false if that has failed, for example on a full disk */
   #checkpoint(): boolean {
     try {
       return (this.#db.pragma('wal_checkpoint(TRUNCATE)') as { readonly busy: number }[])[0]?.busy === 0;
@@ -101,7 +101,7 @@ export class Snapshots {
     );
   }
 
-  /** Call it before closing the connection. @returns a function to call after closing the connection */
+  /** Cancels any open snapshot. Call it before closing the connection. @returns a function to call after closing it */
   close(): () => void {
     this.#current?.cancel(`${this.#path} is closed`);
     return () => {

@@ -14,10 +14,10 @@ import type { Snapshots } from './snapshot.ts';
 const STEP_PAGES = 64;
 /** Truncates the file after this many moved pages. A single truncation of 280 MB took 100 ms. */
 const TRUNCATE_PAGES = 1_024;
-/** The minimum of free pages that stay in the file: 1 MiB. */
+/** The minimum number of free pages that stay in the file: 1 MiB. */
 const KEPT_PAGES = 128;
 const KEPT_SHARE = 1 / 4;
-/** A store counts as idle if it has made fewer commits since the last `reclaim`. */
+/** A store counts as idle if it has made fewer than this many commits since the last `reclaim`. */
 const IDLE_COMMITS = 100;
 
 /** Lets background work yield to the store's commits. */

@@ -35,7 +35,7 @@ export interface SqliteOptions {
   readonly segmentSize?: number;
   /** `false`: refuse a file that is missing. Default: create it. */
   readonly migrate?: boolean;
-  /** Receives a line when the file disappears, and when it returns. */
+  /** The logger that is told when the file disappears, and when it returns. */
   readonly log?: GuardLog;
 }
 
@@ -45,9 +45,9 @@ type AllRows = { readonly [T in Table]: TableRows<T> };
 const EXTRA_EXPIRIES = 10;
 /** Content above this size has its own row, because SQLite rewrites the whole row when a part of it changes. */
 const LARGE_BYTES = 4_096;
-/** The maximum of rows that one commit trims. That takes about 5 ms. */
+/** The maximum number of rows that one commit trims. That takes about 5 ms. */
 const TRIM_ROWS = 1_000;
-/** After a disk error, the store is ready again when a commit succeeds, or a probe write of this size. */
+/** The size of the test write that checks whether the disk works again after an error. */
 const PROBE_BYTES = 64 * 1024;
 /** `whenIdle` waits for at most this many turns of the event loop. */
 const BUSY_TURNS = 8;
@@ -153,7 +153,9 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#commitReplay();
   }
 
-  /** Free pages do not count, because SQLite uses them before the file grows. */
+  /**
+   * Whether the used pages have reached `maxBytes`. Free pages do not count, because SQLite reuses them before the file grows.
+   */
   isFull(): boolean {
     if (this.#maxBytes === Number.POSITIVE_INFINITY || !this.#db.open) return false;
     const [pages, free, size] = this.#pages.get()!;
@@ -219,7 +221,7 @@ export class SqliteStore implements AuditableStore, Writes {
     unindexed: (logs) =>
       this.#read('checkpoint', (rows) =>
         logs.flatMap(({ topic, tier }) => {
-          // `page` reads through the index, as a start does. `find` reads the table.
+          // Compares the index with the table: `page` reads through the index of active logs, and `find` reads the table.
           const [listed] = rows.page({ topic, tier: tier - 1 }, 1);
           const row = listed?.topic === topic && listed.tier === tier ? null : rows.find({ topic, tier });
           return row !== null && isActive(row) ? [row] : [];
@@ -285,7 +287,7 @@ export class SqliteStore implements AuditableStore, Writes {
     });
   }
 
-  /** @throws OutcomeUnknownError */
+  /** Commits the open transaction. @throws OutcomeUnknownError if the fsync failed, and the commit may still be in the WAL */
   #commitTransaction(): void {
     try {
       this.#end.run();

@@ -18,7 +18,7 @@ export interface RowChange {
   readonly after: Row | null;
 }
 
-/** With a plain `LIMIT ?`, SQLite plans the statement again at each call. That makes a short read five times slower. */
+/** A `LIMIT` clause. With a plain `LIMIT ?`, SQLite replans the statement at each call, and a short read is five times slower. */
 export const LIMIT = 'LIMIT ? + 0';
 
 /** The statements for the first page of a table, and for each next page. */
@@ -61,15 +61,12 @@ export class TableRows<T extends Table> {
   readonly #key: readonly string[];
   readonly #delete: Statement;
   readonly #find: Statement;
-  /** Null: rows of this table are not read in ranges. */
+  /** The statement for range reads. Null: rows of this table are not read in ranges. */
   readonly #range: Statement | null;
   readonly #listed: Pages;
   /** Like `#listed`, but includes idle checkpoints. It is prepared at first use. */
   #all: Pages | null = null;
-  /**
-   * Statements by the bit set of their columns. They bind no other columns, because binding a value costs more operator
-   * storing it.
-   */
+  /** Prepared statements, by the bit set of the columns they write. Only those are bound: binding costs more than storing. */
   readonly #inserts = new Map<number, Write>();
   readonly #updates = new Map<number, UpdateOfColumns>();
   readonly #bulkInserts = new LRUCache<string, BulkInsert>({ max: 256 });
@@ -104,7 +101,7 @@ export class TableRows<T extends Table> {
     return this.#toRows(this.#range!.all([...this.#keyOf(key), limit]));
   }
 
-  /** @param after null: from the beginning */
+  /** Reads a page of rows in key order, without idle checkpoints. @param after null: from the beginning */
   page(after: object | null, limit: number): readonly Rows[T][] {
     return this.#read(this.#listed, after, limit);
   }
@@ -209,7 +206,7 @@ export class TableRows<T extends Table> {
     return this.#delete.run([...this.#keyOf(row), row.version]).changes;
   }
 
-  /** @returns the expected and the actual number of updated rows */
+  /** Runs the update for the change at index `at`. @returns the expected and the actual number of updated rows */
   #update(changes: readonly RowChange[], at: number): readonly [number, number] {
     const { statement, values, count } = this.updateAt(changes, at);
     return [count, statement.run(...values).changes];
@@ -290,6 +287,6 @@ const inOrder = (parts: readonly string[]): string => `ORDER BY ${parts.join(', 
 const keyComparison = (parts: readonly string[], operator: string): string =>
   `(${parts.join(', ')}) ${operator} (${parts.map(() => '?').join(', ')})`;
 
-/** The driver returns bytes as a Buffer. Callers get a plain Uint8Array. */
+/** Converts a Buffer from the driver to the plain Uint8Array that callers expect. */
 const withoutBuffer = (value: Value): Value =>
   value instanceof Buffer ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : value;

@@ -15,7 +15,7 @@ import { closeSync, openSync, readSync } from 'node:fs';
 
 const HEADER_BYTES = 32;
 const FRAME_HEADER_BYTES = 24;
-/** The last bit gives the byte order of the checksum. */
+/** The magic number of a WAL header. Its last bit gives the byte order of the checksum. */
 const MAGIC = 0x377f0682;
 
 type Sums = readonly [number, number];
@@ -47,7 +47,7 @@ export function readWal(descriptor: number): WalContent {
   return { fault, pages };
 }
 
-/** @param onFrame runs for each valid frame */
+/** Reads a WAL, and describes its corruption. Null: it is intact. @param onFrame runs for each valid frame */
 function faultOf(
   descriptor: number,
   onFrame: (page: number, offset: number, isCommit: boolean) => void,
