@@ -44,7 +44,7 @@ export const RULES = {
 type Rule = keyof typeof RULES;
 
 export interface AuditOptions {
-  /** Repairs faults if possible. Default: only reports them. */
+  /** Whether to repair faults where possible. Default: only report them. */
   readonly repair?: boolean;
   /** The number of examples for each rule in the report. Default: 5. */
   readonly limit?: number;
@@ -57,11 +57,11 @@ const PAGE = 1_000;
 export const auditStore = (store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> =>
   new StoreAudit(store, options).run();
 
-/** The counts and cursors of a log, as they follow from its tasks. */
+/** The counts and cursors of a log, recomputed from its task rows. */
 type Tally = Pick<CheckpointRow, 'ready' | 'delayed' | 'leased' | 'bytes' | 'wakeAt' | 'readySince'> & {
   /** The id after the last task. */
   readonly end: number;
-  /** The first task that was never leased, and the first that is not settled. Null: none. */
+  /** The id of the first task that was never leased. `unsettled` is that of the first unsettled task. Null: there is none. */
   readonly untouched: number | null;
   readonly unsettled: number | null;
   readonly gap: readonly [from: number, to: number] | null;
@@ -99,7 +99,7 @@ class StoreAudit {
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
   }
 
-  /** Checks that the index lists each active log. A later repair of a checkpoint updates the index by itself. */
+  /** Checks that each active log has an index entry. A later repair of a checkpoint updates the index by itself. */
   async #checkIndex(logs: readonly CheckpointRow[]): Promise<void> {
     const { checkpoints } = this.#store;
     for (const { topic, tier } of await checkpoints.unindexed(logs.filter(isActive))) {
@@ -207,7 +207,7 @@ class StoreAudit {
     let end = trimmed;
     const { segmentSize } = this.#store;
     const expect = (id: number): void => {
-      // Whole segments below the completion cursor may be deleted.
+      // Retention may have caused a gap that lies below the scan cursor, and begins at `trimmed` or at a segment boundary.
       const isDeleted = id <= scanCursor && end > 0 && (end === trimmed || end % segmentSize === 0);
       if (id > end && !isDeleted) gap ??= [end, id];
     };
@@ -252,7 +252,7 @@ class StoreAudit {
     });
   }
 
-  /** Checks that a message row leads to each unsettled task that has a message id or has moved. */
+  /** Checks that each unsettled task with a message id, or that has moved, has a `message` row that points to it. */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;
     this.#options.progress?.(this.#entries + this.#messages);
@@ -266,7 +266,7 @@ class StoreAudit {
     for (const [index, task] of named.entries()) {
       const row = rows[index]!;
       const isDead = !isDelayed(task) && task.tier === DEAD_TIER;
-      // Another task may have taken over the id of a dead letter, or an id that was forgotten.
+      // Not a fault: a new task may reuse the message id of a dead letter, or an id that a purge has freed.
       if (row?.uid !== task.uid && (isDead || (row?.generation ?? 0) > 0)) continue;
       if (row === null && task.messageId !== null && (await this.#isFoundByUid(task))) continue;
       const place = placeOf(task);
@@ -289,7 +289,7 @@ class StoreAudit {
     }
   }
 
-  /** A task gets a row under its uid when another task takes its message id. The message id's row may have expired since. */
+  /** Whether a `message` row under the task's uid points to it. A task gets that row when another task takes its message id. */
   async #isFoundByUid(task: AnyTask): Promise<boolean> {
     const [row] = await this.#store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);
     return row?.place === placeOf(task);
@@ -306,7 +306,7 @@ class StoreAudit {
     }
   }
 
-  /** Checks that each unsettled message row leads to its task. */
+  /** Checks that each unsettled `message` row points to a task that exists and has not ended. */
   async #checkMessages(rows: readonly MessageRow[]): Promise<void> {
     this.#messages += rows.length;
     this.#options.progress?.(this.#entries + this.#messages);
@@ -329,7 +329,7 @@ class StoreAudit {
     }
   }
 
-  /** @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row */
+  /** Records a finding. @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row */
   #report(rule: Rule, at: Partial<Fault>, detail: string, left: string | null): void {
     const { repair = false } = this.#options;
     this.#findings.add({

@@ -1,15 +1,15 @@
 /** The report of an audit. */
 
 /**
- * `lost`: a server would not find something. `disorder`: a rule of the data is broken. `left over`: data that only
- * takes space.
+ * The kind of a rule. `lost`: a server would not find some data. `disorder`: the data is inconsistent. `left over`: the data only
+ * wastes space.
  */
 export type RuleGroup = 'lost' | 'disorder' | 'left over';
 
-/** Rules by name. Each has its group, and what it means if the rule is broken. */
+/** The audit's rules by name. Each has its group, and a description of a violation. */
 export type Rules = Readonly<Record<string, readonly [group: RuleGroup, about: string]>>;
 
-/** One broken rule. All fields except `detail` identify it. */
+/** One violation of a rule. All fields except `detail` identify it. */
 export interface Fault<R extends string = string> {
   readonly rule: R;
   readonly topic: string;
@@ -22,9 +22,9 @@ export interface Fault<R extends string = string> {
 }
 
 export interface Finding extends Fault {
-  /** What the repair did. */
+  /** What the repair did. Null: nothing was repaired. */
   readonly did: string | null;
-  /** Why the repair did nothing. */
+  /** The manual remedy, if a repair was requested but is not possible. */
   readonly left: string | null;
 }
 
@@ -39,10 +39,10 @@ interface RuleReport {
 
 export interface AuditReport {
   readonly store: string;
-  /** How many tasks were read, in any state. `messages` counts message rows. */
+  /** The number of task rows read, in any state. `messages` is the number of message rows read. */
   readonly entries: number;
   readonly messages: number;
-  /** The broken rules, in the order of the rules. */
+  /** The violated rules, in the order of their definition. */
   readonly rules: readonly RuleReport[];
   readonly found: number;
   readonly repaired: number;
