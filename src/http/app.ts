@@ -12,7 +12,7 @@ import type { SlowReaders } from './overload/slow-readers.ts';
 
 export type App = FastifyInstance;
 
-/** Where the server writes its log. A pino logger fits. */
+/** The logger of the server. A pino logger satisfies this interface. */
 export interface HttpLogger {
   debug(fields: object, message: string): void;
   info(fields: object, message: string): void;
@@ -33,7 +33,7 @@ export interface RouteContext {
   readonly connections: Connections;
   readonly presence: Presence;
   readonly readiness: ReadinessCheck;
-  /** Null: the server requires no keys, so it cannot tell callers apart. */
+  /** Shares the server's time among API keys. Null if the server requires no keys. */
   readonly keyScheduler: KeyScheduler | null;
 }
 

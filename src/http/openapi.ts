@@ -102,7 +102,7 @@ function securityOf(access: Access, needsKeys: boolean, description = ''): objec
   };
 }
 
-/** OpenAPI requires a description for each answer. The route's summary is the default. */
+/** Gives each response a description, which OpenAPI requires. The default is the route's summary. */
 function described(responses: unknown, summary: string): object {
   const entries = Object.entries((responses ?? {}) as Record<string, { readonly description?: string }>);
   return Object.fromEntries(

@@ -43,7 +43,7 @@ import { statusRoute } from './routes/status.ts';
 export interface ServerOptions {
   /** The largest request body, in bytes after decompression. Default: 8 MiB. */
   readonly maxBodyBytes?: number;
-  /** Limits of what the server works on at once. Defaults: those of the settings. */
+  /** The limits on concurrent work: memory, tasks and connections. The defaults are in `overload/sizing.ts`. */
   readonly budgets?: Partial<BudgetLimits>;
   /** Returns the number of leased tasks, faster than `queue.status()`. */
   readonly leasedCount?: () => number;
@@ -57,7 +57,7 @@ export interface ServerOptions {
   readonly log?: HttpLogger;
   /** The API keys of the store. Without them, the server requires no keys, and allows every call. */
   readonly keys?: Keyring | undefined;
-  /** Answers other servers on the same store. */
+  /** Handles calls from the other servers of the cluster. */
   readonly peers?: PeerAnswers;
   /** Tells how many log lines were dropped. */
   readonly logLinesDropped?: () => number;
@@ -73,13 +73,13 @@ export interface ServerOptions {
   readonly handshakeMs?: number;
 }
 
-/** In milliseconds. */
+/** The time limits of requests, in milliseconds. */
 export interface Timeouts {
   /** Time limit for the headers of a request. Default: 20 s. */
   readonly headersMs?: number;
   /** Time limit for a whole request, without its answer. Default: 60 s. */
   readonly requestMs?: number;
-  /** Time limit for the client to receive an answer, plus the same again for each MiB. Default: 30 s. */
+  /** Time limit for the client to receive an answer. Each MiB of the answer extends it by the same amount. Default: 30 s. */
   readonly answerMs?: number;
 }
 
@@ -88,7 +88,7 @@ export interface HttpServer {
   readonly app: App;
   /** The usage of the server's budgets, and its refusals. */
   readonly budgets: Budgets;
-  /** @returns the address. If `port` is 0, the system chooses a free one. */
+  /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */
   listen(host: string, port: number): Promise<string>;
   /**
    * Changes the certificates for new connections. Open connections stay. This cannot change whether clients must present a
@@ -97,8 +97,8 @@ export interface HttpServer {
    */
   renewTls(tls: ServerTls): void;
   /**
-   * Stops the server: refuses new calls, ends long polls, waits for running calls, and closes all connections. The queue goes
-   * on. Further calls return the same promise.
+   * Stops the server: refuses new calls, ends long polls, waits for running calls, and closes all connections. It does not stop
+   * the queue. Calling it again returns the same promise.
    * @param graceMs how long to wait for running calls, in milliseconds. Default: 3,000
    */
   stop(graceMs?: number): Promise<void>;
@@ -108,13 +108,13 @@ export const DEFAULT_MAX_BODY_BYTES = 8 * 1024 * 1024;
 
 const HEADERS_TIMEOUT_MS = 20_000;
 const REQUEST_TIMEOUT_MS = 60_000;
-/** How often Node checks for late requests. */
+/** How often Node checks whether requests have exceeded their time limits. */
 const TIMEOUT_CHECK_MS = 1_000;
 const MAX_HEADER_BYTES = 16 * 1024;
 /** Limits of the server that serves only the status page. */
 const STATUS_TIMEOUT_MS = 2_000;
 const STATUS_CONNECTIONS = 64;
-/** The longest part of a path is a task id. It can contain a message id of 2,048 bytes. */
+/** The maximum length of a path parameter. It must fit a task id, which can contain a message id of 2,048 bytes. */
 const MAX_PARAM_LENGTH = 8192;
 
 /** Makes a server for a queue. Call `listen` to start it. */
@@ -236,7 +236,7 @@ const appOptions = (
   requestTimeout: number,
 ) => ({
   bodyLimit,
-  // `guardRequests` refuses requests instead, with a problem document.
+  // Disables Fastify's own 503 during a shutdown, because `guardRequests` answers with a problem document instead.
   return503OnClosing: false,
   requestTimeout,
   http: {
@@ -279,7 +279,7 @@ async function stopServer(
 
 async function closeApp(app: App, handshakes: Handshakes | null, graceMs: number): Promise<void> {
   const { server } = app;
-  // Node closes only the connections that are idle now. Without this sweep, clients could keep the other connections open.
+  // Closes idle connections repeatedly. Node does so only once, so a connection that was busy then could stay open.
   const sweep = setInterval(() => {
     server.closeIdleConnections();
     handshakes?.close();

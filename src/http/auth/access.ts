@@ -27,7 +27,7 @@ export type Access =
 
 /** The sender of a request. */
 export interface Caller {
-  /** Null: neither the server nor the route requires a key. */
+  /** The caller's API key. Null if the server or the route requires no key. */
   readonly key: KeyRow | null;
   /** Records how much of each budget the key holds. */
   readonly account: Account;
@@ -46,14 +46,14 @@ declare module 'fastify' {
   interface FastifyRequest {
     caller: Caller;
     /**
-     * The reason for denying access. `admitRequests` sends it in the caller's time slice, so a flood of denials delays
-     * no other key.
+     * The error to send if access is denied. `admitRequests` sends it in the time slice of the caller's key, so a flood of
+     * denials delays no other key.
      */
     denial: QueueError | null;
   }
 }
 
-/** After a read this long, the server checks the key again, because the key may have been revoked meanwhile. */
+/** If a GET request takes longer than this, the server checks its key again. The key may have been revoked meanwhile. */
 const LONG_MS = 1_000;
 
 /**
@@ -112,7 +112,7 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
     if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
     request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
   });
-  // Rechecks only reads. The caller of a write must learn that its change was made.
+  // Checks the key again before answering a slow read. Writes are exempt: the caller must learn that its change was made.
   app.addHook('preSerialization', async (request, reply, payload) => {
     const { key, account, since, recheck } = request.caller;
     const isLong = key !== null && performance.now() - since > LONG_MS;
@@ -121,20 +121,20 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
   });
 }
 
-/** Unknown paths need no key, because the documentation lists all paths anyway. */
+/** Returns the access rule of a request's route. Unknown paths need no key, because the documentation is public anyway. */
 function accessOf({ is404, routeOptions: { url, config } }: FastifyRequest): Access {
   if (is404 || isDocs(url ?? '')) return config.access ?? 'open';
   if (config.access === undefined) throw new QueueError('forbidden');
   return config.access;
 }
 
-/** Routes that the documentation package adds by itself. */
+/** Whether the URL belongs to Swagger UI, whose routes declare no access rule. */
 const isDocs = (url: string): boolean => url === '/docs' || url.startsWith('/docs/');
 
 /** Returns the bearer token, or ''. The empty token goes through the same check as a wrong key. */
 const bearerOf = (authorization = ''): string => /^Bearer +(\S+) *$/i.exec(authorization)?.[1] ?? '';
 
-/** Has the same text for each reason, so that an attacker cannot find out which keys exist. */
+/** Makes the error for a missing or invalid key. The text never varies, so an attacker cannot learn which keys exist. */
 const unauthenticated = (): QueueError =>
   new QueueError(
     'unauthenticated',

@@ -18,7 +18,7 @@ export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isSt
     } else if (!anyHost && headers.host !== undefined && !isLoopbackHost(headers.host)) {
       done(new QueueError('forbidden', FOREIGN_HOST));
     } else if (!isSafe(request.method) && isCrossOrigin(headers)) {
-      // Prevents CSRF: a browser sends a cross-origin POST without a body, and without a preflight.
+      // Prevents CSRF: any web page can make a browser send a bodiless POST to this server, without a CORS preflight.
       done(new QueueError('forbidden', 'The server refuses changes from web pages of other origins'));
     } else if (isStopping() && request.url.startsWith('/v1/')) {
       done(new QueueError('shutting-down'));
@@ -39,7 +39,7 @@ const isLoopbackHost = (host: string): boolean => /^(?:localhost|127(?:\.\d{1,3}
 
 const isSafe = (method: string): boolean => method === 'GET' || method === 'HEAD' || method === 'OPTIONS';
 
-/** Prefers Sec-Fetch-Site, because a proxy may have changed the Host header. Old browsers send only Origin. */
+/** Whether a request is cross-origin. Prefers Sec-Fetch-Site to Origin, because a proxy may have changed the Host header. */
 function isCrossOrigin({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): boolean {
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';
   return origin !== undefined && origin.slice(origin.indexOf('://') + 3) !== host;

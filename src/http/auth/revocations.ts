@@ -44,7 +44,7 @@ export class Revocations {
     for (const account of accounts) {
       if (!ended.has(account.key!.id)) continue;
       waits.endAll(account);
-      // The connections stay until the next sweep, so that waiting calls get their answers.
+      // Closes the key's connections only in the next sweep, so that the aborted long polls can send their answers first.
       if (!account.hasEnded) {
         account.hasEnded = true;
         continue;

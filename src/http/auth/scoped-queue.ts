@@ -38,9 +38,9 @@ import { outsidePrefixes, scopedSchedules } from './scoped-schedules.ts';
 /** The part of a queue that a request's handler can use. */
 export type TopicQueue = QueueMethods & TaskFlow;
 
-/** No topic has this name. It replaces a topic outside the prefixes in a read. */
+/** A topic name that never exists. A read of a topic outside the key's prefixes uses this name instead. */
 const NOWHERE = `nowhere-${randomUUID()}`;
-/** No lease has this id. It replaces the lease id of a topic outside the prefixes. */
+/** A lease id that is never valid. A settlement for a topic outside the key's prefixes uses this id instead. */
 const NO_LEASE = '';
 
 export class ScopedQueue extends QueueBase implements TopicQueue {
@@ -48,7 +48,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
   readonly #prefixes: readonly string[];
   readonly #custom: Implementations<QueueOperation & NamesWith<{ scope: 'custom' }>>;
 
-  /** @param prefixes sorted; no prefix begins with another one */
+  /** Limits `queue` to the topics with these prefixes. @param prefixes sorted, and without overlaps */
   constructor(queue: TopicQueue, prefixes: readonly string[]) {
     super((name, args) => this.#dispatch(name, args));
     this.#queue = queue;
@@ -128,7 +128,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
     return { topics: found };
   }
 
-  /** @throws QueueError `topic-invalid`; `forbidden` for a topic outside the prefixes */
+  /** Checks that the key may write to a topic. @throws QueueError `topic-invalid`, `forbidden` */
   #checkWritable(topic: string): void {
     if (!mayUse(this.#prefixes, checkTopics(topic))) throw outsidePrefixes('topics', this.#prefixes);
   }

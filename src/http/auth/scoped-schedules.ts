@@ -1,6 +1,6 @@
 /**
  * Confines the operations on schedules to the prefixes of an API key. The key sees a schedule if both its name and its topic
- * begin with a prefix. The name counts too, because a key that could take any name would learn which names exist.
+ * begin with a prefix. Without the rule for names, a key could probe which schedule names other tenants use.
  */
 import type { Implementations, NamesWith } from '../../api/operations/index.ts';
 import type { QueueMethods, ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary } from '../../api/queue.ts';
@@ -21,7 +21,7 @@ export function scopedSchedules(
   queue: QueueMethods,
   prefixes: readonly string[],
 ): Implementations<NamesWith<{ tag: 'schedules' }>> {
-  /** The key sets one schedule at a time, so that concurrent calls cannot exceed its quota. */
+  /** The latest `setSchedule` call. These calls run in sequence, so that they cannot exceed the key's quota together. */
   let lastSet: Promise<unknown> = Promise.resolve();
 
   function checkName(name: string): void {
@@ -41,7 +41,7 @@ export function scopedSchedules(
     // Reads only the ranges of the key's prefixes, because other tenants may have very many schedules.
     for (const prefix of prefixes) {
       if (found.length >= limit) break;
-      // `after` is exclusive, so the pages miss a schedule whose name equals the prefix.
+      // Reads the schedule whose name equals the prefix separately, because the pages below start after that name.
       const first = from < prefix ? await schedule(prefix).catch(nullIfMissing) : null;
       if (first !== null) found.push(summaryOf(first));
       let after: string | undefined = [from, prefix].sort()[1];
@@ -55,7 +55,7 @@ export function scopedSchedules(
     return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
   }
 
-  /** A schedule costs server time without any request, so only a quota can bound it (Q10). */
+  /** Enforces the key's quota of schedules. Schedules run without requests, so rate limits cannot bound their cost (Q10). */
   async function checkQuota(name: string, input: ScheduleInput): Promise<void> {
     const { all, bySecond } = KEY_SCHEDULES;
     const others = (await schedules({ limit: all + 1 })).schedules.filter((other) => other.name !== name);

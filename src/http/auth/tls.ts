@@ -44,15 +44,15 @@ export const httpsOptions = (tls: ServerTls, handshakeMs = HANDSHAKE_MS) => ({
   ...contextOf(tls),
   handshakeTimeout: handshakeMs,
   requestCert: tls.clientCa !== undefined,
-  // Ends the handshake, so that the server reads no HTTP from clients without a valid certificate.
+  // Fails the handshake of a client without a valid certificate, so that the server never reads its request.
   rejectUnauthorized: tls.clientCa !== undefined,
 });
 
-/** Connections before the end of their handshake. */
+/** Tracks the connections that have not finished their TLS handshake. */
 export class Handshakes {
   readonly #log: DebugLogger | null;
   readonly #handshakeMs: number;
-  /** By remote address and port: a TLS socket does not name the raw socket beneath it. */
+  /** The TCP sockets, by remote address and port. That key is needed because a TLS socket does not expose its TCP socket. */
   readonly #pending = new Map<string, Socket>();
 
   constructor(server: Server, log: DebugLogger | null, handshakeMs = HANDSHAKE_MS) {

@@ -22,7 +22,7 @@ export async function checkRepetition(
   key: string,
   tasks: readonly TaskInput[],
 ): Promise<void> {
-  // A task with a message id of its own does not depend on the key.
+  // Checks only tasks without a message id, because only those are deduplicated by the Idempotency-Key.
   const keyed = tasks.flatMap(({ messageId, payload }, index) => (messageId === undefined ? [{ index, payload }] : []));
   const differs = async ({ index, payload }: (typeof keyed)[number]): Promise<boolean | null> => {
     const stored = await payloadOf(queue, topic, messageIdFromKey(key, index));
@@ -31,7 +31,7 @@ export async function checkRepetition(
   const [first, ...others] = keyed;
   if (first === undefined) return;
   const answer = await differs(first);
-  // No task has this key yet, so this is no repetition.
+  // The first task is not stored, so this call is not a retry.
   if (answer === null) return;
   if (answer) throw reused(key, first.index);
   for (let at = 0; at < others.length; at += CONCURRENT_READS) {
@@ -50,7 +50,7 @@ const reused = (key: string, index: number): QueueError =>
     `The Idempotency-Key ${show(key)} belongs to an earlier call with other payloads (/tasks/${index} differs); for example: make a new UUID for each new call, and repeat it only to retry that call`,
   );
 
-/** @returns undefined if there is no such task */
+/** Reads the stored payload of the task with this message id. Returns undefined if there is no such task. */
 async function payloadOf(queue: TopicQueue, topic: string, messageId: string): Promise<TaskPayload | undefined> {
   try {
     return (await queue.taskByMessageId(topic, messageId)).payload;

@@ -41,7 +41,7 @@ export class Leasing {
   }
 
   /**
-   * Leases ready tasks, or waits for some. A waiting call reserves no budget, so it releases the tasks that no longer fit.
+   * Leases ready tasks, or long-polls. A long poll reserves no budget, so it releases any leased tasks that exceed the budget.
    * @throws QueueError `busy` if the budget is full; `unauthenticated` if the key was revoked while the call waited
    */
   async lease(

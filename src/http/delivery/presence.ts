@@ -1,5 +1,5 @@
 /**
- * Presence: a worker keeps one call open while it lives, so the server can end its leases soon after it dies.
+ * Presence is a request that a worker keeps open while it runs. So the server can end the worker's leases soon after it dies.
  *
  * If the connection breaks and the worker does not reconnect to any server in time, the server ends the worker's leases.
  * A stopping server ends no leases, because the worker may still be alive.
@@ -33,14 +33,14 @@ export class Presence {
   readonly #absent = new Map<Account, Absences>();
   #isStopped = false;
 
-  /** @param present a list that this class maintains: it has a worker's name once for each connection or timer */
+  /** @param present the names of present workers. This class keeps one entry for each connection and each reconnect timer */
   constructor(waits: LongPolls, log: QueueLogger | null, present: string[]) {
     this.#waits = waits;
     this.#log = log;
     this.#present = present;
   }
 
-  /** Answers the call of a worker. Resolves when the worker is gone, or the server stops. */
+  /** Holds a worker's presence request open. Resolves when the worker disconnects, or the server stops. */
   async stay(
     reply: FastifyReply,
     { queue, account }: { readonly queue: TopicQueue; readonly account: Account },
@@ -49,7 +49,7 @@ export class Presence {
     // Hijacks the reply to bypass the time limit for answers.
     const { raw } = reply.hijack();
     raw.writeHead(200, reply.type('application/json').getHeaders() as OutgoingHttpHeaders);
-    // Skips a heartbeat while earlier bytes are unsent. A pipelined answer would buffer them without a limit.
+    // Skips a heartbeat while earlier bytes are unsent. Otherwise a pipelined response would buffer heartbeats without limit.
     const heartbeat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), HEARTBEAT_MS);
     raw.write('\n');
     this.#present.push(worker);
@@ -63,7 +63,7 @@ export class Presence {
     this.#awaitReturn(account, queue, worker, returnAfterMs);
   }
 
-  /** Cancels the timers of a key. */
+  /** Cancels the reconnect timers of all disconnected workers of an API key. */
   cancelTimers(account: Account): void {
     for (const worker of this.#absent.get(account)?.timers.keys() ?? []) this.#drop(account, worker);
   }
@@ -77,7 +77,7 @@ export class Presence {
     this.#drop(account, worker);
     if (this.#isStopped) return;
     if (Math.min(account.room('absences', ABSENT_WORKERS), ABSENT_WORKERS - account.holds('absences')) < 1) {
-      // Over the budget, the key's oldest timer is dropped. That worker's leases then expire normally.
+      // The key has too many timers, so drops its oldest one. The leases of that timer's worker then expire normally.
       const [oldest] = this.#absent.get(account)?.timers.keys() ?? [];
       if (oldest === undefined) return;
       this.#drop(account, oldest);

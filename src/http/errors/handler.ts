@@ -8,7 +8,7 @@ import type { Budgets } from '../overload/budgets.ts';
 import { endWith, lastAnswer } from './lingering-close.ts';
 import { sendProblem, toQueueError } from './problem.ts';
 
-/** Handles errors of handlers, hooks, parsers and validation, and wrong addresses. Call this before adding routes. */
+/** Installs the handlers for all request errors and for unknown paths. Call this before adding routes. */
 export function handleErrors(app: App, log: HttpLogger | null): void {
   const answerNotFound = notFoundHandler(app);
   app.setNotFoundHandler(answerNotFound);
@@ -85,7 +85,7 @@ export function answersClientErrors(budgets: Budgets | null): (error: NodeJS.Err
     const isOverflow = error.code === 'HPE_HEADER_OVERFLOW';
     if (isLate) budgets?.countRefusal('slow-request');
     if (isOverflow) budgets?.countRefusal('headers');
-    // If an earlier request on this connection is unanswered, the client would take this error for its answer.
+    // Sends no error while an earlier request on the connection is unanswered: the client would match it to that request.
     const answering = (socket as Socket & { readonly _httpMessage?: ServerResponse | null })._httpMessage;
     const isItself = isLate && answering?.headersSent === false && !answering.req.complete;
     const isLost = error.code === 'ECONNRESET' || /^ERR_(?:SSL|TLS)_/.test(error.code ?? '');

@@ -1,7 +1,7 @@
 import { ERROR_CODES, type ErrorCode } from '../../core/errors.ts';
 import { STATUS_OF } from './status-codes.ts';
 
-/** The page that the `type` of an error answer points to. */
+/** Renders the HTML page that explains all error codes. The `type` URL of each problem document points to it. */
 export function errorsPage(): string {
   const codes = Object.keys(ERROR_CODES) as ErrorCode[];
   const rows = codes.map(

@@ -26,7 +26,7 @@ export function lastAnswer(error: QueueError): string {
 /** Sends an answer, and closes the connection. */
 export function endWith(socket: Socket, answer: string): void {
   socket.end(answer);
-  // Otherwise the connection would stay open until the client closes it.
+  // Destroys the socket after a time-out, because the client may never close its side.
   destroyLater(socket);
 }
 

@@ -12,7 +12,7 @@ export interface ProblemDocument {
   readonly errors?: readonly InputIssue[];
 }
 
-/** The reason for refusing one task, in a call whose tasks were all refused. */
+/** The reason why one task was refused. An enqueue whose tasks were all refused lists one for each task. */
 export interface TaskIssue extends InputIssue {
   readonly code: string;
 }
@@ -40,10 +40,10 @@ export function problemHeaders(code: ErrorCode): Record<string, string> {
 
 export function sendProblem(reply: FastifyReply, error: QueueError): FastifyReply {
   const problem = problemOf(error);
-  // After an unreadable body, Fastify would close the connection, and the answer could get lost. `dropRest` discards the
-  // body instead.
+  // Removes the `Connection: close` that Fastify sets after an unreadable body, because closing could lose the answer. `dropRest`
+  // discards the rest of the body instead.
   if (reply.hasHeader('connection')) reply.removeHeader('connection');
-  // Sends bytes, because Fastify adds a charset to strings, and this content type has none.
+  // Sends bytes, because Fastify would add a charset to the content type of a string. This content type defines no charset.
   const bytes = Buffer.from(JSON.stringify(problem));
   return reply.code(problem.status).headers(problemHeaders(error.code)).send(bytes);
 }

@@ -1,4 +1,4 @@
-/** Turns Ajv's errors into messages that name the value, the rule, and an example that follows it. */
+/** Turns Ajv's errors into messages that name the invalid value, the broken rule, and a valid example. */
 import type { ErrorObject } from 'ajv';
 import { type InputIssue, show } from '../../core/errors.ts';
 

@@ -3,11 +3,11 @@ import type { Queue, ServerInfo } from '../../api/queue.ts';
 /** A server that was stopped or has died. */
 export interface GoneServer {
   readonly address: string;
-  /** When this server last listed it, in milliseconds since 1970. */
+  /** When the server was last seen in the cluster, in milliseconds since 1970. */
   readonly lastSeenAt: number;
 }
 
-/** Equals the longest span of the status history. */
+/** How long a departed server stays listed. This equals the longest span of the status history. */
 const KEPT_MS = 3 * 86_400_000;
 const MAX_KEPT = 100;
 
@@ -29,7 +29,7 @@ export class DepartedServers {
   async servers(): Promise<readonly ServerInfo[]> {
     const servers = await this.#queue.servers();
     const addresses = new Set(servers.flatMap(({ address }) => address ?? []));
-    // A server that has lost its store lists no address, and knows nothing about its peers.
+    // The list has no addresses if this server cannot reach the store. That does not mean that its peers have departed.
     if (addresses.size > 0) this.#note(addresses);
     return servers;
   }
@@ -39,7 +39,7 @@ export class DepartedServers {
       ...[...this.#last.addresses].map((address) => ({ address, lastSeenAt: this.#last.at })),
       ...this.gone,
     ];
-    // A replacement often has a new address, so each unknown server cancels the most recent departure.
+    // Assumes that each new address replaces the most recently departed server, because replacements often change address.
     const newcomers = [...addresses].filter((address) => known.every((one) => one.address !== address)).length;
     this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MAX_KEPT);
     this.#last = { at: Date.now(), addresses };

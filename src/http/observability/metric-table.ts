@@ -7,13 +7,13 @@ export interface Snapshot {
   readonly status: QueueStatus;
   readonly measures: QueueMeasures;
   readonly ready: boolean;
-  /** Null: this process serves no requests. */
+  /** The usage of the HTTP server's budgets. Null if this process serves no requests. */
   readonly budgets: BudgetUsage | null;
-  /** Null: not counted. */
+  /** The number of dropped log lines. Null if the logger does not count them. */
   readonly logLinesDropped: number | null;
 }
 
-/** One value, or one for each value of the label. */
+/** The value of a metric: one number, or one number for each value of its label. */
 export type Values = number | Iterable<readonly [label: string, value: number]>;
 type Metric<V> = readonly [name: string, help: string, read: (snapshot: Snapshot) => V, label?: string];
 export type Distributions = Distribution | Iterable<readonly [label: string, distribution: Distribution]>;
@@ -37,7 +37,7 @@ const failures = (calls: ReadonlyMap<string, CallMeasures>): Values =>
 const durations = (calls: ReadonlyMap<string, CallMeasures>): Distributions =>
   [...calls].map(([name, { seconds }]) => [name, seconds] as const);
 
-/** A gauge is absent while its value is undefined. */
+/** All gauges. A scrape omits a gauge whose value is undefined. */
 export const GAUGES: readonly Metric<Values | undefined>[] = [
   ['ebbmark_ready', 'Whether /readyz says that this server is ready: 1 or 0.', ({ ready }) => Number(ready)],
   [

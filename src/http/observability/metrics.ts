@@ -5,16 +5,16 @@ import type { Budgets } from '../overload/budgets.ts';
 import { VERSION } from '../version.ts';
 import { COUNTERS, type Distributions, GAUGES, HISTOGRAMS, type Snapshot, type Values } from './metric-table.ts';
 
-/** A long poll takes up to a minute. */
+/** The histogram buckets for request durations. They reach 60 seconds, the maximum duration of a long poll. */
 const REQUEST_SECONDS = [0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
-/** A scrape waits this long to learn whether the server is ready. After that, it counts as not ready. */
+/** The time-out of the readiness check in a scrape. After a time-out, the scrape reports the server as not ready. */
 const READY_MS = 2_000;
 
 export interface Metrics {
   readonly contentType: string;
   /**
    * Counts an answered request.
-   * @param route the template of the route, never the address: the number of labels must stay small
+   * @param route the route's template, never the actual URL, so that the label has a low cardinality
    * @param seconds from the arrival of the request to the end of its answer
    */
   answered(method: string, route: string, status: number, seconds: number): void;
@@ -23,7 +23,7 @@ export interface Metrics {
 }
 
 export interface MetricsOptions {
-  /** Adds metrics of the process. Only one server in a process can do that. */
+  /** Whether to export Node's process metrics. Only one server in a process can enable this. */
   readonly processMetrics?: boolean;
   readonly budgets?: Pick<Budgets, 'usage'> | undefined;
   /** Tells how many log lines were dropped. */
@@ -62,7 +62,7 @@ export function metricsOf(
       collect: () => {
         const values = read(now);
         gauge.reset();
-        // Otherwise the gauge would show 0 in place of nothing.
+        // Removes a gauge without a value, because it would otherwise be exported as 0.
         if (values === undefined) gauge.remove();
         else each(values, label, (labels, value) => gauge.set(labels, value));
       },

@@ -2,9 +2,9 @@ import { systemTimers, within } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import type { Queue, Readiness } from '../../api/queue.ts';
 
-/** A queue that does not answer within this time is not ready. */
+/** The time-out of a check. If the queue does not answer in time, the server is not ready. */
 const ANSWER_MS = 2_000;
-/** The server also checks at this interval, so that it logs a change even without a probe. */
+/** The interval of background checks. They log changes of readiness even if no probe calls the server. */
 const EVERY_MS = 5_000;
 
 /** Tells whether the server can serve, within a time limit, and logs each change once. */
@@ -13,7 +13,7 @@ export class ReadinessCheck {
   readonly #log: QueueLogger | null;
   readonly #timer = setInterval(() => void this.check(), EVERY_MS).unref();
   #pending: Promise<Readiness> | null = null;
-  /** The last logged reasons, without digits. A changed count or time within a reason causes no new line. */
+  /** The last logged reasons for not being ready. Digits are removed, so that a changed number causes no new log line. */
   #logged = '';
   #isStopped = false;
 
@@ -22,7 +22,7 @@ export class ReadinessCheck {
     this.#log = log;
   }
 
-  /** Never rejects. Concurrent checks share one call to the queue. */
+  /** Checks whether the server is ready. Never rejects. Concurrent checks share one call to the queue. */
   check(): Promise<Readiness> {
     if (this.#isStopped) return Promise.resolve(notReady('the server is shutting down'));
     this.#pending ??= this.#checkQueue();

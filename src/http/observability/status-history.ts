@@ -1,6 +1,6 @@
 import type { Queue, QueueStatus } from '../../api/queue.ts';
 
-/** Gauges. A sample holds their sum over all servers. */
+/** The gauges in each sample. A sample holds their sums over all servers, except for MAX_GAUGES. */
 const GAUGES = [
   'ready',
   'delayed',
@@ -11,7 +11,7 @@ const GAUGES = [
 ] as const satisfies readonly (keyof QueueStatus)[];
 /** Gauges for which a sample holds the maximum instead of the sum. */
 const MAX_GAUGES: readonly string[] = ['oldestReadyMs', 'servers'];
-/** Counters. A sample holds their growth since this server started. */
+/** The counters in each sample. A sample holds their increase since this server started. */
 const COUNTERS = [
   'enqueued',
   'delivered',
@@ -70,7 +70,7 @@ export class History {
     for (const { name, status } of servers) {
       if (status === null) continue;
       const key = `${name}/${status.startedAt}`;
-      // The counts from before this server was first seen have no known time, so they are left out.
+      // A newly seen server adds nothing to the totals, because its earlier counts cannot be assigned to a time.
       const before = counted.get(key) ?? status;
       for (const [index, counter] of COUNTERS.entries()) this.#totals[index]! += status[counter] - before[counter];
       counted.set(key, status);

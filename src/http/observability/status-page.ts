@@ -11,7 +11,7 @@ export interface Status {
   readonly queue: QueueStatus;
   /** The busiest topics. */
   readonly topics: readonly BusyTopic[];
-  /** Absent in a process that serves no requests. */
+  /** The usage of the HTTP server's budgets. Absent in a process that serves no requests. */
   readonly budgets?: BudgetUsage;
   /** Log lines that were dropped. Absent if they are not counted. */
   readonly logLinesDropped?: number;
@@ -27,7 +27,7 @@ export async function readStatus(queue: Pick<Queue, 'status' | 'busiest'>, serve
   return { version: VERSION, uptimeMs: Math.max(0, Date.now() - status.startedAt), queue: status, topics, ...server };
 }
 
-/** Returns no topics if the store is unavailable, because operators need the page most during an outage. */
+/** Lists the busiest topics. Returns none instead of failing during an outage, when operators need the page most. */
 async function busiestOf(queue: Pick<Queue, 'busiest'>): Promise<readonly BusyTopic[]> {
   try {
     return await queue.busiest();
@@ -123,7 +123,7 @@ export class StatusCache {
 
   /**
    * Admits a request.
-   * @returns call this once the answer is sent, or the client is gone
+   * @returns a function to call once the answer is sent, or the client has disconnected
    * @throws QueueError `busy`
    */
   enter(): () => void {
@@ -140,7 +140,7 @@ export class StatusCache {
     };
   }
 
-  /** @throws QueueError `busy` if it takes too long */
+  /** Returns the status, from the cache if it is fresh. @throws QueueError `busy` after ANSWER_WITHIN_MS */
   read(): Promise<Status> {
     return new Promise((resolve, reject) => {
       const late = new QueueError(

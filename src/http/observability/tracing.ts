@@ -30,7 +30,7 @@ export function traceRequests(app: App): void {
     const span = spans.get(request);
     if (span !== undefined) {
       span.setAttribute('http.response.status_code', reply.statusCode);
-      // A mistake of the caller is not an error of the server.
+      // Only 5xx statuses mark the span as failed. A 4xx status is the caller's error.
       if (reply.statusCode >= 500) setError(span, String(reply.statusCode));
       span.end();
     }

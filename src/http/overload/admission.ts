@@ -22,7 +22,7 @@ interface AdmissionContext {
   readonly keyScheduler: KeyScheduler | null;
 }
 
-/** A settle or presence call up to this size is urgent: it runs even while its key is paused. */
+/** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
 
 /**
@@ -92,14 +92,14 @@ export class Admission {
     }
   }
 
-  /** Call this before reading the body. A client that waits for `100 Continue` gets it now. */
+  /** Sends `100 Continue` if the client waits for it. Call this before reading the body. */
   readsBody(): void {
     if (!this.#expectsContinue) return;
     this.#expectsContinue = false;
     this.#response.writeContinue();
   }
 
-  /** Reserves memory for a body of this size, announced or received. @throws QueueError `body-too-large`, `busy` */
+  /** Raises the memory reservation for the body to `bytes`. @throws QueueError `body-too-large`, `busy` */
   hasBody(bytes: number): void {
     if (bytes <= this.#bodyBytes) return;
     if (bytes > this.#maxBodyBytes) {
@@ -116,7 +116,7 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Reserves capacity for this many tasks in all. @throws QueueError `busy`, `body-too-large` */
+  /** Raises the request's reservation to this total of tasks to enqueue. @throws QueueError `busy`, `body-too-large` */
   enqueues(tasks: number): void {
     const more = tasks - this.#enqueued;
     if (more <= 0) return;
@@ -129,7 +129,7 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Reserves one task for a long poll. @throws QueueError `busy` */
+  /** Reserves one unit of the task budget for a long poll. @throws QueueError `busy` */
   awaitsResult(): void {
     this.#checkShare('tasks', 1, 0);
     this.#budgets.awaitResult();
@@ -141,7 +141,7 @@ export class Admission {
   /**
    * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting client
    * could start any number of handlers.
-   * @throws QueueError `busy` if unread answers fill the key's share. After a write, it would be too late to refuse
+   * @throws QueueError `busy` if the key's unsent answers fill its share of memory. This check precedes any write
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);

@@ -23,7 +23,7 @@ export interface Usage {
 export interface BudgetUsage {
   readonly connections: Usage;
   readonly tasks: Usage;
-  /** Bytes. */
+  /** The two memory pools, in bytes: `input` for published payloads, `rest` for other requests and for answers. */
   readonly memory: { readonly input: Usage; readonly rest: Usage };
   /** The number of refusals since the server started. */
   readonly refused: Readonly<Record<RefusalReason, number>>;
@@ -32,15 +32,15 @@ export interface BudgetUsage {
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
-/** Enqueues may always reserve this many tasks, even under a low limit or while lease calls lack capacity. */
+/** Enqueues may always reserve this many tasks in total, even if the task budget is small or lease calls lack capacity. */
 const ENQUEUES_AT_LEAST = 16;
 
-/** How long enqueues are throttled after a lease call lacked capacity. By then, its worker may have stopped. */
+/** How long enqueues are throttled after a lease call lacked capacity. The throttle expires because that worker may stop. */
 const SHORT_MS = 1_000;
-/** While other lease calls run, a call reserves at most the free capacity divided by this number. */
+/** While other lease calls run, a lease call may reserve at most 1/PARTS of the free task budget. */
 const PARTS = 8;
 
-/** How many bytes of the memory are for published payloads. */
+/** Returns the part of the memory budget that is for published payloads, in bytes. */
 export const inputShareOf = (memoryBytes: number): number => Math.floor(memoryBytes * INPUT_OF_MEMORY);
 
 /** One of the two pools of the memory budget, in bytes. */
@@ -96,7 +96,8 @@ export class Budgets {
   #shortAt = Number.NEGATIVE_INFINITY;
 
   /**
-   * @param leasedCount tells how many tasks are leased; every enqueue and lease calls it
+   * Creates the budgets of one server.
+   * @param leasedCount returns the number of leased tasks. It must be fast, because each enqueue and lease calls it
    * @param refused called for each refusal
    */
   constructor(
@@ -129,14 +130,15 @@ export class Budgets {
     this.#onRefusal(reason);
   }
 
-  /** Counts the refusal of a key that holds its share of a budget. */
+  /** Makes the error for a key that has used up its share of a budget, and counts the refusal. */
   overShare(what: Holding): QueueError {
     this.countRefusal('key-share');
     return new QueueError('busy', `This key holds its share of the ${BUDGET_NAMES[what]}; try again in a moment`);
   }
 
   /**
-   * Whether a key may reserve more of a budget. Its only request may exceed its share, so that a large request can ever fit.
+   * Whether a key may reserve `amount` more of a budget. A key with no other reservation may exceed its share. Otherwise a large
+   * request could never run.
    * @param own how much the request has reserved already
    */
   fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
@@ -175,7 +177,7 @@ export class Budgets {
   }
 
   /**
-   * Reserves memory for an answer. The only answer always fits; otherwise the server could never send a large one.
+   * Reserves memory for an answer. If no other request uses the pool, any answer fits. Otherwise a large one could never be sent.
    * @param own the bytes of `rest` that the answer's request has reserved
    * @returns false if the answer does not fit
    */
@@ -223,7 +225,7 @@ export class Budgets {
         `The call has ${known + tasks} tasks, but the server handles at most ${limit} at once (EBBMARK_MAX_TASKS); send fewer tasks in one call`,
       );
     }
-    // The limit for enqueues applies only among several calls, or while lease calls lack capacity.
+    // A single enqueue may exceed the cap on enqueued tasks, unless lease calls lack capacity.
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
     const most = isShort ? ENQUEUES_AT_LEAST : this.#maxEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
@@ -235,7 +237,7 @@ export class Budgets {
     this.#enqueued -= tasks;
   }
 
-  /** Reserves one task for a long poll. @throws QueueError `busy` */
+  /** Reserves one unit of the task budget for a long poll. @throws QueueError `busy` */
   awaitResult(): void {
     this.refuseWhenFull();
     this.#awaited++;
@@ -245,20 +247,20 @@ export class Budgets {
     this.#awaited--;
   }
 
-  /** @throws QueueError `busy` if there is no room for another task */
+  /** Refuses a call if the task budget is full. @throws QueueError `busy` */
   refuseWhenFull(): void {
     if (this.#tasks >= this.limits.tasks) throw this.tooManyTasks();
   }
 
-  /** How many of these tasks fit. */
+  /** Returns how many of the requested tasks fit into the task budget. */
   roomForLeases(tasks: number): number {
     return Math.max(0, Math.min(tasks, this.limits.tasks - this.#tasks));
   }
 
   /** Reserves capacity for tasks to lease. @returns how many tasks fit */
   reserveLeases(tasks: number): number {
-    // Concurrent calls reserve only a part each. Most ask for more tasks than exist, and would leave the next call
-    // nothing.
+    // Each concurrent call reserves only a fraction of the free capacity. Most calls ask for more tasks than are ready, so full
+    // reservations would starve the next call.
     const some = this.#reserved === 0 ? tasks : Math.min(tasks, Math.ceil(this.roomForLeases(tasks * PARTS) / PARTS));
     const room = this.roomForLeases(some);
     this.#reserved += room;
@@ -266,7 +268,7 @@ export class Budgets {
   }
 
   /**
-   * Ends a reservation. The leased tasks count as held from now on.
+   * Releases the reservation of a lease call. From now on, its tasks count through `leasedCount`.
    * @param asked how many tasks the call wanted
    * @param room how many were reserved
    * @param got how many it leased
@@ -281,7 +283,7 @@ export class Budgets {
     return Math.max(0, Math.min(tasks, this.#tasks - this.limits.tasks));
   }
 
-  /** Counts leased tasks as free while they are being released. */
+  /** Runs `release`, and excludes the tasks that it releases from the task budget until it has finished. */
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasedCount();
     const released = release();

@@ -13,18 +13,18 @@ import { endWith, lastAnswer } from '../errors/lingering-close.ts';
 import type { Budgets } from './budgets.ts';
 import type { Account } from './key-accounts.ts';
 
-/** Beyond this number of guests, the server closes the oldest. */
+/** The maximum number of guests (connections over the limit). A further guest evicts the oldest. */
 const GUESTS = 256;
-/** The time that a guest has for its request. */
+/** How long a guest (a connection over the limit) has to send its request. */
 const GUEST_MS = 1_000;
 
 interface Connection {
-  /** The TCP socket, also beneath TLS. */
+  /** The TCP socket, even if the connection uses TLS. */
   readonly socket: Socket;
   account: Account | null;
   /** Whether the connection is within the limit. */
   isCounted: boolean;
-  /** Whether the connection has its last answer, or waits for it. */
+  /** Whether the server has refused the connection. The error answer may still be unsent. */
   isRefused: boolean;
   guestTimer?: NodeJS.Timeout;
 }
@@ -34,9 +34,9 @@ export class Connections {
   readonly #busy: QueueError;
   readonly #isTls: boolean;
   readonly #byAddress = new Map<string, Connection>();
-  /** Connections within the limit that have shown no key, the oldest first. */
+  /** Connections within the limit that have not sent an API key, the oldest first. */
   readonly #anonymous = new Set<Connection>();
-  /** The oldest first. */
+  /** Connections over the limit, the oldest first. */
   readonly #guests = new Set<Connection>();
 
   constructor(server: Server, budgets: Budgets) {
@@ -50,7 +50,7 @@ export class Connections {
   }
 
   /**
-   * Counts the connection of a request for its caller.
+   * Admits the connection of a request, and charges it to the caller's account.
    * @param caller `probe`: a health check. `peer`: another server, which has shown its secret
    * @returns false if the connection is refused. This class then answers, so the caller must hijack the reply
    */
@@ -126,13 +126,13 @@ export class Connections {
     if (this.#count(connection)) return;
     this.#addGuest(connection);
     connection.guestTimer = setTimeout(() => {
-      // The client would not understand an answer outside of TLS.
+      // Closes a TLS connection without an answer, because the client could not read plain text on the TCP socket.
       if (this.#isTls) this.#evict(connection);
       else endWith(socket, lastAnswer(this.#full()));
     }, GUEST_MS);
   }
 
-  /** A refused connection counts as a guest until its client has the answer. */
+  /** Sends an error, and closes the connection. Until it is closed, it counts as a guest instead of against the limit. */
   #refuse(connection: Connection, refusal: QueueError, request: IncomingMessage): void {
     this.#release(connection);
     this.#addGuest(connection);
@@ -141,7 +141,7 @@ export class Connections {
       request.resume();
       if (request.socket.writable) endWith(request.socket, lastAnswer(refusal));
     };
-    // A key over its share waits for the refusal. Otherwise it could reconnect in a busy loop, outside of the key scheduler.
+    // Delays the refusal of a key that exceeds its share. Otherwise its client could reconnect in a busy loop.
     if (refusal === this.#busy) answer();
     else connection.guestTimer = setTimeout(answer, refusalDelayOf(request));
   }
@@ -169,11 +169,11 @@ export class Connections {
   }
 }
 
-/** The delay grows with the body, because the server must read and discard it after the refusal. */
+/** Returns how long to delay a refusal. The delay grows with the body size, because the server must discard the body. */
 function refusalDelayOf({ headers }: IncomingMessage): number {
   const { refusalDelayMs, bytesPerMs, restFactor, longestRestMs } = KEY_TIME;
   return refusalDelayMs + Math.min((Number(headers['content-length'] ?? 0) / bytesPerMs) * restFactor, longestRestMs);
 }
 
-/** Names a connection. A TLS socket and the TCP socket beneath it have the same name. */
+/** Identifies a connection by its remote address and port. A TLS socket and its TCP socket give the same result. */
 export const remoteEndpoint = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`;

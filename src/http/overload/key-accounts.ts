@@ -21,16 +21,16 @@ type Amounts = Record<Holding, number>;
 const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
 
 export class Account {
-  /** Null: the account of all callers without a key. */
+  /** The API key of this account. Null for callers without a key, and for other servers. */
   readonly key: ApiKey | null;
-  /** The fraction of the capacity left by other keys that this key may hold, from 0 to 1. */
+  /** The fraction of a budget that this key may hold, from 0 to 1. It applies to the capacity that other keys leave free. */
   readonly share: number;
   /** Whether the server has noticed that the key is revoked or expired. */
   hasEnded = false;
   readonly #own = noAmounts();
   readonly #all: Amounts;
 
-  /** @param all the sums of all accounts */
+  /** @param all the total usage of all accounts, which they share and update */
   constructor(key: ApiKey | null, share: number, all: Amounts) {
     this.key = key;
     this.share = share;
@@ -47,7 +47,7 @@ export class Account {
     return roomInShare({ limit, share: this.share }, this.#own[what], this.#all[what]);
   }
 
-  /** @param amount negative to release */
+  /** Adds to the key's usage of a budget. A negative amount releases capacity. */
   add(what: Holding, amount: number): void {
     this.#own[what] += amount;
     this.#all[what] += amount;
@@ -55,12 +55,12 @@ export class Account {
 }
 
 export class Accounts {
-  /** On a server that requires no keys, this account has all callers, and may fill each budget. */
+  /** The account of all callers without a key. If the server requires no keys, this account may fill each budget. */
   readonly anonymous: Account;
   readonly #all = noAmounts();
   /** The account of other servers. It has no limit, because each server enforces the shares of its own callers. */
   readonly peers = new Account(null, 1, this.#all);
-  /** By key id. The number of keys is bounded, and `close` removes the accounts of revoked and expired keys. */
+  /** The accounts, by key id. The map is bounded, because `close` removes the accounts of revoked and expired keys. */
   readonly #byKey = new Map<string, Account>();
 
   constructor(requiresKeys: boolean) {

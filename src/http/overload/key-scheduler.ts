@@ -3,8 +3,8 @@
  * the server reads its body, and again before the server parses it.
  *
  * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its own key.
- * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. A key with prefixes pays for each stall
- *   with a pause, but only while another tenant is active.
+ * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. After such a stall, the scheduler pauses the
+ *   calling key. This applies only to a key with prefixes, and only while another tenant is active.
  * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost time, so
  *   each of the two lanes rests after a call, in proportion to the cost of that call.
  */
@@ -18,11 +18,11 @@ import type { Account } from './key-accounts.ts';
 const TICK_MS = 10;
 /** A tenant counts as active for this time after a call. */
 const ACTIVE_MS = 10_000;
-/** The slice of the only active key. Longer slices put more calls into each commit. */
+/** The length of a time slice while only one key is active. Longer slices put more calls into each commit. */
 const ALONE_SLICE_MS = 20;
 
 interface Call {
-  /** An urgent call keeps leases alive. It goes first, and runs also during a pause. */
+  /** Whether the call keeps leases alive. An urgent call runs first, and even while its key is paused. */
   readonly isUrgent: boolean;
   /** The announced size of the body. The server must read and discard these bytes even if it refuses the call. */
   readonly bytes: number;
@@ -33,7 +33,7 @@ interface Call {
 interface Lane {
   /** When each waiting call was queued, the oldest call first. */
   readonly calls: Map<Call, number>;
-  /** During a pause, the lane begins no call before this time. */
+  /** While the key is paused, the lane starts no call before this time. */
   restsUntil: number;
 }
 
@@ -41,12 +41,12 @@ interface KeyState {
   readonly urgent: Lane;
   readonly normal: Lane;
   lastCallAt: number;
-  /** When the key will have paid for all its stalls. */
+  /** When the key's penalty for blocking the event loop ends. The key is paused while this is over `creditMs` away. */
   paidAt: number;
 }
 
 export class KeyScheduler {
-  /** Keys that are active, or still owe a pause. */
+  /** The state of each key that is active, or still has a penalty. */
   readonly #keys = new Map<Account, KeyState>();
   /** Keys with queued calls. */
   readonly #backlogged = new Set<Account>();
@@ -55,13 +55,13 @@ export class KeyScheduler {
   #tick: NodeJS.Timeout | undefined;
   #sweptAt = 0;
 
-  /** @param onRefusal called for each call that a pause refuses */
+  /** @param onRefusal called for each call that is refused because its key is paused */
   constructor(onRefusal: () => void) {
     this.#onRefusal = onRefusal;
   }
 
   /**
-   * Queues a call. The key pays for the work that `begin` starts, up to the first wait for I/O or a commit.
+   * Queues a call. The key is charged for the time that `begin` runs, up to its first wait for I/O or a commit.
    * @returns a function that removes the call, and tells whether it was still queued
    */
   queue(account: Account, call: Call): () => boolean {
@@ -76,8 +76,9 @@ export class KeyScheduler {
   }
 
   /**
-   * Charges a key for a body or an answer, because the server reads, stores and sends these bytes outside of slices.
-   * @param charged the part of `bytes` that the key has paid for already
+   * Charges a key for the time to process a body or an answer. The time is estimated from the size, because this work happens
+   * outside the key's measured time slices.
+   * @param charged the part of `bytes` that was charged earlier
    */
   chargeBytes(account: Account, bytes: number, charged = 0): void {
     this.#charge(account, stallOf(bytes / KEY_TIME.bytesPerMs) - stallOf(charged / KEY_TIME.bytesPerMs));
@@ -91,7 +92,7 @@ export class KeyScheduler {
     key.paidAt = Math.min(paidAt, now + KEY_TIME.creditMs + KEY_TIME.longestPauseMs);
   }
 
-  /** Two keys belong to different tenants if both have prefixes, and they share no topic. */
+  /** Whether another tenant has called recently. Keys are different tenants if both have prefixes, and none overlap. */
   #isOtherTenantActive({ key }: Account, now: number): boolean {
     const own = key?.prefixes ?? null;
     if (own === null) return false;
@@ -117,7 +118,7 @@ export class KeyScheduler {
     if (this.#backlogged.size > 0) this.#tick = setTimeout(() => void this.#run(), TICK_MS);
   }
 
-  /** @returns whether the key ran any call */
+  /** Runs the queued calls of a key for one time slice. Returns whether any call ran. */
   async #runSlice(account: Account): Promise<boolean> {
     const key = this.#keys.get(account)!;
     const until = performance.now() + (this.#keys.size === 1 ? ALONE_SLICE_MS : KEY_TIME.sliceMs);
@@ -127,7 +128,7 @@ export class KeyScheduler {
     return served > 0;
   }
 
-  /** @returns false if no call of the key may begin now */
+  /** Runs or refuses the key's next call, and charges the key for it. Returns false if no call may start now. */
   async #runNext(account: Account, key: KeyState): Promise<boolean> {
     const begunAt = performance.now();
     const pauseMs = key.paidAt - KEY_TIME.creditMs - begunAt;
@@ -140,21 +141,21 @@ export class KeyScheduler {
     if (isRefused) this.#onRefusal();
     const cpuBefore = process.cpuUsage();
     call.begin(isRefused ? pausedError(pauseMs) : null);
-    // Node runs this callback after all pending promise reactions.
+    // Waits for the promise callbacks that the call has triggered, so that their time is measured too.
     await new Promise((resolve) => process.nextTick(resolve));
-    // Processor time excludes other processes, and elapsed time excludes other threads.
+    // Takes the smaller time, because CPU time includes other threads, and elapsed time includes other processes.
     const { user, system } = process.cpuUsage(cpuBefore);
     const costMs = Math.min((user + system) / 1000, performance.now() - begunAt);
     this.#charge(account, stallOf(costMs));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // A lane may catch up on one tick. Otherwise the timer would limit it to one call in each tick.
+      // The rest may start up to one tick in the past. Otherwise the timer would limit the lane to one call per tick.
       lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;
   }
 
-  /** Drops the state of idle keys that owe no pause. */
+  /** Evicts the state of idle keys that have no penalty left. */
   #sweep(): void {
     const now = performance.now();
     if (now - this.#sweptAt < ACTIVE_MS) return;

@@ -39,7 +39,7 @@ export class LongPolls {
     };
   }
 
-  /** Runs a wait. Its signal is aborted when the client is gone, or the server stops. */
+  /** Runs `wait` as a long poll. Aborts its signal when the client disconnects, or the server stops. */
   async during<T>(reply: FastifyReply, wait: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { signal, end } = this.#begin(reply);
     try {
@@ -73,7 +73,7 @@ export class LongPolls {
     }
     const removeListener = this.whenGone(socket, () => callback(false));
     response.once('finish', () => {
-      // `finish` comes also when the connection is destroyed with unsent data.
+      // Node also emits `finish` if the connection was destroyed with unsent data.
       if (!socket.destroyed && removeListener()) callback(true);
     });
   }
@@ -98,12 +98,12 @@ export class LongPolls {
     return () => all.delete(callback);
   }
 
-  /** Ends the waits of a key. */
+  /** Aborts all long polls of an API key. */
   endAll(account: Account): void {
     for (const [controller, of] of this.#open) if (of === account) controller.abort();
   }
 
-  /** Ends all waits, including those that begin later. */
+  /** Aborts all long polls, including those that begin later. */
   stop(): void {
     this.#stopping = true;
     for (const controller of this.#open.keys()) controller.abort();

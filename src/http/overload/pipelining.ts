@@ -7,14 +7,14 @@ import type { Socket } from 'node:net';
 import type { Budgets } from './budgets.ts';
 import type { LongPolls } from './long-polls.ts';
 
-/** The most unanswered requests on one connection. Node parses them in one stretch, outside of the key scheduler. */
+/** The maximum number of unanswered requests on one connection. Node parses them all at once, bypassing the key scheduler. */
 const MAX_UNANSWERED = 16;
-/** While `total` pipelined requests wait in the whole server, each connection may have only `unanswered` requests. */
+/** Once the server holds `total` pipelined requests, the limit for each connection drops to `unanswered`. */
 const CROWDED = { total: 1_024, unanswered: 2 };
 /** This result of Node's `parser.onIncoming` makes the parser ignore the rest of its buffer. */
 const STOP_PARSING = 2;
 
-/** Listens on the Node server, because Fastify's hooks do not see requests with a malformed URL. */
+/** Closes connections with too many pipelined requests. Uses Node's events, because Fastify's hooks miss malformed URLs. */
 export function limitPipelining(server: Server, budgets: Budgets, waits: LongPolls): void {
   const unanswered = new WeakMap<Socket, number>();
   let pipelined = 0;
@@ -44,8 +44,8 @@ export function limitPipelining(server: Server, budgets: Budgets, waits: LongPol
 }
 
 /**
- * Node goes on parsing the bytes that it has read from a destroyed socket: up to 3,400 requests in 64 KiB. On 1,200 connections,
- * those exhausted a heap of 256 MB. Node has no public way to stop its parser.
+ * Stops Node's HTTP parser through a private API. Node otherwise parses the buffered bytes of a destroyed socket: up to 3,400
+ * requests in 64 KiB. With 1,200 connections, those requests exhausted a heap of 256 MB.
  */
 function stopParser(socket: Socket): void {
   const { parser } = socket as Socket & { readonly parser?: { onIncoming: () => number } | null };

@@ -4,7 +4,7 @@ import { KEYS } from '../../core/bounds.ts';
 
 /** Request rates of API keys: a token bucket for each key. Each server counts on its own. */
 export class RateLimits {
-  /** When the bucket of each key is full again, in milliseconds, by the id of the key. */
+  /** For each key id, the time at which its token bucket is full again, in milliseconds. */
   readonly #fullAt = new LRUCache<string, number>({ max: KEYS });
 
   /**
@@ -17,7 +17,7 @@ export class RateLimits {
     const eachMs = 1000 / rate.perSecond;
     const fullAt = Math.max(this.#fullAt.get(id) ?? 0, now) + eachMs;
     const waitMs = fullAt - now - rate.burst * eachMs;
-    // A sum of fractions can exceed the limit by a rounding error.
+    // Tolerates a tiny excess, which can come from floating-point rounding.
     if (waitMs > eachMs * 1e-6) return waitMs;
     this.#fullAt.set(id, fullAt);
     return 0;

@@ -8,12 +8,12 @@ import { problemHeaders, problemOf } from '../errors/problem.ts';
 import { Admission, type Budget } from './admission.ts';
 import type { Budgets } from './budgets.ts';
 
-/** Honest clients send far fewer headers. */
+/** The maximum number of headers in a request. Normal clients send far fewer. */
 const MAX_HEADERS = 100;
-/** A peer serializes an admitted body again, which can make it this many times larger: `1e20` becomes 21 digits. */
+/** The body limit is this many times larger for peers. Forwarding serializes a body again, and `1e20` becomes 21 digits. */
 const PEER_GROWTH = 5;
 
-/** Ends requests whose connection takes no further answer. Call this before adding other hooks. */
+/** Adds a hook that drops a request if its socket is no longer writable. Call this before adding other hooks. */
 export function skipClosedConnections(app: App): void {
   app.addHook('onRequest', ({ raw }, reply, done) => {
     if (raw.socket.destroyed || raw.socket.writableEnded) {
@@ -30,7 +30,7 @@ export function skipClosedConnections(app: App): void {
  */
 export function admitRequests(app: App, context: RouteContext, maxBodyBytes: number): void {
   const { budgets, waits, answers, connections } = context;
-  // Node drops further headers while it parses, so they take no memory while the request is queued.
+  // Makes Node drop excess headers while parsing, to save memory. The one extra header reveals that the limit was exceeded.
   app.server.maxHeadersCount = MAX_HEADERS + 1;
   app.decorateRequest('admission');
   app.addHook('onRoute', (route) => {
@@ -84,7 +84,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const { raw, admission } = request;
     if (!raw.complete) dropRest(raw, reply.raw);
     const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
-    // A stream reserves no memory, but its length still sets its time limit.
+    // A streamed answer reserves no memory. Its Content-Length still determines how long the client has to receive it.
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
@@ -103,13 +103,13 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
   });
 }
 
-/** Whether an answer can be refused without harm: the client can ask again, and leased tasks are released. */
+/** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
 const isRefusable = ({ method, routeOptions }: FastifyRequest, { statusCode }: FastifyReply): boolean => {
   const { budget } = routeOptions.config;
   return statusCode < 300 && (budget === 'lease' || (method === 'GET' && budget !== 'service'));
 };
 
-/** @throws QueueError if the request is refused */
+/** Checks the header count, and makes the request's first reservations. @throws QueueError if the request is refused */
 function admit(
   { method, rawHeaders, headers }: IncomingMessage,
   admission: Admission,

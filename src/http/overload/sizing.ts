@@ -3,9 +3,9 @@ import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 
 export interface BudgetLimits {
-  /** Bytes of requests and answers in progress. */
+  /** The maximum total size of requests and answers in progress. */
   readonly memoryBytes: number;
-  /** Tasks being enqueued, leased tasks, and waits for results. */
+  /** The maximum total of tasks being enqueued, leased tasks, and calls that wait for results. */
   readonly tasks: number;
   readonly connections: number;
 }
@@ -15,11 +15,11 @@ const DEFAULTS: BudgetLimits = { memoryBytes: 4 * GIB, tasks: 100_000, connectio
 
 /** Half of the memory of the machine, or of the container if that has less, in bytes. */
 export function halfOfMemory(machineBytes = totalmem(), containerBytes = process.constrainedMemory()): number {
-  // Without a container, `containerBytes` is 0 or larger than any machine.
+  // Without a container, `containerBytes` is 0 or exceeds the machine's memory.
   return Math.floor(Math.min(machineBytes, containerBytes || machineBytes) / 2);
 }
 
-/** Parsed bodies and answers live in the heap, and the engine needs the other half of it. */
+/** The upper bound of the memory budget: half of the RAM, and at most half of the heap. The engine needs the other half. */
 const maxMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
 
 /** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Budgets } from './budgets.ts';
 
-/** A client must receive an answer within this time, plus the same again for each MiB. */
+/** The time limit for a client to receive an answer. Each MiB of the answer extends it by the same amount. */
 const ANSWER_TIMEOUT_MS = 30_000;
 const MIB = 1024 ** 2;
 const CHECK_EVERY_MS = 1_000;
@@ -29,7 +29,7 @@ export class SlowReaders {
   }
 
   begins(response: ServerResponse, bytes: number): void {
-    // A pipelined response is not destroyed with its socket, so both need a check.
+    // Checks the socket too, because Node does not destroy a pipelined response together with its socket.
     if (!response.destroyed && !response.req.socket.destroyed)
       this.#open.set(response, { since: performance.now(), bytes });
   }

@@ -12,7 +12,7 @@ import { losesDigits, MAX_DEPTH, MAX_PARTS, structureFault } from './json-checks
 
 /** A body may decompress to this size regardless of its compression ratio. */
 const FREE_BYTES = 1024 * 1024;
-/** The largest compression ratio of a larger body. JSON seldom compresses better than 20 to 1. */
+/** The maximum compression ratio of a body above FREE_BYTES. JSON seldom compresses better than 20 to 1. */
 const MAX_GROWTH = 100;
 
 type Done = (error: Error | null, body?: unknown) => void;
@@ -116,7 +116,7 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
   collect(raw, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
 }
 
-/** @param admit called with the number of bytes received so far; it throws if they are too many */
+/** Buffers a body from `source`. Calls `admit` with the size so far after each chunk; `admit` throws to refuse the body. */
 function collect(
   raw: IncomingMessage,
   source: Readable,
@@ -159,7 +159,7 @@ function collect(
 
 type Decompressor = zlib.Gunzip | zlib.Inflate | zlib.BrotliDecompress;
 
-/** By Content-Encoding. Null: the body is not compressed. */
+/** A decompressor factory for each Content-Encoding. Null means that the body is not compressed. */
 const DECOMPRESSORS: ReadonlyMap<string, (() => Decompressor) | null> = new Map([
   ['identity', null],
   ['gzip', () => zlib.createGunzip()],

@@ -3,15 +3,15 @@
  * third of the time of JSON.parse.
  */
 
-/** The deepest nesting of arrays and objects in a body. JSON.stringify and other readers of payloads recurse. */
+/** The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive code. */
 export const MAX_DEPTH = 128;
 /**
- * The most arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for each.
+ * The maximum number of arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for each.
  * A payload of 256 KiB never has this many. A caller can send a larger payload as bytes.
  */
 export const MAX_PARTS = 150_000;
 
-/** Up to this length, a loop is faster than a search. */
+/** For the first bytes of a string, up to this many, a loop finds the closing quote faster than `indexOf`. */
 const SHORT = 64;
 
 /** Returns the index of the closing quote of the string at `from`, or the length of the text if the quote is missing. */
@@ -32,7 +32,7 @@ function endOfString(bytes: Uint8Array, from: number): number {
   }
 }
 
-/** Tells whether a text is too deep or has too many parts for JSON.parse. Null: neither. */
+/** Checks JSON text against the limits on nesting (`deep`) and on arrays, objects and fields (`many`). Null: both hold. */
 export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts = MAX_PARTS): 'deep' | 'many' | null {
   // Each level and each part takes at least two bytes, so a short text cannot exceed a limit.
   if (bytes.length < 2 * Math.min(maxDepth, maxParts)) return null;
@@ -62,7 +62,7 @@ export function losesDigits(bytes: Buffer): boolean {
       while (isDigit(bytes[i + 1])) i++;
       if (i - from < 15) continue;
       const next = bytes[i + 1];
-      // A number with a decimal point or an exponent may be rounded.
+      // Checks only integers. Rounding is acceptable for a number with a decimal point or an exponent.
       const isInteger = next !== 0x2e && next !== 0x45 && next !== 0x65 && bytes[from - 1] !== 0x2e;
       if (isInteger && !isExponent(bytes, from) && changes(bytes.toString('latin1', from, i + 1))) return true;
     }
@@ -79,7 +79,7 @@ function isExponent(bytes: Buffer, from: number): boolean {
   return before === 0x45 || before === 0x65;
 }
 
-/** Compares significant digits: from 1e21 on, JavaScript writes an exponent in place of zeros. */
+/** Whether parsing changes an integer. Compares only significant digits, because JavaScript prints 1e21 with an exponent. */
 const changes = (digits: string): boolean => significant(String(Number(digits))) !== significant(digits);
 
 const significant = (number: string): string => number.replace(/e.*$/, '').replace('.', '').replace(/0+$/, '');

@@ -1,5 +1,5 @@
 const BAD = Symbol('bad query');
-/** Bounds the memory of a queued request. No route has this many parameters, so validation refuses a truncated query. */
+/** The maximum number of parsed parameters. No route accepts this many, so validation refuses a truncated query. */
 const MAX_PARAMETERS = 32;
 
 /**

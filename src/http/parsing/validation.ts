@@ -5,9 +5,9 @@ import { type InputIssue, QueueError } from '../../core/errors.ts';
 import { issuesOf } from '../errors/validation-messages.ts';
 import { isBadQuery } from './query.ts';
 
-/** How many mistakes one answer lists. */
+/** The maximum number of validation errors in one answer. */
 const MAX_ISSUES = 20;
-/** For input with more values than this, the answer names only the first mistake. */
+/** If the input has this many values or more, the answer lists only the first validation error. */
 const LISTED_VALUES = 2_000;
 
 const BAD_QUERY =
@@ -22,11 +22,11 @@ const PART_NAMES: Readonly<Record<string, string>> = {
 };
 
 /**
- * Compiles the schemas of the contract into checks. They refuse unknown fields, and do not change the input. Only integers and
- * booleans in a query are converted, because a query is text.
+ * Compiles the API's schemas into validators. They refuse unknown fields, and do not change the input. Only integers and booleans
+ * in a query are converted, because a query is text.
  *
- * There are two validators. The first stops at the first mistake: a list of all mistakes in a large body could take more memory
- * than the body. The second lists all mistakes in small input.
+ * Each schema has two validators. The first stops at the first error, because all errors of a large body could take more memory
+ * than the body. The second lists all errors, and runs only on small input.
  */
 export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompiler<Schema> {
   const first = newAjv(named, false);
@@ -104,7 +104,7 @@ function readBoolean(query: Record<string, unknown>, name: string): void {
   if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
 }
 
-/** Counts values, up to a limit. */
+/** Counts the values in a JSON value, including nested ones. Stops at `limit`. */
 function countValues(value: unknown, limit: number): number {
   if (typeof value !== 'object' || value === null) return 1;
   let count = 1;

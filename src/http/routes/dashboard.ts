@@ -23,7 +23,7 @@ const CSP = [
   "require-trusted-types-for 'script'",
 ].join('; ');
 
-/** The dashboard's files, compressed at the first request. */
+/** A cache of the dashboard's gzipped files, by name. The first request fills it. */
 let files: ReadonlyMap<string, Buffer> | undefined;
 const readFiles = (): ReadonlyMap<string, Buffer> =>
   new Map(readdirSync(DIRECTORY).map((name) => [name, gzipSync(readFileSync(new URL(name, DIRECTORY)))]));

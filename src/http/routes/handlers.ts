@@ -23,7 +23,7 @@ type HandlersOf<Names extends HttpOperation> = {
 type NeedsHandler = NamesWith<{ route: 'server' | 'custom' }>;
 export type Handlers = HandlersOf<NeedsHandler> & Partial<HandlersOf<Exclude<HttpOperation, NeedsHandler>>>;
 
-/** @param keys null: the server does not require keys */
+/** Makes all hand-written handlers. @param keys null if the server requires no keys */
 export const handlersOf = (app: App, context: RouteContext, queue: Queue, keys: Keyring | null): Handlers => ({
   ...taskHandlers,
   ...leaseHandlers(context),
@@ -95,7 +95,7 @@ const topicHandlers = ({ waits }: RouteContext): HandlersOf<'topic' | 'configure
   async configure({ caller: { queue } }, _reply, topic, body) {
     const { purgedAt = null, ...patch } = body as typeof body & { readonly purgedAt?: number | null };
     if (purgedAt === null) return queue.configure(topic, patch);
-    // A caller can send back the settings of an answer, but only a purge changes `purgedAt`.
+    // Accepts an unchanged `purgedAt`, so that a caller can send back the settings that it has read. Only a purge changes it.
     const info = await queue.topic(topic).catch(expecting('topic-not-found'));
     const current = info instanceof QueueError ? null : info.settings.purgedAt;
     if (current === purgedAt) return queue.configure(topic, patch);
@@ -108,7 +108,7 @@ function keyHandlers(
   { log }: RouteContext,
   keys: Keyring | null,
 ): HandlersOf<'me' | 'createKey' | 'listKeys' | 'revokeKey'> {
-  /** A server without keys cannot authenticate an operator, so it must not create keys for later use. */
+  /** Returns the keyring, or refuses the call if keys are off. Otherwise any caller could create a key for later use. */
   const keyring = (): Keyring => {
     if (keys !== null) return keys;
     throw new QueueError(
@@ -139,7 +139,7 @@ function keyHandlers(
 }
 
 function serverHandlers(app: App, queue: Queue): HandlersOf<'servers' | 'history'> {
-  // The history samples the servers through `departed`, and so keeps it up to date.
+  // The history lists the servers through `departed`, so each sample also updates the list of departed servers.
   const departed = new DepartedServers(queue);
   const history = new History(departed);
   app.addHook('onClose', async () => history.stop());

@@ -68,7 +68,7 @@ function argumentReader(operation: Operation): (request: FastifyRequest) => unkn
   const decode = bytesConverter(body, fromWire) ?? ((value: unknown) => value);
   return (request) => {
     const args: unknown[] = params.map(({ name }) => (request.params as Record<string, string>)[name]);
-    // An operation without a body has no schema for one. So a body that a client sends anyway is not validated.
+    // Ignores the body if the operation defines none, because that body was not validated.
     if (hasOptions) args.push({ ...(request.query as object), ...(body && (decode(request.body) as object)) });
     return args;
   };
