@@ -40,7 +40,7 @@ export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Pa
   return changes;
 }
 
-/** Checks only conflicts that involve a changed setting. An older conflict with a prefix must not block a pause. */
+/** Refuses conflicting settings, but only if one of them is being changed. An inherited conflict must not block a pause. */
 function checkConflicts(settings: TopicSettings, changes: Partial<TopicSettings>): void {
   const isChanged = (...names: readonly SettingName[]): boolean => names.some((name) => changes[name] !== undefined);
   const { buckets, backoffMs, maxBackoffMs } = settings;

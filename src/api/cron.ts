@@ -6,12 +6,12 @@ import { invalid } from '../core/errors.ts';
 import type { Timetable } from '../core/schedule.ts';
 import { checkTimeZone, inTimeZone } from './time-zones.ts';
 
-/** Each date falls on the same weekday again within 40 years, even February 29. */
+/** How far to search for a firing. Any date, even February 29, recurs on the same weekday within 40 years. */
 const HORIZON_YEARS = 40;
 const HORIZON_MS = HORIZON_YEARS * 366 * 86_400_000;
 const OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true } as const;
 
-/** Schedules with the same pattern and time zone share a timetable. The parser keeps 10,000 numbers for each. */
+/** A cache of timetables, by time zone and pattern. It is small, because the parser keeps 10,000 numbers for each. */
 const timetables = new LRUCache<string, Timetable>({ max: 256 });
 
 /**
@@ -45,9 +45,9 @@ function parse(pattern: unknown, timezone: string): Timetable {
   } catch (error) {
     throw notAPattern(pattern, (error as Error).message.replace(/^CronPattern: /, ''));
   }
-  // The parser also accepts a date.
+  // Refuses a date, which the library would accept as a one-time pattern.
   if (local.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  // The library would try each matching second of a daylight saving gap, which took 190 ms for `* * * * * *`.
+  // The library handles time zones only for fixed times. For `* * * * * *`, it needed 190 ms to cross a daylight saving gap.
   const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
     ? timetableFrom(new Cron(pattern, { ...OPTIONS, timezone }))
     : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);

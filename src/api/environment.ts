@@ -9,9 +9,9 @@ export interface Environment {
   monotonic(): number;
   /** A number from 0 up to 1, for jitter. */
   random(): number;
-  /** 128 random bits in base64url. It never begins with a hyphen, because a command line would read it as an option. */
+  /** Returns 128 random bits in base64url. The text never begins with a hyphen, which a CLI would read as an option. */
   token(): string;
-  /** A ULID (https://github.com/ulid/spec). Each is larger than all before it. */
+  /** Returns a ULID (https://github.com/ulid/spec) that is larger than all earlier ones. */
   ulid(at: number): string;
   /**
    * Calls back after `ms` milliseconds. The returned function cancels the timer.
@@ -38,8 +38,8 @@ export interface ScannerOptions {
 export type Clock = Pick<Environment, 'now' | 'monotonic'>;
 
 /**
- * Converts `blockedUntil` to the monotonic clock. Limits use that clock, because a correction of the wall clock would
- * shorten a cooldown.
+ * Converts the `blockedUntil` of a topic's settings to the monotonic clock. Topic limits use that clock, because a correction of
+ * the wall clock could shorten a cooldown.
  */
 export const settingsBy = <S extends { readonly blockedUntil: number | null }>(clock: Clock, settings: S): S =>
   settings.blockedUntil === null
@@ -50,7 +50,7 @@ export const pause = ({ timer }: Pick<Environment, 'timer'>, ms: number): Promis
   new Promise((resolve) => timer(ms, resolve));
 
 /**
- * Calls back when the time is over or the signal is aborted.
+ * Calls back after `ms` milliseconds, or when the signal is aborted.
  * @param ms null: no time limit
  * @returns a function that cancels the callback
  */
@@ -86,13 +86,13 @@ export async function within<T>(
 const COUNT_DIGITS = 4;
 const IDS_PER_MS = 32 ** COUNT_DIGITS;
 const POOL_BYTES = 8192;
-/** The longest timer in Node: it counts in 32 bits. After a longer wait, the caller must set the timer again. */
+/** The maximum delay of Node's 32-bit timers. A longer timer fires early, and the caller must set it again. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
-/** A timer for a time of day checks the clock this often. */
+/** The maximum delay of a timer with `mayBeEarly`. Its caller therefore checks the clock at least this often. */
 const CHECK_CLOCK_MS = 1_000;
 /** How long calls may block the event loop, in milliseconds. */
 const HOLD_MS = 5;
-/** `steadyClock` accepts a larger jump of the wall clock only after the jump has lasted for JUMP_LASTS_MS. */
+/** A larger change of the wall clock is a jump. `steadyClock` follows a jump only after it has lasted for JUMP_LASTS_MS. */
 const JUMP_MS = 2_000;
 const JUMP_LASTS_MS = 10_000;
 
@@ -116,7 +116,7 @@ export function systemEnvironment(): Environment {
     used += bytes;
     return used - bytes;
   };
-  // By default, the library asks the operating system for each character. That takes 72 µs for an id, instead of 1 µs.
+  // Gives the ULID library pooled random bytes. By default it makes a system call per character: 72 µs per id instead of 1 µs.
   const nextUlid = risingUlids(() => pool[take(1)]! / 256);
   return {
     now: steadyClock(Date.now, () => performance.now()),
@@ -136,8 +136,8 @@ export function systemEnvironment(): Environment {
 }
 
 /**
- * Makes ascending ULIDs. The ids of one millisecond share 60 random bits and end in a counter, so each needs little
- * encoding.
+ * Makes a generator of ascending ULIDs. The ids of one millisecond share 60 random bits and end in a counter, so only the counter
+ * is encoded for each id.
  */
 function risingUlids(random: () => number): (at: number) => string {
   let [time, start, count] = [0, '', IDS_PER_MS];
@@ -171,7 +171,7 @@ function eventLoopYielder(): () => Promise<void> | null {
 /**
  * Makes a clock that follows the wall clock, but never goes back. It accepts a jump only after ten seconds, so a brief error
  * of the wall clock ends no lease. After the wall clock is set back, this clock runs at half speed until they agree.
- * A stopped clock would delay all lease expiries and retries.
+ * It does not stop, because that would delay all lease expiries and retries.
  *
  * @param wall the machine's clock, in milliseconds since 1970
  * @param monotonic milliseconds since an arbitrary moment

@@ -44,21 +44,21 @@ import { checkCount } from './validate.ts';
 
 /** How often a server checks whether the keys have changed. */
 const REFRESH_MS = 2_000;
-/** Calls wait for a refresh of a cache this old. So a revocation takes effect within this time. */
+/** If the cache is this old, calls wait for a refresh. So a revocation takes effect within this time. */
 const STALE_MS = 5_000;
-/** How long a call waits for the store before it uses older keys. */
+/** How long a call waits for a refresh before it falls back to the stale cache. */
 const STORE_TIMEOUT_MS = 2_000;
 const OUTAGE_MS = 300_000;
-/** The most attempts of a change that conflicts with changes of other servers. */
+/** The maximum number of attempts to create or revoke a key. An attempt fails if another call changes the keys first. */
 const ATTEMPTS = 20;
-/** One change deletes at most this many ended keys. */
+/** The maximum number of revoked or expired keys that are deleted when a key is created. */
 const DROPPED_AT_ONCE = 100;
 
 export type KeyInput = Args<'createKey'>[0];
 export type NewKey = Output<'createKey'>;
 export type KeyList = Output<'listKeys'>;
 
-/** The operations on API keys. A keyring has them, and so has the client of a server. */
+/** The operations on API keys. Both `Keyring` and the HTTP client implement them. */
 export type KeyCalls = {
   readonly [N in 'createKey' | 'listKeys' | 'revokeKey']: (...args: Args<N>) => Promise<Output<N>>;
 };
@@ -69,7 +69,7 @@ export interface StoredKeys {
   readonly keys: readonly KeyRow[];
 }
 
-/** A change of API keys. It succeeds only if the version is still `expect`. */
+/** A compare-and-set of the API keys. It succeeds only if the stored version still equals `expect`. */
 export interface KeysChange {
   readonly expect: number;
   /** A new or a revoked key. */
@@ -82,7 +82,7 @@ export interface KeysChange {
 export interface KeyStore {
   readKeys(): Promise<StoredKeys>;
   readKeysVersion(): Promise<number>;
-  /** @returns false if the keys have changed meanwhile */
+  /** Applies a change. Returns false if the stored version differs from `change.expect`. */
   changeKeys(change: KeysChange): Promise<boolean>;
 }
 
@@ -108,7 +108,7 @@ export class Keyring implements KeyCalls {
     this.#env = env;
   }
 
-  /** Returns a valid key, or null. @throws QueueError `store-unavailable` */
+  /** Authenticates the text of a key. Returns its row, or null if it is invalid. @throws QueueError `store-unavailable` */
   async check(text: string): Promise<KeyRow | null> {
     const { byId } = await this.#current();
     const id = keyIdOf(text);
@@ -143,7 +143,7 @@ export class Keyring implements KeyCalls {
     const key = formatKey(id, randomBytes(KEY_SECRET_DIGITS / 2).toString('hex'));
     const hash = sha256(key).toString('hex');
     const made = await this.#change(({ version, keys }) => {
-      // An earlier attempt has written the key, although the store did not confirm it.
+      // Returns the key if an earlier attempt has stored it without getting a confirmation.
       const found = keys.find((row) => row.id === id);
       if (found !== undefined) return found;
       const now = this.#env.now();
@@ -182,7 +182,7 @@ export class Keyring implements KeyCalls {
     );
   }
 
-  /** Retries a conditional change until it succeeds. If no change is needed, `decide` returns the stored key. */
+  /** Retries a compare-and-set, up to ATTEMPTS times. `decide` returns the change, or the stored key if none is needed. */
   async #change(decide: (stored: StoredKeys) => KeysChange | KeyRow): Promise<KeyRow> {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
       const decision = decide(await this.#store.readKeys());
@@ -194,7 +194,7 @@ export class Keyring implements KeyCalls {
     throw new QueueError('busy', 'Other calls are changing keys at the same time. Try again.');
   }
 
-  /** The keys to check against. They are at most STALE_MS old, unless the store cannot be read. */
+  /** Returns the cached keys, after a refresh if needed. They are at most STALE_MS old, unless the store is unavailable. */
   async #current(): Promise<Snapshot> {
     const age = this.#age();
     if (age < REFRESH_MS) return this.#cache!;
@@ -205,7 +205,7 @@ export class Keyring implements KeyCalls {
       return this.#cache!;
     }
     try {
-      // A shared read may have begun long ago, for example before a pause of the process.
+      // Refreshes again if the cache is still stale. The shared read may have begun long ago, such as before a process pause.
       const fresh = refreshing.then(() => (this.#age() < STALE_MS ? undefined : this.#refresh()));
       await within(this.#env, STORE_TIMEOUT_MS, fresh, undefined);
     } catch (error) {

@@ -1,5 +1,5 @@
 /**
- * Durations and sizes of the work of a queue since its start. Nothing is sampled, because a measurement costs only two
+ * Histograms of a queue's latencies and batch sizes since its start. Every event is recorded, because that costs only a few
  * additions.
  */
 
@@ -17,7 +17,7 @@ export class Distribution {
     this.counts = new Array<number>(bounds.length + 1).fill(0);
   }
 
-  /** @param by -1 removes the value again, for a rollback */
+  /** Records a value. With `by` = -1, removes the value again, for a rollback. */
   observe(value: number, by: 1 | -1 = 1): void {
     let at = 0;
     while (at < this.bounds.length && value > this.bounds[at]!) at++;
@@ -48,7 +48,7 @@ export interface QueueMeasures {
   readonly ageAtSuccess: Distribution;
   /** Calls to the store, by name. */
   readonly storeCalls: ReadonlyMap<string, CallMeasures>;
-  /** The number of rows in one write to the store, by the name of the write. */
+  /** The number of rows in each write to the store, by the name of the store call. */
   readonly batches: ReadonlyMap<string, Distribution>;
   /** Calls to peers, by name. A call without an answer counts as failed. */
   readonly peerCalls: ReadonlyMap<string, CallMeasures>;

@@ -29,7 +29,7 @@ export type * from './types.ts';
 export interface EnqueueOptions {
   /** Makes it safe to repeat the call: tasks without a message id get one from this key and their position in the call. */
   readonly idempotencyKey?: string;
-  /** Set by the HTTP server: the prefixes of the caller's API key. When memory is short, large tenants are refused first. */
+  /** The prefixes of the caller's API key, set by the HTTP server. When memory is short, large tenants are refused first. */
   readonly tenant?: readonly string[];
 }
 
@@ -39,7 +39,7 @@ export type EnqueueResult =
   | (Required<Pick<EnqueueItem, 'code' | 'detail'>> & { readonly id: null; readonly deduplicated: false });
 
 export interface LeaseRequest extends LeaseOptions {
-  /** Set by the HTTP server: the API key that takes the leases, and its share of the server's limit of leases. */
+  /** The caller's API key, set by the HTTP server. The key may hold its `share` of the server's `limit` of leases. */
   readonly key?: { readonly id: string; readonly share: number; readonly limit: number };
   /** Ends the wait. The call then returns no tasks. */
   readonly signal?: AbortSignal;
@@ -52,10 +52,10 @@ export type SettleItem =
 /** One result for each item of the request, in the same order. */
 export type SettleResult = { readonly [Kind in keyof SettleRequest]-?: readonly SettleItem[] };
 
-/** A consistent copy of the store, to be read piece by piece. */
+/** A consistent copy of the store, which the caller reads in chunks. */
 export type Backup = Snapshot;
 
-/** The three calls that move tasks. Every layer implements them by hand, because they split batches and set its speed. */
+/** The three calls on the hot path. They are not generated from the table, because each layer handles their batches itself. */
 export interface TaskFlow {
   /**
    * Enqueues tasks. The first task creates the topic. Resolves once the accepted tasks are on disk.
@@ -92,7 +92,7 @@ export interface Queue extends QueueMethods, TaskFlow {
   status(): QueueStatus;
   /** Lists the live servers of the store. */
   servers(): Promise<readonly ServerInfo[]>;
-  /** Durations and sizes of the work since the start. */
+  /** Returns histograms of latencies and batch sizes since the queue started. */
   measures(): QueueMeasures;
   /** The topics with the most tasks on this server, busiest first. The answer is up to a second old. */
   busiest(): Promise<readonly BusyTopic[]>;

@@ -2,7 +2,7 @@ import { LRUCache } from 'lru-cache';
 import { minimalPrefixes } from '../core/api-key.ts';
 import type { CheckedLease } from './validate.ts';
 
-/** A worker counts as present for this time after it got a task or asked for one, in milliseconds. */
+/** How long a worker counts as recent after it got a task or asked for one. */
 const SEEN_MS = 60_000;
 const TOPICS = 256;
 const WORKERS_PER_TOPIC = 256;
@@ -13,7 +13,7 @@ export class RecentWorkers {
   /** For each topic, when each worker last got a task. A plain Map is ten times faster to create than an LRUCache. */
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
 
-  /** When a lease call last named each topic or prefix. The option `max` would preallocate the cache, so it uses `maxSize`. */
+  /** When a lease call last named each topic or prefix. The cache uses `maxSize`, because `max` would preallocate it. */
   readonly #asked = new LRUCache<string, number>({ maxSize: SELECTORS, sizeCalculation: () => 1 });
 
   noteRequest({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {

@@ -1,4 +1,4 @@
-/** OpenTelemetry spans for calls of a queue in this process, either by an embedding program or by the server. */
+/** OpenTelemetry spans for calls to an in-process queue. The caller is the HTTP server, or a program that embeds the queue. */
 import { SpanKind } from '@opentelemetry/api';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { type Outcome, received, type SettleName, sending, settling, tracerOfQueue } from '../telemetry/spans.ts';
@@ -6,7 +6,7 @@ import type { EnqueueResult, LeasedTask, SettleRequest, SettleResult, TaskInput 
 
 const ENDINGS = ['ack', 'nack', 'release'] as const;
 
-/** @param enqueue gets the tasks, with the trace context in their metadata */
+/** Runs `enqueue` in a span, and passes it the tasks with the trace context added to their metadata. */
 export function traceEnqueue<
   I extends TaskInput | readonly TaskInput[],
   R extends EnqueueResult | readonly EnqueueResult[],
@@ -33,7 +33,7 @@ export function traceLease(lease: () => Promise<readonly LeasedTask[]>): Promise
   });
 }
 
-/** Only settlements that end a lease have a span. */
+/** Runs `settle` in a span if the request acks, nacks or releases a task. Extensions and progress reports get no span. */
 export function traceSettle(request: SettleRequest, settle: () => Promise<SettleResult>): Promise<SettleResult> {
   const by = tracerOfQueue();
   if (by === null) return settle();
@@ -56,7 +56,7 @@ const enqueued = (results: readonly EnqueueResult[]): Outcome => {
   return results.length === 1 ? { id: first.id ?? undefined } : {};
 };
 
-/** The span gets an error only if the queue refused all items. */
+/** Returns the outcome of a settle span. It is an error only if the queue refused all items. */
 const settled = (items: SettleResult['ack']): Outcome => {
   const [first] = items;
   const isRefused = first !== undefined && !first.ok && items.every(({ ok }) => !ok);

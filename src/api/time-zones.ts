@@ -3,14 +3,14 @@ import { invalid } from '../core/errors.ts';
 import type { Timetable } from '../core/schedule.ts';
 
 const SECOND_MS = 1_000;
-/** No zone changes its offset twice within this time. */
+/** The step of the search for offset changes. No zone changes its UTC offset twice within a day. */
 const DAY_MS = 86_400_000;
 
-/** By the canonical name of the zone, so the number of zones bounds this cache. */
+/** A cache of formatters, by canonical zone name. The number of time zones bounds its size. */
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 /**
- * Refuses offsets such as `+02:00`, because only some versions of Node accept them as time zones.
+ * Validates a time zone. Refuses offsets such as `+02:00`, because only some versions of Node accept them.
  * @returns the canonical name of the zone
  * @throws QueueError `invalid-input`
  */
@@ -29,7 +29,8 @@ export function checkTimeZone(timeZone: unknown): string {
 }
 
 /**
- * Returns a timetable that fires whenever the zone's clock shows a time of `local`: never in a gap, and twice in an overlap.
+ * Returns a timetable that fires whenever the zone's clock shows a time of `local`. At a daylight saving change, a skipped time
+ * never fires, and a repeated time fires twice.
  * @param local whole seconds of local time, written as if they were UTC
  * @param timeZone a name from `checkTimeZone`
  * @param horizonMs how far one search goes
@@ -64,7 +65,7 @@ function offsetAt(format: Intl.DateTimeFormat, at: number): number {
   return (sign === '+' ? 1 : -1) * (3600 * Number(hours) + 60 * Number(minutes) + Number(seconds)) * SECOND_MS;
 }
 
-/** Finds the first second on the way from `from` to `to` with another offset than `from`. */
+/** Finds the first second between `from` and `to` whose UTC offset differs from the offset at `from`. */
 function offsetChange(format: Intl.DateTimeFormat, from: number, to: number): number {
   const offset = offsetAt(format, from);
   let [same, changed] = [from, to];

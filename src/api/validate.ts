@@ -38,7 +38,7 @@ export interface CheckedTask {
   readonly onDuplicate: OnDuplicate;
 }
 
-/** @throws QueueError if the task breaks a rule */
+/** Validates a task, and converts it to the form that the engine stores. @throws QueueError if the task is invalid */
 export function checkTask(
   input: TaskInput,
   settings: TopicSettings,
@@ -106,7 +106,7 @@ export function checkMessageId(value: unknown, path: string): string {
 export function encodePayload(value: unknown, path: string, maxBytes: number): Payload {
   if (value instanceof Uint8Array) {
     if (value.byteLength > maxBytes) throw tooLarge(path, value.byteLength, maxBytes);
-    // The caller may use the same buffer for the next task before this one is stored.
+    // Copies the bytes, because the caller may reuse its buffer before the task is stored.
     return new Uint8Array(value);
   }
   return encodeJson(value, path, maxBytes);
@@ -157,7 +157,7 @@ export function checkReason(value: unknown, path: string): string | null {
   return value.slice(0, REASON_BYTES).replace(/[\ud800-\udbff]$/, '');
 }
 
-/** The names of schedules follow the rules for topics. */
+/** Validates the name of a schedule. The rules are the same as for topic names. */
 export function checkScheduleName(name: unknown, path = '/name'): string {
   const fault = topicNameFault(name);
   if (fault !== null)
@@ -185,7 +185,7 @@ const SCHEDULE_FIELDS = new Set([
 /** The queue reserves metadata names with this prefix. */
 const OWN_METADATA = 'ebbmark-';
 
-/** Checks the topic of a schedule. The other fields are checked against the settings of that topic. */
+/** Validates and returns the topic of a schedule. This comes first, because the other checks need that topic's settings. */
 export function checkScheduleTopic(input: ScheduleInput): string {
   if (typeof input !== 'object' || input === null || Array.isArray(input)) {
     const example = '{"topic": "reports", "pattern": "30 8 * * MON-FRI", "payload": {"kind": "daily"}}';
@@ -194,7 +194,7 @@ export function checkScheduleTopic(input: ScheduleInput): string {
   return checkTopic(input.topic);
 }
 
-/** @throws QueueError if the schedule or its tasks break a rule */
+/** Validates a schedule, and converts it to its stored form. @throws QueueError if the schedule or its task is invalid */
 export function checkSchedule(
   name: string,
   input: ScheduleInput,
@@ -233,7 +233,7 @@ export interface CheckedLease {
   readonly max: number;
   readonly ahead: number;
   readonly maxPerTopic: number;
-  /** Null: all tiers. */
+  /** The priority levels to lease from. Null means all. */
   readonly tiers: ReadonlySet<number> | null;
   readonly order: LeaseOrder;
   readonly waitMs: number;
@@ -278,7 +278,7 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   const max = optionalInteger(request.max, '/max', 1, LEASE_TASKS) ?? 1;
   const ahead = optionalInteger(request.ahead, '/ahead', 0, LEASE_TASKS) ?? 0;
   const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
-  // Otherwise each task of a limited topic would wake the call, although the call may not lease it (Q10).
+  // A long poll must not only prefetch. Tasks of topics with limits cannot be prefetched, so they would wake it in vain (Q10).
   if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),

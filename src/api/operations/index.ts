@@ -19,13 +19,13 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   ...SERVER_OPERATIONS,
 };
 
-/** The names of the operations whose rows have these columns. */
+/** The names of the operations whose table rows match `Columns`, such as `{ scope: 'custom' }`. */
 export type NamesWith<Columns> = { [N in OperationName]: Table[N] extends Columns ? N : never }[OperationName];
 
 const namesWhere = <N extends OperationName>(test: (operation: Operation) => boolean): readonly N[] =>
   (Object.keys(OPERATIONS) as N[]).filter((name) => test(OPERATIONS[name]));
 
-/** The operations that every queue derives from the table. */
+/** The operations whose queue methods are generated from the table. */
 export type QueueOperation = Exclude<OperationName, NamesWith<{ route: 'custom' | 'server' }>>;
 export const QUEUE_OPERATIONS = namesWhere<QueueOperation>(({ route }) => route !== 'custom' && route !== 'server');
 
@@ -46,7 +46,7 @@ type CallerOptionsArg<Row> = Row extends { body: unknown }
     : OptionsArg<Row>
   : Partial<OptionsArg<Row>>;
 
-/** The last argument of an operation with the scope `filter`. */
+/** The optional last argument of an operation with the scope `filter`: the topic prefixes to which the call is restricted. */
 export type OnlyArg<N extends OperationName> = Table[N] extends { scope: 'filter' } ? [only?: readonly string[]] : [];
 /** The arguments that a caller gives. */
 export type Args<N extends OperationName> = [...Params<Table[N]>, ...CallerOptionsArg<Table[N]>];
@@ -55,7 +55,7 @@ export type FullArgs<N extends OperationName> = [...Params<Table[N]>, ...Options
 // biome-ignore lint/suspicious/noConfusingVoidType: this is the type of a promise without a value
 export type Output<N extends OperationName> = Table[N] extends { output: infer O } ? Infer<O> : void;
 
-/** One function for each named operation. The compiler refuses a missing one. */
+/** An object with one function for each operation in `Names`. A missing function is a compile error. */
 export type Implementations<Names extends OperationName> = {
   readonly [N in Names]: (...args: FullArgs<N>) => Promise<Output<N>>;
 };
@@ -67,7 +67,7 @@ export type Dispatch<N extends OperationName> = (name: N, args: readonly unknown
 export const invoke = <N extends string>(target: Readonly<Record<N, unknown>>, name: N, args: readonly unknown[]) =>
   (target[name] as (...args: readonly unknown[]) => Promise<unknown>)(...args);
 
-/** Makes a base class with a method for each named operation. Each method passes its call to the constructor's argument. */
+/** Makes a base class with one method for each named operation. Each method forwards its call to `dispatch`. */
 export function classWith<Methods, N extends OperationName>(
   names: readonly N[],
 ): new (

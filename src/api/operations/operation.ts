@@ -21,11 +21,11 @@ interface Signature {
   readonly body?: Schema;
   /** Whether a caller may omit the body. */
   readonly optionalBody?: true;
-  /** Absent: the method returns nothing, and the route answers 204. */
+  /** The schema of the result. If absent, the method returns nothing, and the route answers 204. */
   readonly output?: Schema;
-  /** The error codes beyond those that every call can have. */
+  /** The error codes specific to this operation, without those that all operations share. */
   readonly errors?: readonly ErrorCode[];
-  /** Names the option that makes the call wait, in milliseconds. The method then also takes a `signal`. */
+  /** The name of the option that holds a long poll's wait time in milliseconds. The method then also takes a `signal`. */
   readonly waits?: string;
 }
 
@@ -49,16 +49,16 @@ type Effect =
   | { readonly writes: false }
   | {
       readonly writes: true;
-      /** Whether a server may repeat the call if it does not know the outcome. A function gets the method's arguments. */
+      /** Whether a server may retry the call after an unknown outcome. A function decides this from the call's arguments. */
       readonly repeatable: boolean | ((...args: never[]) => boolean);
-      /** The call can work through millions of tasks, so a peer gets a long time-out. */
+      /** Whether the call may process millions of tasks. If so, forwarding it to another server has a long time-out. */
       readonly bulk?: true;
     };
 
 /**
  * `route` says which server answers:
  * - `topic`: the owner of the topic in the first parameter.
- * - `topic-or-prefix`: the same for a topic. For a prefix, an entry in `cluster/prefix-calls.ts` combines all servers.
+ * - `topic-or-prefix`: the owner, for a topic. For a prefix, `cluster/prefix-calls.ts` combines the answers of all servers.
  * - `meta`: the owner of shard 0, which stores the schedules.
  * - `all`: every server. An entry of `MERGES` in `engine/bindings.ts` merges their answers.
  * - `custom`: every queue implements the method by hand.

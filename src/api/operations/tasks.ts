@@ -6,14 +6,14 @@ import { ANY_ROLE, type Operation } from './operation.ts';
 
 type TaskInput = Infer<typeof S.TaskInput>;
 
-/** A repeated enqueue is safe if deduplication recognises each task. */
+/** Whether an enqueue is safe to retry, which requires that deduplication recognises each of its tasks. */
 function isDeduplicated(
   _topic: string,
   input: TaskInput | TaskInput[],
   options?: { idempotencyKey?: string },
 ): boolean {
   const tasks = [input].flat();
-  // A worker may have completed the first task meanwhile. With `again`, the repetition would then add a second one.
+  // With `again`, a retry would enqueue the task a second time if a worker has completed it meanwhile.
   if (tasks.some((task) => task?.onDuplicate === 'again')) return false;
   return options?.idempotencyKey !== undefined || tasks.every((task) => task?.messageId !== undefined);
 }

@@ -57,7 +57,7 @@ export const TOPIC_OPERATIONS = {
     params: [TOPIC_OR_PREFIX], body: S.RedriveRequest, optionalBody: true, output: S.RedriveResult,
     errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
     route: 'topic-or-prefix', scope: 'topic', writes: true, bulk: true,
-    // A repetition would exceed a limit, or report redriven tasks as refused.
+    // With `limit`, a retry would redrive too many tasks. With `ids`, it would report the redriven tasks as refused.
     repeatable: (_topic: string, { limit, ids }: Infer<typeof S.RedriveRequest>) => limit === undefined && ids === undefined,
   },
   cursors: {

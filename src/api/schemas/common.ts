@@ -44,7 +44,7 @@ export const PrefixFilter = Optional(
 
 export const TaskId = (description?: string) => Text(description, { minLength: 1, maxLength: 8192 });
 
-/** A task that a call on many tasks has skipped. */
+/** A task that a bulk operation has skipped, with the reason. */
 export const Refusal = Strict({ id: Text(), code: Text(), detail: Text() });
 
 export const OldestReadyMs = Nullable(

@@ -170,7 +170,7 @@ export const SettleRequest = Strict(
   { examples: [{ ack: [{ leaseId: LEASE_ID }] }] },
 );
 
-/** One flat shape for accepted and refused items, for the same reason as `EnqueueItem`. */
+/** The result of one settlement, accepted or refused. It is no union, because serializing a union validates each item. */
 export const SettleOutcome = Strict({
   leaseId: Text(),
   ok: Flag(),

@@ -14,7 +14,7 @@ export const TRAITS: unique symbol = Symbol('traits');
 export interface Traits {
   readonly isOptional?: true;
   readonly isHttpOnly?: true;
-  /** Marks a value that can be bytes, and describes its base64 field. */
+  /** If set, the value may be bytes. The text is the description of its base64 field. */
   readonly bytes?: string;
   /** The fields of an object as TypeScript sees them: without base64 fields and without HTTP-only fields. */
   readonly fields?: Fields;
@@ -26,7 +26,7 @@ export interface Schema<T = unknown> {
   readonly [keyword: string]: unknown;
   readonly description?: string;
   readonly [TRAITS]?: Traits;
-  /** Exists only for the compiler. */
+  /** Carries the TypeScript type of the schema's values. It is never set at run time. */
   readonly '~type'?: T;
 }
 
@@ -116,7 +116,7 @@ export const JsonOrBytes = (description: string, bytes: string, keywords?: objec
 /** Base64 of RFC 4648, section 4, with padding. */
 export const BASE64 = '^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$';
 
-/** The keyword that makes a request carry a `JsonOrBytes` field in exactly one of its two forms. */
+/** Makes a `oneOf` keyword that requires either `field` or its base64 form, but not both. */
 export const requiring = (field: string) => ({ oneOf: [{ required: [field] }, { required: [`${field}Base64`] }] });
 
 /** An object that refuses unknown fields. */

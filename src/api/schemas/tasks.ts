@@ -42,7 +42,7 @@ const timing = {
   delayMs: Optional(Within({ min: 0, max: DELAY_MS.max }, 'Delays the task by this many milliseconds.', 5000)),
   runAt: Optional(
     Time('Delays the task until this time, in milliseconds since 1970; at most 366 days ahead. Excludes `delayMs`.', {
-      // The example must lie in the future: the next full hour but one.
+      // The example must be in the future, so it is a full hour that is one to two hours away.
       examples: [Math.ceil(Date.now() / 3_600_000 + 1) * 3_600_000],
     }),
   ),
@@ -119,7 +119,7 @@ export const EnqueueHeaders = {
   },
 };
 
-/** One flat shape for accepted and refused tasks. Serializing a union would cost a validation for each item. */
+/** The result of enqueuing one task, accepted or refused. It is no union, because serializing a union validates each item. */
 export const EnqueueItem = Strict({
   id: Nullable(Text('The id of the task. Null: the task was refused.')),
   deduplicated: Flag('Whether the topic already had a task with this message id. The `id` is that of the old task.'),

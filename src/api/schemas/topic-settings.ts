@@ -50,7 +50,7 @@ export const SettingsPatch = Strict(
         },
       ),
     ),
-    // A caller can send back the settings of an answer.
+    // Allows the read-only `purgedAt`, so that a caller can send back the settings that it has read.
     purgedAt: HttpOnly(Nullable(Time('Accepted as an answer gave it, and ignored.'))),
   },
   'The settings to change. Absent ones stay as they are; null removes a limit.',
