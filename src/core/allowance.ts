@@ -1,4 +1,4 @@
-/** The limits of a topic yield an allowance: how many tasks workers may lease now, and when that number grows. */
+/** An allowance says how many tasks of a topic workers may lease now under the topic's limits, and when that number grows. */
 import type { TopicSettings } from './settings.ts';
 
 type LimitSettings = Pick<
@@ -10,7 +10,7 @@ type LimitSettings = Pick<
 export interface LimitState {
   readonly lastLeaseAt: number;
   readonly lastSettledAt: number;
-  /** Tokens in the bucket of the rate limit at `refilledAt`. */
+  /** The number of tokens that the rate limit's bucket had at `refilledAt`. */
   readonly tokens: number;
   readonly refilledAt: number;
 }
@@ -18,7 +18,7 @@ export interface LimitState {
 export interface Allowance {
   /** How many tasks may be leased now. */
   readonly allowed: number;
-  /** When `allowed` grows with time. Null: only a settlement or new settings can raise it. */
+  /** The earliest time of the next lease, if `allowed` is 0. Null if `allowed` is positive, or if waiting cannot raise it. */
   readonly nextAt: number | null;
 }
 
@@ -36,13 +36,13 @@ export function tokensAt(state: LimitState, rate: NonNullable<LimitSettings['rat
   return Math.min(rate.burst, state.tokens + refill);
 }
 
-/** The first millisecond at which the bucket has a token. The estimate may be off by one because of rounding. */
+/** Returns the first millisecond at which the bucket has a whole token. It corrects rounding errors of the estimate. */
 function firstTokenAt(state: LimitState, rate: NonNullable<LimitSettings['rate']>): number {
   const estimate = state.refilledAt + Math.ceil(((1 - state.tokens) * rate.perMs) / rate.tasks);
   return [estimate - 1, estimate].find((at) => tokensAt(state, rate, at) >= 1) ?? estimate + 1;
 }
 
-/** @param inFlight how many tasks are leased now */
+/** Computes how many tasks a topic's limits allow to be leased now. @param inFlight the number of leased tasks */
 export function allowanceOf(state: LimitState, inFlight: number, settings: LimitSettings, now: number): Allowance {
   if (settings.paused) return { allowed: 0, nextAt: null };
   let allowed = Number.POSITIVE_INFINITY;
@@ -79,7 +79,7 @@ const OPEN: LimitSettings = {
 };
 export type Limit = keyof LimitSettings;
 
-/** Lists the limits that prevent a lease now. `until` is null if a limit does not end with time. */
+/** Lists the limits that prevent a lease now. `until` is null if waiting alone does not lift the limit. */
 export function closedBy(
   state: LimitState,
   inFlight: number,

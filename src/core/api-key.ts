@@ -14,19 +14,19 @@ export interface KeyRate {
 }
 
 export interface ApiKey {
-  /** Part of the key's text. It is not secret. */
+  /** The public id of the key. It is also a part of the key's text. */
   readonly id: string;
   readonly name: string;
   readonly description: string | null;
   readonly roles: readonly Role[];
   /** The key works only for topics whose names begin with one of these. Null: for all topics. */
   readonly prefixes: readonly string[] | null;
-  /** Null: no limit. */
+  /** The key's rate limit. Null means no limit. */
   readonly rate: KeyRate | null;
   readonly createdAt: number;
   /** The key is not valid from this time on. Null: it does not expire. */
   readonly expiresAt: number | null;
-  /** Null: the key is not revoked. */
+  /** When the key was revoked. Null if it is not revoked. */
   readonly revokedAt: number | null;
 }
 
@@ -63,8 +63,7 @@ export const KEY_SECRET_DIGITS = 64;
 const KEY = new RegExp(`^ebb_([0-9a-f]{${KEY_ID_DIGITS}})_[0-9a-f]{${KEY_SECRET_DIGITS}}([0-9a-f]{8})$`);
 
 /**
- * The text of a key: `ebb_ID_SECRET` and a checksum. Scanners for leaked secrets can check it without a call to the
- * server.
+ * Builds the text of a key: `ebb_ID_SECRET` and a checksum. The checksum lets secret scanners recognise a key offline.
  */
 export function formatKey(id: string, secret: string): string {
   const text = `ebb_${id}_${secret}`;

@@ -1,15 +1,15 @@
 /** The limits of the system. `assertBounds` below checks how they depend on each other. */
 
-/** The number of tasks in one segment of a log, which is a partition on Cassandra. A store with tasks cannot change it. */
+/** The number of tasks in one segment of a log (one Cassandra partition). Changing it would break existing stores. */
 export const SEGMENT_SIZE = 10_000;
-/** The most tasks that the client sends in one call. */
+/** The maximum number of items that the client sends in one call. */
 export const BATCH_ENTRIES = 200;
-/** The most bytes that the client sends in one call. A single larger task is sent alone. */
+/** The maximum size of one call of the client. A single larger task is sent alone. */
 export const BATCH_BYTES = 1024 * 1024;
-/** The most bytes in one answer to a lease call. */
+/** The maximum size of the tasks in one answer to a lease call. A single larger task is sent alone. */
 export const ANSWER_BYTES = 4 * 1024 * 1024;
 
-/** The most bytes in one payload on Cassandra. */
+/** The maximum size of a payload in a schedule or in the outbox. Other payloads are limited by MAX_PAYLOAD_BYTES. */
 export const PAYLOAD_BYTES = 256 * 1024;
 /** The range and the default of the server setting that limits one payload or result. */
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;
@@ -17,7 +17,7 @@ export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
 export const MESSAGE_ID_BYTES = 2048;
 export const TOPIC_BYTES = 255;
-/** The most slashes in a prefix with settings or counts. Each prefix of a topic costs memory, and a write at each completion. */
+/** The maximum number of slashes in a prefix with settings or counts. Each level costs memory, and a write per completion. */
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
 export const REASON_BYTES = 1024;
@@ -36,51 +36,51 @@ export const WAIT_MS = 60_000;
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
 export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
 export const DELAY_MS = { max: 366 * 86_400_000 } as const;
-/** Delayed tasks that are due within this time become ready together. So a task is late by at most this time. */
+/** The timer resolution for delayed tasks. Tasks that are due in the same tick become ready together, at most one tick late. */
 export const DUE_TICK_MS = 25;
 
 export const SCHEDULE_PATTERN_CHARACTERS = 256;
 export const SCHEDULE_PAGE = 1_000;
-/** The range and the default of `catchUpMs`: a schedule still enqueues firings that are late by this time. */
+/** The range and the default of `catchUpMs`, the maximum lateness at which a schedule still enqueues a missed run. */
 export const CATCH_UP_MS = { min: 0, max: 86_400_000, default: 60_000 } as const;
-/** The most firings of one schedule in one enqueue. */
+/** The maximum number of runs (firings) that a schedule enqueues at once. */
 export const FIRINGS_AT_ONCE = 20;
-/** The most missed firings that one step counts. Each costs a search in the timetable. */
+/** The maximum number of missed runs that a schedule counts at once. Each costs one evaluation of the cron pattern. */
 export const MISSED_COUNTED = 100;
-/** The shortest dedup window for the message id of a firing. A server that repeats the firing must find the id. */
+/** The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the run. */
 export const FIRING_WINDOW_MS = 86_400_000;
 
-/** The most API keys in one store. Every server holds all of them in memory, about 500 bytes each. */
+/** The maximum number of API keys in one store. Every server caches all of them, at about 500 bytes each. */
 export const KEYS = 10_000;
 export const KEY_PAGE = 1_000;
 export const KEY_NAME_BYTES = 128;
 export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
-/** The fraction of a budget that one key may hold, after subtracting the holdings of other keys. A confined key has prefixes. */
+/** The fraction of a budget that one API key may hold, out of what other keys leave. `confined` is for keys with prefixes. */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
 export const KEY_TIME = {
-  /** A key runs calls for this time in each round. */
+  /** The time slice of each key in one round of the scheduler. */
   sliceMs: 1,
-  /** A call that takes longer than this is a stall. */
+  /** How long a call may block the event loop without a penalty for its key. */
   freeMs: 4,
-  /** Each millisecond of a stall beyond `freeMs` adds this many milliseconds of pause. */
+  /** The penalty for each millisecond beyond `freeMs`, in milliseconds of pause. */
   pauseFactor: 200,
-  /** A pause begins only when the key owes more than this. So a garbage collection during a call pauses no key. */
+  /** A key is paused only while its penalty exceeds this. So one garbage collection during a call pauses no key. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
-  /** During a pause, a lane of the key rests this many milliseconds for each millisecond of a call or a refusal. */
+  /** Throttles a paused key: after running or refusing a call, the scheduler waits this multiple of the call's cost. */
   restFactor: 50,
   longestRestMs: 5_000,
   /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */
   refusalDelayMs: 1_000,
-  /** This many bytes of a body or an answer count as one millisecond. */
+  /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
 } as const;
-/** The most schedules of a confined key: in all, and with a field for seconds. */
+/** The maximum number of schedules of a key with prefixes: in total, and with a seconds field in the cron pattern. */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
-/** The most disconnected workers for which a server runs a timer. */
+/** The maximum number of disconnected workers whose reconnection a server awaits with a timer. */
 export const ABSENT_WORKERS = 10_000;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;
@@ -88,9 +88,9 @@ export const KEY_KEPT_MS = 30 * 86_400_000;
 /** The range of the size limit of a SQLite store. */
 export const MAX_STORE_BYTES = { min: 1024 * 1024, max: Number.MAX_SAFE_INTEGER } as const;
 
-/** Levels of priority in a topic. Leases take the highest first, which is 9. */
+/** The number of priority levels (tiers) in a topic. Workers lease from the highest tier, 9, first. */
 export const TIERS = 10;
-/** Dead letters have their own log, after the logs of the ten tiers. */
+/** The tier that holds a topic's dead letters. It follows the ten priority tiers. */
 export const DEAD_TIER = TIERS;
 export const DEFAULT_PRIORITY = 5;
 

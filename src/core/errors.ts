@@ -45,11 +45,11 @@ export const ERROR_CODES = {
 
 export type ErrorCode = keyof typeof ERROR_CODES;
 
-/** One mistake in the input. */
+/** One validation error in the input. */
 export interface InputIssue {
   /** JSON pointer into the input. */
   readonly path: string;
-  /** Names the value, the rule, and an example that follows it. */
+  /** Names the invalid value, the broken rule, and a valid example. */
   readonly message: string;
 }
 
@@ -113,7 +113,7 @@ function jsonOrText(value: unknown): string {
   }
 }
 
-/** An error about one value in the input. It names the value, the rule, and an example that follows it. */
+/** Makes an `invalid-input` error that names the invalid value, the broken rule, and a valid example. */
 export function invalid(path: string, value: unknown, rule: string, example: string): QueueError {
   const message = `${show(value)} is not ${rule}; for example: ${example}`;
   return new QueueError('invalid-input', `${path || 'input'}: ${message}`, [{ path, message }]);

@@ -16,7 +16,7 @@ export function jsonText(value: unknown, path: string): string {
     fault = faultOf(value);
   } catch (error) {
     const [message = ''] = textOfError(error).split('\n');
-    // `faultOf` visits values in the same order as JSON.stringify, so it stops at the BigInt before any cycle.
+    // Finds the path of the BigInt. `faultOf` visits values in the order of JSON.stringify, so it stops before any cycle.
     if (message.includes('BigInt')) fault = faultOf(value);
     if (fault === null) throw refusal(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }
@@ -60,7 +60,7 @@ function faultOf(value: unknown): Fault | null {
     case 'number':
       return Number.isFinite(value) ? null : fault(String(value), 'null');
     case 'bigint':
-      // Some programs define BigInt.prototype.toJSON.
+      // A BigInt is valid if the program has defined BigInt.prototype.toJSON.
       return 'toJSON' in BigInt.prototype ? null : fault(`${value}n`, `${show(String(value))}, a string`);
     case 'function':
     case 'symbol':

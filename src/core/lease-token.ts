@@ -1,4 +1,4 @@
-/** The position of a task: its log and its id there. */
+/** The position of a task: its topic, its priority tier, and its sequence number in that tier. */
 interface Place {
   readonly topic: string;
   readonly tier: number;
@@ -11,13 +11,13 @@ export interface LeaseToken {
   readonly place: Place;
 }
 
-/** A lease id has 128 random bits in base64url. If an API key has taken the lease, the id of that key follows. */
+/** The length of a lease id's random part: 128 bits in base64url. The id of the caller's API key follows, if there is one. */
 const RANDOM_LENGTH = 22;
 
 /** The id of the API key that has taken a lease. Null: the caller had no key. */
 export const keyOfLease = (leaseId: string): string | null => leaseId.slice(RANDOM_LENGTH) || null;
 
-/** The lease id, the tier, the id and the topic. */
+/** Matches a lease token: `LEASE_ID.TIER.TASK_NUMBER.TOPIC`. */
 const TOKEN = /^([A-Za-z0-9_-]{22}(?:[0-9a-f]{12})?)\.(0|[1-9]\d?)\.(0|[1-9]\d{0,14})\.(.+)$/s;
 
 /** Makes the token of a lease. The token is opaque to workers, so its format may change. */

@@ -7,8 +7,8 @@ export const uidKey = (uid: string): string => `u${uid}`;
 export const messageIdKey = (messageId: string): string => `m${messageId}`;
 
 /**
- * How long a message id stays taken after its task is settled. Null: for ever. The ids of firings and outbox rows stay
- * taken for at least a day, so that a repeated firing or publish creates no second task.
+ * Returns the deduplication window: how long a message id stays taken after its task is settled. Null means for ever. For
+ * schedules and the outbox it is at least a day, so that their retries create no second task.
  */
 export const dedupWindowOf = (messageId: string, { dedupWindowMs }: TopicSettings): number | null =>
   dedupWindowMs === null || !(isFiringId(messageId) || messageId.startsWith('outbox:'))
@@ -31,7 +31,7 @@ export function keyIn(messageId: string): { readonly key: string; readonly index
 }
 
 /**
- * The bucket of a key, the same on every server. It uses the hash FNV-1a (http://www.isthe.com/chongo/tech/comp/fnv/).
+ * Maps a key to a bucket with the hash FNV-1a (http://www.isthe.com/chongo/tech/comp/fnv/), the same on every server.
  */
 export function bucketOf(key: string, buckets: number): number {
   return buckets === 1 ? 0 : fnv1a(key) % buckets;

@@ -63,7 +63,7 @@ export const isPrefix = (name: unknown): name is string =>
   typeof name === 'string' && (name === '*' || name.endsWith('/*'));
 
 /**
- * Parses one of the topics of a lease call: a name, or a prefix that ends with `*`.
+ * Parses a topic selector of a lease call: a topic name, or a prefix that ends with `*`.
  * @throws QueueError `topic-invalid`
  */
 export function checkSelector(topic: unknown, path = '/topic'): { readonly text: string; readonly prefix: boolean } {

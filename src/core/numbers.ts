@@ -1,6 +1,6 @@
 import { invalid } from './errors.ts';
 
-/** An integer within bounds. Null: the value is absent. */
+/** Validates an optional integer against inclusive bounds. Returns null if the value is absent. */
 export function optionalInteger(value: unknown, path: string, min: number, max: number): number | null {
   if (value === undefined || value === null) return null;
   return integer(value, path, min, max);

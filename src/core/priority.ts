@@ -16,7 +16,7 @@ export function defaultPriority(settings: Pick<TopicSettings, 'bands'>): number 
 }
 
 /**
- * Returns the tier of a new task.
+ * Returns the tier (priority level) in which a new task is stored.
  *
  * - With bands: the last band that begins at or below the priority, or tier 0 if the bands have changed and none does.
  * - With buckets: the tiers are used round robin, and the priority is ignored.

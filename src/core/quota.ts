@@ -28,7 +28,7 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
 }
 
 /**
- * How much more an API key may take of a budget: its share of the room that other keys leave, less its own use (Q10).
+ * Returns how much more of a budget an API key may use: its share of what other keys leave, minus its own usage (Q10).
  * @param total the use of all keys, including this one
  */
 export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>

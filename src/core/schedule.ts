@@ -17,7 +17,7 @@ export interface ScheduleDefinition {
   readonly maxAttempts: number | null;
   /** The schedule skips a firing that is late by more than this many milliseconds, if a later firing is due. */
   readonly catchUpMs: number;
-  /** 1: the schedule is paused. After it resumes, it does not catch up on the skipped firings. */
+  /** 1 if the schedule is paused, otherwise 0. A resumed schedule does not catch up on the skipped firings. */
   readonly paused: number;
 }
 
@@ -54,7 +54,7 @@ export interface ScheduleState {
   readonly firedUpTo: number;
   /** The next firing after `firedUpTo`, computed when the row was stored. Null: the schedule is paused, or never fires again. */
   readonly nextAt: number | null;
-  /** The time of the last firing that was enqueued. `lastTask` is the id of its task. */
+  /** The scheduled time of the last enqueued firing. `lastTask` is the id of its task. */
   readonly lastFiredFor: number | null;
   readonly lastTask: string | null;
   /** The number of enqueued firings. `missed` counts the skipped firings. */
@@ -95,13 +95,13 @@ export interface Timetable {
 export interface DueFirings {
   /** Firings to enqueue now, in this order. */
   readonly times: readonly number[];
-  /** Skipped firings. They are counted only up to MISSED_COUNTED. */
+  /** The number of skipped firings. Counting stops at MISSED_COUNTED. */
   readonly missed: number;
   /** The firing after the last of `times`. It may be due as well. */
   readonly nextAt: number | null;
 }
 
-/** Selects the firings to enqueue: all that are late by at most `catchUpMs`. If all are later, it selects only the latest. */
+/** Selects the due firings that are at most `catchUpMs` late. If there are none, selects the most recent missed firing. */
 export function dueFirings(
   { firedUpTo, catchUpMs }: Pick<ScheduleRow, 'firedUpTo' | 'catchUpMs'>,
   timetable: Timetable,
@@ -127,7 +127,7 @@ export function dueFirings(
   return { times: [last], missed: missed - 1, nextAt: at };
 }
 
-/** The clocks of two servers differ by less than this, in milliseconds. */
+/** The assumed maximum clock skew between two servers. */
 const CLOCKS_DIFFER_MS = 60_000;
 
 /** Whether a schedule has fired for future times. This happens when a clock was ahead and was corrected. */

@@ -11,7 +11,7 @@ export interface RateSettings {
   readonly burst: number;
 }
 
-/** The value of each type of setting. A `duration` is in milliseconds, and a `time` in milliseconds since 1970. */
+/** Maps each type of setting to its TypeScript type. A `duration` is in milliseconds, a `time` in milliseconds since 1970. */
 interface Values {
   count: number;
   duration: number;
@@ -21,7 +21,7 @@ interface Values {
   bands: readonly number[];
 }
 
-/** A setting that is off by default needs an example. `nullable` allows null for a setting with another default. */
+/** One row of the table of settings. A null default requires an `example`. With another default, `nullable` permits null. */
 type Definition<T extends keyof Values> = { readonly type: T; readonly about: string } & (
   | { readonly default: Values[T]; readonly example?: Values[T]; readonly nullable?: true }
   | { readonly default: null; readonly example: Values[T] }
@@ -36,7 +36,7 @@ export type Setting =
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 const LONGEST_MS = 3650 * DAY_MS;
-/** With a shorter retention, the queue could delete a task before a retrying caller asks for it. */
+/** The bounds of retention settings. Below the minimum, a task could be deleted before a retrying caller asks for it. */
 const RETENTION_MS = { min: 300_000, max: LONGEST_MS };
 
 /** The bounds of the fields of a `rate`. */
@@ -66,7 +66,7 @@ export const TOPIC_SETTINGS = {
     about: 'The shortest time from the end of one lease to the next lease. Null: no limit.' },
   rate: { type: 'rate', default: null, example: { tasks: 10, perMs: 1_000, burst: 10 },
     about: 'Workers get `tasks` in `perMs` on average, and up to `burst` at once after a pause. Null: no limit.' },
-  // The date types of some languages end with the year 9999.
+  // The maximum is in the year 9999, because the date types of some languages end there.
   blockedUntil: { type: 'time', min: 0, max: Date.UTC(9999, 11, 31), default: null, example: Date.UTC(2030, 0, 31, 8),
     about: 'Workers get no tasks before this time. Null: not blocked.' },
   retentionMs: { type: 'duration', ...RETENTION_MS, default: HOUR_MS,
@@ -111,7 +111,7 @@ export interface TopicSettings extends SettingValues {
   readonly purgedAt: number | null;
 }
 
-/** The rows of the table, in its order. */
+/** All settings as pairs of name and definition, in the order of the table. */
 export const SETTINGS = Object.entries(TOPIC_SETTINGS) as readonly (readonly [SettingName, Setting])[];
 export const SETTING_NAMES: readonly SettingName[] = SETTINGS.map(([name]) => name);
 
@@ -129,7 +129,7 @@ const UNITS: Partial<Record<keyof Values, string>> = {
   time: ' In milliseconds since 1970.',
 };
 
-/** The description of a setting with its unit, for readers who write plain numbers. */
+/** Returns the description of a setting with its unit added, for APIs that take plain numbers. */
 export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
 /** Parses stored settings, and fills in the defaults. */

@@ -1,13 +1,13 @@
-/** Text for people: aligned columns, readable numbers, and names that cannot do harm in a terminal. */
+/** Formats text for people: aligned columns, readable numbers, and names that are safe to print in a terminal. */
 
-/** The longest name that is shown, in characters. */
+/** The maximum displayed length of a name, in characters. */
 export const SHOWN_NAME = 128;
 
-// Control characters can command a terminal. Direction marks, separators and invisible characters can disguise a name.
-// Variation selectors are harmless: they choose among pictures.
+// Matches characters that must be escaped: control characters can command a terminal, and invisible ones can disguise a name.
+// Variation selectors are exempt, because they only choose the style of an emoji.
 const UNSAFE = /(?![\ufe0e\ufe0f])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{Co}\p{Cn}\p{Default_Ignorable_Code_Point}]/u;
 const MARK = /\p{M}/u;
-/** Real languages stack up to three combining marks on a character. More marks could cover the lines above. */
+/** The maximum number of combining marks on one character. Real languages need three; more could cover the lines above. */
 const MARKS = 3;
 
 const escaped = (char: string): string => `\\u{${char.codePointAt(0)!.toString(16)}}`;
@@ -27,7 +27,7 @@ export function safeText(text: string, max = SHOWN_NAME): string {
     if (length > max) break;
   }
   if (length <= max) return pieces.join('');
-  // Never cuts an escape in two.
+  // Truncates by whole pieces, so that no escape sequence is cut in two.
   while (length > max - 1) {
     const piece = pieces.pop()!;
     length -= piece.startsWith('\\u{') ? piece.length : 1;
@@ -39,13 +39,13 @@ export const count = (value: number): string => value.toLocaleString('en-US');
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
 
-/** `512 B`, `1.5 KiB`, `3.0 GiB`. */
+/** Formats a size: `512 B`, `1.5 KiB`, `3.0 GiB`. */
 export function size(bytes: number): string {
   const power = bytes < 1024 ? 0 : Math.min(UNITS.length - 1, Math.floor(Math.log2(bytes) / 10));
   return `${power === 0 ? Math.round(bytes) : (bytes / 1024 ** power).toFixed(1)} ${UNITS[power]}`;
 }
 
-/** `4.2 s`, `3 min 5 s`, `2 h 10 min`, `5 d`. */
+/** Formats a duration: `4.2 s`, `3 min 5 s`, `2 h 10 min`, `5 d`. */
 export function duration(ms: number): string {
   if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;
   if (ms < 60_000) return `${Number((ms / 1000).toFixed(1))} s`;

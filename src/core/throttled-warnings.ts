@@ -4,8 +4,9 @@ const QUIET_MS = 10_000;
 export type Warn = (fields: object, message: string) => void;
 
 /**
+ * Makes a function that logs each distinct message at most once in QUIET_MS. The field `more` counts the suppressed lines. The
+ * function remembers every message, so put variable details into fields.
  * @param monotonic a clock that never goes back, in milliseconds
- * @returns logs a warning, with the number of suppressed lines in `more`. It remembers each message, so put details into fields
  */
 export function throttledWarnings(log: { warn: Warn }, monotonic: () => number): Warn {
   const logged = new Map<string, { at: number; more: number }>();

@@ -3,7 +3,7 @@
 /** Fields that may be a JSON value or bytes. */
 const FIELDS = ['payload', 'progress', 'result', 'position'] as const;
 type Field = (typeof FIELDS)[number];
-/** Each field with its name for bytes. */
+/** Pairs each field with the name of its base64 form. */
 const NAMES = FIELDS.map((field) => [field, `${field}Base64`] as const);
 
 /** An object in its JSON form. */
@@ -44,7 +44,7 @@ export interface PeerAnswers {
   readonly present: string[];
   /** Whether the secret matches this server's secret. Peers read the secret from the database. */
   knows(secret: string): boolean;
-  /** @returns the answer, and a function to call if the answer cannot be sent */
+  /** Handles one call of a peer. Returns the response body, and a callback for the case that it cannot be sent. */
   answer(
     method: string,
     body: Uint8Array,
