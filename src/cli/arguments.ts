@@ -3,7 +3,7 @@ import { InvalidArgumentError } from 'commander';
 import type { JsonValue } from '../api/queue.ts';
 import { topicNameFault } from '../core/names.ts';
 
-/** Throws the rule and an example. Commander prefixes them with the option's name and value. */
+/** Throws an error with the broken rule and a valid example. Commander adds the option's name and value. */
 const refuse = (rule: string, example: string): never => {
   throw new InvalidArgumentError(`It is not ${rule}; for example: ${example}`);
 };

@@ -50,7 +50,7 @@ export async function restore(file: string, options: FileFlags, env: Environment
     });
     progress.end();
     try {
-      // This also upgrades the schema of the copy.
+      // Audits and repairs the copy before installing it. This also upgrades its schema.
       const report = await auditAt({ store: `sqlite:${staged.path}` }, { repair: true });
       const left = report.rules.filter(({ group, found, repaired }) => group !== 'left over' && repaired < found);
       if (left.length > 0 && options.force !== true) throw new CommandError(refusal(file, left));

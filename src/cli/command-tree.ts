@@ -26,7 +26,7 @@ export function createProgram(env: Environment): Command {
     .helpOption('-h, --help', 'Show help.')
     .helpCommand(false)
     .showSuggestionAfterError()
-    // Lets --url stand before the command's name, too.
+    // Allows global flags such as --url before the command's name, too.
     .enablePositionalOptions()
     .configureHelp({ showGlobalOptions: false, subcommandTerm: termOf })
     .exitOverride()
@@ -92,7 +92,7 @@ SIGTERM or SIGINT stops the server within five seconds. It answers the running r
   );
 }
 
-/** A command and its arguments in the list of commands. */
+/** Formats a command's name and arguments for the list of commands in the help. */
 const termOf = (command: Command): string => {
   const names = command.registeredArguments.map((argument) => {
     const name = `${argument.name()}${argument.variadic ? '...' : ''}`;

@@ -50,14 +50,14 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
 /** Access to API keys, through a running server or directly in a store. */
 export interface KeyConnection {
   readonly keys: KeyCalls;
-  /** Null: this process has opened the store. */
+  /** The server that handles the calls. Null if this process has opened the store itself. */
   readonly server: { readonly url: string; status(): Promise<Status> } | null;
   close(): Promise<void>;
 }
 
 /**
- * Connects to the running server, or with `--store` to the store itself. If a server has that store open and an API key
- * is set, it calls that server. This is safe, because a server accepts only keys of its own store.
+ * Connects to the running server, or with `--store` to the store itself. If a server has locked that store and an API key is set,
+ * connects to that server instead. This cannot reach the wrong store, because a server accepts only its own keys.
  * @param purpose `create` also creates a missing store
  * @throws ConfigError, CommandError
  */

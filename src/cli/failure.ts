@@ -12,7 +12,7 @@ import { readServerRecord } from './server/pid-file.ts';
 /** Exit codes. */
 export const EXIT = { ok: 0, failed: 1, usage: 2 } as const;
 
-/** Error codes that mean an invalid value. They exit with the code for wrong usage. */
+/** Error codes that mean an invalid value. For these, a command exits with `EXIT.usage`. */
 const BAD_VALUES: ReadonlySet<string> = new Set([
   'invalid-input',
   'topic-invalid',
@@ -35,7 +35,7 @@ export class CommandError extends Error {
   }
 }
 
-/** The command was called the wrong way. */
+/** Makes the error for a command that was called with wrong arguments. */
 export const usage = (message: string): CommandError => new CommandError(message, EXIT.usage);
 
 /** The hint to print after an error of the queue, by error code. */
@@ -81,7 +81,7 @@ function codeOf(error: unknown): string {
   return '';
 }
 
-/** Tells the user how to create a missing store. */
+/** Makes an error that tells the user to run `ebbmark migrate`. */
 export const outdated = (message: string, store: string): CommandError =>
   new CommandError(`${message}.\nCreate it:  ebbmark migrate --store ${word(store)}`);
 
@@ -91,7 +91,7 @@ export const noStore = ({ path, text }: { readonly path: string; readonly text: 
 const createFirstKey = (store: string): string =>
   `  ebbmark keys create me --role admin --role produce --role consume --store ${word(store)}`;
 
-/** The error of a server that requires API keys and has none. No client could call it, so it does not start. */
+/** Makes the error for a server that requires API keys but has none. The server does not start, as no client could call it. */
 export const noKey = (store: string): CommandError =>
   new CommandError(
     [
@@ -102,8 +102,8 @@ export const noKey = (store: string): CommandError =>
   );
 
 /**
- * The error of creating a key through a server that runs without keys. It refuses, because any caller could otherwise
- * keep its access after keys are turned on.
+ * Makes the error for managing API keys through a server that runs without keys. Such a server refuses these calls. Otherwise any
+ * caller could create a key, and keep its access after keys are turned on.
  */
 export const keysAreOff = (url: string, store: string): CommandError =>
   new CommandError(

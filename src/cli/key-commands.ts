@@ -74,7 +74,7 @@ For that, put an admin key for all topics into EBBMARK_KEY, or the path of its f
   examples(revoke, 'ebbmark keys revoke 4f0c1d2e3b5a');
 }
 
-/** Like `withQueue`, for commands on API keys. */
+/** Sets the action of an API key command: connects, runs `work`, and disconnects. */
 function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
   command: Command,
   { env }: CliContext,
@@ -94,7 +94,7 @@ function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
   });
 }
 
-/** Explains a `forbidden` error for a call without a key. Only a server that runs without keys gives it. */
+/** Adds instructions to a `forbidden` error for a call without a key. That error means that the server runs without keys. */
 async function withHint(error: unknown, { server }: KeyConnection, env: CliContext['env']): Promise<unknown> {
   const isOff = error instanceof QueueError && error.code === 'forbidden' && keyFromEnvironment(env) === null;
   return isOff && server !== null ? keysAreOff(server.url, (await server.status()).queue.store) : error;

@@ -124,7 +124,7 @@ async function leaseTasks(
   else note(`\nWhen a task is done:  ebbmark ack ${word(tasks[0]!.leaseId)}`);
 }
 
-/** Explains an empty lease. Without this, a misspelt topic would look like an empty one. */
+/** Explains why a lease call got no task. Without this, a misspelt topic would look like an empty one. */
 async function whyNothing(queue: Connection['queue'], topics: readonly string[]): Promise<string> {
   const [topic = '*', ...more] = topics;
   if (more.length > 0 || topic.endsWith('*')) return 'See which topics have tasks:  ebbmark topics';

@@ -52,7 +52,7 @@ function fail(error: unknown, args: readonly string[], env: Environment): number
 /** Reformats an error of commander like all other errors: the name, the value, the rule, and an example. */
 function usageText({ code, message }: CommanderError, args: readonly string[], env: Environment): string {
   const isExcess = code === 'commander.excessArguments';
-  // zsh passes a comment at the prompt on to the command.
+  // Detects a pasted `# comment`, which an interactive zsh passes to the command as arguments.
   const comment = args.findIndex((arg) => arg.startsWith('#'));
   if (isExcess && comment !== -1) {
     const typed = JSON.stringify(args.slice(comment).join(' '));

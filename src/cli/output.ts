@@ -5,9 +5,9 @@ import { shellWord } from '../core/shell-word.ts';
 import { columns, count, safeText, time } from '../core/text.ts';
 
 export interface OutputOptions {
-  /** JSON instead of tables. */
+  /** Whether to print JSON instead of tables. */
   readonly json?: boolean;
-  /** Tables as wide as their content. */
+  /** Whether to print whole values, even if a table gets wider than the terminal. */
   readonly wide?: boolean;
 }
 
@@ -23,7 +23,7 @@ export const note = (text: string): void => void process.stderr.write(`${asCalle
 /** The command that starts this program. Under npm or npx, `ebbmark` is not on the user's PATH. */
 const CALL = process.env.npm_lifecycle_event === undefined ? 'ebbmark' : 'npx ebbmark';
 
-/** Rewrites each `ebbmark …` in a text, so that the user can copy and run it. */
+/** Replaces `ebbmark` in suggested commands with `npx ebbmark` if needed, so that the user can copy and run them. */
 export const asCalled = (text: string): string => text.replace(/(?<![\w/.:=-]|npx )ebbmark(?= [a-zA-Z-])/g, CALL);
 
 /** Quotes a name for a shell command that the user may copy. */
@@ -35,7 +35,7 @@ interface Table {
   /** The text to print if there are no rows. */
   readonly nothing: string;
   readonly heads: readonly string[];
-  /** Heads of the columns that may be cut to make the table fit. */
+  /** The headings of the columns that may be truncated to make the table fit. */
   readonly cut?: readonly string[];
   readonly rows: readonly (readonly Cell[])[];
 }
@@ -89,6 +89,6 @@ export function brief(value: TaskPayload, max: number): string {
 /** A time to the second, for tables. */
 export const shortTime = (at: number | null): string | null => (at === null ? null : time(at).replace(/\.\d+Z$/, 'Z'));
 
-/** Without this, JSON would show bytes as an object of numbers. */
+/** A JSON replacer that writes bytes as base64. By default, JSON would show them as an object of numbers. */
 const bytesAsBase64 = (_key: string, value: unknown): unknown =>
   value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : value;

@@ -9,7 +9,7 @@ class Line {
   #drawnAt = Number.NEGATIVE_INFINITY;
   #shown = false;
 
-  /** @param textAfter gets the milliseconds since the start */
+  /** Redraws the line, at most once in REDRAW_MS. `textAfter` builds the text from the elapsed milliseconds. */
   draw(textAfter: (ms: number) => string): void {
     const now = performance.now();
     if (!process.stderr.isTTY || now - this.#drawnAt < REDRAW_MS) return;

@@ -13,7 +13,7 @@ import { shortId } from './task-id.ts';
 import { TOPIC } from './topic-commands.ts';
 
 const NAME = 'Name of the schedule.';
-/** Characters of a payload that are shown. */
+/** The maximum number of payload characters to show. */
 const BRIEF = 200;
 
 export function addScheduleCommands(program: Command, context: CliContext): void {

@@ -10,7 +10,7 @@ import { type CliContext, examples, type QueueOptions, withQueue, withWide } fro
 import { chosenMessageId, shortId, wholeId } from './task-id.ts';
 import { TOPIC } from './topic-commands.ts';
 
-/** Characters of a payload in a table, unless it is wide. */
+/** The maximum number of payload characters in a table, unless `--wide` is given. */
 const BRIEF = 60;
 const TASK = 'Id of the task, as ebbmark tasks shows it.';
 

@@ -1,4 +1,4 @@
-/** Task ids can have over 100 characters. Commands show and accept the first 26, which are unique. */
+/** Task ids can have over 100 characters. Commands show and accept the first 26 characters, which are unique. */
 import type { QueueCalls } from '../client/http-queue.ts';
 import { isFromKey } from '../core/message.ts';
 import { safeText } from '../core/text.ts';

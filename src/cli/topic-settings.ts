@@ -96,7 +96,7 @@ export function withUnit(error: unknown, changes: readonly string[]): unknown {
   return usage(`${error.code}: ${error.detail}\n${plain} means milliseconds. Seconds are:  ${plain}s`);
 }
 
-/** `10/s`, `500/m`, `1/30s`. */
+/** Parses a rate such as `10/s`, `500/m` or `1/30s`. Returns null for any other text. */
 function parseRate(text: string): { tasks: number; perMs: number; burst: number } | null {
   const [, tasks, per = ''] = /^(\d{1,9})\/(.+)$/.exec(text) ?? [];
   const perMs = parseDuration(/^\d/.test(per) ? per : `1${per}`);

@@ -4,16 +4,16 @@ import { QueueError } from '../../core/errors.ts';
 import { parseCassandraAddress } from '../../storage/cassandra/address.ts';
 
 /**
- * The result of parsing a setting. `fault` replaces the words "is not RULE" in the error, and `''` keeps them.
- * `message` replaces the whole error.
+ * The result of parsing a setting: a value, or an error. `message` is the whole error text. `fault` replaces only the words "is
+ * not RULE" in the standard text, unless it is empty.
  */
 type Read<T> = { readonly value: T } | { readonly fault: string } | { readonly message: string };
 
 export interface Setting<T> {
   readonly env: string;
-  /** Without dashes. Secrets have none (null), because every user of a machine can read its command lines. */
+  /** The flag's name, without dashes. Null for secrets, because every user of a machine can read its command lines. */
   readonly flag: string | null;
-  /** The name of the flag's value in the help. A flag without it takes no value and means `on`. */
+  /** The name of the flag's value in the help. A flag without a placeholder is a switch, and sets the value `on`. */
   readonly placeholder?: string;
   /** The default, written like a value in the environment. `''` means no value. */
   readonly fallback: string;
@@ -42,7 +42,7 @@ export interface ListenAddress {
 /** Where the status page is: on the main port, nowhere, or on a port of its own. */
 export type StatusAddress = 'main' | 'off' | ListenAddress;
 
-/** Types one entry of the table of settings. */
+/** An identity function that gives one entry of the table of settings its type. */
 export const one = <T>(setting: Setting<T>): Setting<T> => setting;
 
 export function readStore(text: string): Read<StoreAddress> {

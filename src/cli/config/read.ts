@@ -77,7 +77,7 @@ export function readStoreSettings(
   return storeOptionsOf(readSettings(STORE_SETTINGS, flags, env), flags);
 }
 
-/** @throws ConfigError if settings contradict each other, or one of their files cannot be read */
+/** Builds the options for opening a store. @throws ConfigError if settings conflict, or a file cannot be read */
 export function storeOptionsOf(
   values: Values<(typeof STORE_SETTINGS)[number]>,
   flags: Flags,
@@ -102,7 +102,7 @@ export function storeOptionsOf(
   return { address, options: { store: address.text, cassandra } };
 }
 
-/** The setting of each credential. */
+/** Maps each Cassandra credential to the name of its setting. */
 const CREDENTIAL_OF = {
   user: 'cassandraUser',
   password: 'cassandraPassword',

@@ -248,7 +248,7 @@ export const CASSANDRA_SETTINGS = [
 ] as const;
 /** Settings that open a store. */
 export const STORE_SETTINGS = ['store', ...CASSANDRA_SETTINGS] as const;
-/** Settings for calls to servers that speak TLS. */
+/** The client's TLS settings, for calls to an HTTPS server. */
 export const CALL_SETTINGS = ['tlsCa', 'tlsClientCert', 'tlsClientKey'] as const;
 /** Settings of the commands that call a running server. */
 export const COMMAND_SETTINGS = ['url', 'key', 'keyFile', ...CALL_SETTINGS] as const;
@@ -276,7 +276,7 @@ export const SERVER_SETTINGS = [
   'logLevel',
 ] as const;
 
-/** A table of settings, for the docs. */
+/** Renders settings as a Markdown table for the docs. */
 export function settingsTable(names = Object.keys(SETTINGS) as readonly SettingName[]): string {
   const rows = names.map((name) => {
     const { flag, env, fallback, about }: Setting<unknown> = SETTINGS[name];

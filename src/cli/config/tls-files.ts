@@ -22,7 +22,7 @@ export interface TlsWarning {
 type ServerValues = Values<'tlsCert' | 'tlsKey' | 'tlsKeyPassphrase' | 'tlsClientCa'>;
 type CallerValues = Values<'tlsCa' | 'tlsClientCert' | 'tlsClientKey'>;
 
-/** @returns null if none of its settings is given @throws ConfigError */
+/** Reads the server's certificate, key and client CA. Returns null if TLS is not configured. @throws ConfigError */
 export function readServerTls(values: ServerValues, flags: Flags): TlsRead<ServerTls> | null {
   const files = new TlsFiles(flags);
   const own = files.pair('tlsCert', 'tlsKey', values, values.tlsKeyPassphrase);
@@ -35,7 +35,7 @@ export function readServerTls(values: ServerValues, flags: Flags): TlsRead<Serve
   return own === null ? null : { tls: { ...own, ...(clientCa === null ? {} : { clientCa }) }, warnings };
 }
 
-/** @throws ConfigError */
+/** Reads the CA and the client certificate for calls to a server. @throws ConfigError */
 export function readCallerTls(values: CallerValues, flags: Flags): TlsRead<TlsCredentials> {
   const files = new TlsFiles(flags);
   const ca = files.certificates('tlsCa', values.tlsCa);
@@ -56,7 +56,7 @@ class TlsFiles {
     this.#flags = flags;
   }
 
-  /** @throws ConfigError with all faults so far */
+  /** Ends the validation, and returns the warnings. @throws ConfigError that lists all recorded errors */
   end(): readonly TlsWarning[] {
     if (this.#faults.length > 0) throw new ConfigError(this.#faults);
     return this.#warnings;
@@ -134,7 +134,7 @@ class TlsFiles {
   #key(name: SettingName, path: string, passphrase: string | null): string | null {
     const text = this.#text(name, path);
     if (text === null) return null;
-    // Checks the permission bits for other users, which Windows does not have.
+    // Warns if other users can access the key file. Windows has no such permission bits.
     if (process.platform !== 'win32' && ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & 0o007) !== 0) {
       this.#warn(
         name,

@@ -4,7 +4,7 @@ export type Sink = (bytes: string, done: (error?: Error | null) => void) => void
 /** The size limit of the buffer, excluding the chunk that is being written. */
 const WAITING_BYTES = 512 * 1024;
 const CHUNK_BYTES = 64 * 1024;
-/** The pause after a failed write, because a full disk stays full for a while. */
+/** The delay before the next write after a failed one. A full disk usually stays full for a while. */
 const AGAIN_MS = 1_000;
 
 /**

@@ -12,7 +12,7 @@ export interface ProgramLog {
   dropped(): number;
   /** Resolves when all lines are written, or after `ms`. */
   flush(ms: number): Promise<void>;
-  /** Prints a text for people. @returns false if the log does not go to a terminal, or its level is too high */
+  /** Prints the start-up banner. Returns false and prints nothing if the output is no terminal, or `info` is disabled. */
   greet(text: string): boolean;
 }
 
@@ -40,7 +40,7 @@ export function createLogger(level: LogLevel): ProgramLog {
     },
     destination,
   );
-  // This child logs dropped lines even at the levels `error` and `fatal`.
+  // A child logger with its own level, so that the warning about dropped lines appears even at `error` and `fatal`.
   const dropLog = log.child({}, { level: level === 'silent' ? 'silent' : 'warn' });
   const greet = (text: string): boolean => {
     if (!isTerminal || !log.isLevelEnabled('info')) return false;
@@ -72,7 +72,7 @@ function standardOutput(): Sink {
   return (text, done) => void stdout.write(text, done);
 }
 
-/** `12:30:01 info  listening url=http://127.0.0.1:8080` */
+/** Formats a JSON log line for a terminal: `12:30:01 info  listening url=http://127.0.0.1:8080`. */
 function readable(line: string): string {
   const { level, time, msg, ...fields } = JSON.parse(line) as Record<string, unknown>;
   const rest = Object.entries(fields).map(([name, value]) =>

@@ -24,7 +24,7 @@ export class Certificates {
   readonly #flags: Flags;
   #files: Files;
 
-  /** @throws ConfigError that names each value, the rule and an example */
+  /** Reads the certificate files. @throws ConfigError that lists each invalid setting */
   constructor(settings: Settings, flags: Flags) {
     this.#settings = settings;
     this.#flags = flags;

@@ -11,7 +11,7 @@ export interface ServerRecord {
 
 const recordOf = (store: string): string => `${realpathSync(store)}-server`;
 
-/** @returns a function that deletes the record */
+/** Writes the PID file of a store. Returns a function that deletes the file. */
 export function writeServerRecord(store: string, record: ServerRecord): () => void {
   const path = recordOf(store);
   try {
@@ -22,7 +22,7 @@ export function writeServerRecord(store: string, record: ServerRecord): () => vo
   return () => rmSync(path, { force: true });
 }
 
-/** @returns null if there is no record, or its process no longer runs */
+/** Reads the PID file of a store. Returns null if there is none, or if its process no longer runs. */
 export function readServerRecord(store: string): ServerRecord | null {
   try {
     const { pid, url } = JSON.parse(readFileSync(recordOf(store), 'utf8')) as Partial<ServerRecord>;

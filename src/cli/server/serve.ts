@@ -99,7 +99,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   try {
     if (asksForKeys) await mustHaveKey(queue, options.store, log);
     server = await createServer(queue, {
-      // Base64 makes a payload a third larger.
+      // Raises the body limit to fit the largest payload, which base64 makes a third larger.
       maxBodyBytes: Math.max(settings.maxBodyBytes, 1.5 * (settings.maxPayloadBytes ?? 0)),
       budgets: {
         memoryBytes: settings.maxMemoryBytes,
