@@ -6,7 +6,7 @@ export type InputOutcome =
   | { readonly is: 'done' }
   /** The input has failed for good. */
   | { readonly is: 'dead' }
-  /** Another worker has the input, or this one is stopping. Try again after `afterMs`. */
+  /** The input is unfinished: another worker owns it, or this worker is stopping. Retry after `afterMs`. */
   | { readonly is: 'open'; readonly afterMs: number };
 
 /** The source of a request to read an input: a delivery, or a call of `redrive` or `backfill`. */
@@ -15,7 +15,7 @@ export interface Requester {
   readonly isGone: boolean;
   /** The metadata of the message, including its trace context. */
   readonly metadata: Readonly<Record<string, string>>;
-  /** Called once for each input. */
+  /** Reports the outcome of an input. The worker calls this once for each requested input. */
   ended(outcome: InputOutcome): void;
 }
 
@@ -33,7 +33,7 @@ export interface ActiveInput {
   readonly input: Input;
   /** The messages and calls that asked for the input, including redeliveries. */
   readonly requesters: Set<Requester>;
-  /** A time, by the clock of the database, at which the queue still had a message with this input. */
+  /** A database time at which the queue still held a message for this input. See `Move.since`. */
   since: number;
   /** The state of the input, as the worker last saw it. */
   standing: Readable;

@@ -9,7 +9,7 @@ export interface ReadBatch<R> {
   readonly bytes: number;
   /** The position after the last record. Null: there is no record. */
   readonly next: string | null;
-  /** What comes after these records: perhaps `more`, the `end`, or an error of the reader. */
+  /** What follows these records: possibly `more` records, the `end` of the input, or an error of the reader. */
   readonly after: 'more' | 'end' | { readonly error: unknown };
 }
 
@@ -22,11 +22,11 @@ const NEXT_CHARACTERS = 4_096;
 export class BatchReader<R> {
   readonly #iterator: AsyncIterator<Chunk<R>> | Iterator<Chunk<R>>;
   readonly #environment: IngestEnvironment;
-  /** Ends the wait for more steps. */
+  /** Aborts the wait for the next chunk when the worker stops. */
   readonly #stopping: AbortSignal;
   #chunk: readonly Step<R>[] = [];
   #at = 0;
-  /** A chunk that the reader has not delivered yet. */
+  /** The pending read of the next chunk. It is kept if a batch times out first. */
   #asked: Promise<Result<R>> | null = null;
   #last: string | null;
 

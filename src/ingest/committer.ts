@@ -18,7 +18,7 @@ export type Committed =
   | { readonly is: 'committed' }
   /** The batch was not committed, because another worker has advanced the input. */
   | { readonly is: 'overtaken'; readonly standing: Standing }
-  /** `write` throws for this batch. The other batches are not affected. */
+  /** The user's `write` threw for this batch. The other batches are not affected. */
   | { readonly is: 'refused'; readonly error: WriteError }
   /** The worker had to stop before it could reach the database. */
   | { readonly is: 'given up' };
@@ -42,7 +42,7 @@ export class Committer<R, T> {
   /** Aborted when a stopping worker gives up on a database that does not answer. */
   readonly #givingUp: AbortSignal;
   readonly #waiting: Waiting<R>[] = [];
-  /** The latest time that the database reported. */
+  /** The latest timestamp that the database reported, on its own clock. */
   at = 0;
   #isRunning = false;
   #bytes = 0;
@@ -143,8 +143,8 @@ export class Committer<R, T> {
   }
 
   /**
-   * Looks up the inputs of batches that failed the guard, or whose outcome is unknown.
-   * @param isRefused true if they failed the guard
+   * Looks up the inputs of uncertain or rejected batches, and resolves each batch that needs no retry.
+   * @param isRefused true if the sink rejected the batches as outdated; false if the commit's outcome is unknown
    * @returns the batches to commit again
    */
   async #reopen(group: readonly Waiting<R>[], isRefused: boolean): Promise<readonly Waiting<R>[]> {
@@ -155,7 +155,7 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return true;
-        // Another worker may have finished the input, and its row may be pruned. A redelivery will tell.
+        // The input only looks new if another worker finished it and its row was pruned. Releases the message to check again.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
       else if (work.standing.is === 'mine' && standing.position === work.standing.position) return true;
@@ -197,7 +197,7 @@ export class Committer<R, T> {
 
 /** Readers pause when the waiting batches reach this multiple of the batch size. */
 const BATCHES_IN_MEMORY = 4;
-/** The limit of inputs in one commit, including inputs without records. */
+/** The maximum number of inputs in one commit, including inputs without records. */
 const MAX_MOVES = 1_000;
 
 const moveOf = ({ work, to, state, error, records }: Batch<unknown>): Move => ({

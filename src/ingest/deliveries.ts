@@ -48,7 +48,7 @@ export class Delivery implements Requester {
 
 type Disposition = 'acknowledge' | 'leave' | { readonly releaseAfterMs: number };
 
-/** Release times are rounded up to full seconds, because each distinct time needs its own call. */
+/** Release delays are rounded up to a multiple of this, because each distinct delay needs its own call to the queue. */
 const RELEASE_STEP_MS = 1_000;
 
 /**
@@ -87,7 +87,7 @@ export class Deliveries {
     });
   }
 
-  /** Extends messages that are close to their deadline. Call it four times in each commit timeout. */
+  /** Extends the deadlines of messages that are about to expire. Call this four times per commit time-out. */
   async extend(): Promise<void> {
     const { queue, environment, commitTimeoutMs, log, name } = this.#context;
     const now = environment.monotonic();
@@ -133,7 +133,7 @@ export class Deliveries {
     this.#flushing = null;
   }
 
-  /** A lost acknowledgement is harmless: the message is redelivered, and the database shows its inputs as done. */
+  /** Acknowledges messages. A failure is harmless: after the redelivery, the database shows the inputs as done. */
   async #acknowledge(deliveries: readonly Delivery[]): Promise<void> {
     if (deliveries.length === 0) return;
     const { queue, metrics, log, name } = this.#context;

@@ -3,7 +3,7 @@ import { Deliveries, type Delivery } from './deliveries.ts';
 import type { Contents } from './ports.ts';
 import type { Worker } from './worker.ts';
 
-/** The limit of log lines about malformed messages in one minute. */
+/** The maximum number of log lines about malformed messages in one minute. */
 const MALFORMED_LINES = 10;
 
 type Reading = Pick<Worker<never, never>, 'take' | 'changed' | 'busy' | 'at'>;
@@ -25,7 +25,7 @@ export class Intake {
   async run(stopping: AbortSignal): Promise<void> {
     const { environment, log, name, prefetch } = this.#context;
     for (let failures = 0; !stopping.aborted; ) {
-      // Waits for room for a quarter of the prefetch, because large calls are cheaper than small ones.
+      // Receives only when a quarter of `prefetch` is free, because a few large calls are cheaper than many small ones.
       const room = Math.min(prefetch - this.#worker.busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
       if (room < prefetch / 4) {
         await this.#worker.changed();
@@ -44,7 +44,7 @@ export class Intake {
     }
   }
 
-  /** Extends the deadlines of all messages. */
+  /** Extends the deadlines of messages that are about to expire. */
   extend(): Promise<void> {
     return this.#deliveries.extend();
   }
@@ -95,5 +95,5 @@ export class Intake {
   }
 }
 
-/** Intake pauses at this multiple of `prefetch`, which includes messages whose inputs wait for a retry. */
+/** The maximum number of held messages, as a multiple of `prefetch`. It includes messages whose inputs wait for a retry. */
 const MAX_DELIVERIES_FACTOR = 10;

@@ -13,7 +13,7 @@ export interface Location {
 
 /** An input for an S3 object. The version is part of its identity, or the etag if the bucket keeps no versions. */
 export function s3Input(bucket: string, key: string, version: { versionId?: unknown; etag?: unknown }): Input {
-  // Buckets without versions send "null", "", null, or nothing.
+  // For an unversioned bucket, the version id is "null", "", null or absent.
   const versionId = typeof version.versionId === 'string' && version.versionId !== 'null' ? version.versionId : '';
   const etag = typeof version.etag === 'string' ? version.etag.replaceAll('"', '') : '';
   const uri = `s3://${bucket}/${key}`;

@@ -37,12 +37,12 @@ export interface PipelineOptions<R, T, Q> {
    * worker, other workers take over its inputs. Use the same value in all processes of a pipeline.
    */
   readonly commitTimeoutMs?: number;
-  /** The limits of one call of `write`. Default: 1,000 records, 5 MiB, and the records of 250 ms. */
+  /** The limits of one call of `write`. Default: 1,000 records, 5 MiB, and 250 ms of waiting for more records. */
   readonly batch?: Partial<Limits>;
   /** How many inputs are read at the same time. Default: 16. */
   readonly concurrency?: number;
   /**
-   * The limit of messages in progress. Default: 2,000 for `inline` messages, and four times `concurrency` for others.
+   * The maximum number of messages in progress. Default: 2,000 for `inline` messages, otherwise four times `concurrency`.
    */
   readonly prefetch?: number;
   /** How long to retry a failing input before it is marked as dead, in milliseconds. Default: 600,000. */
@@ -54,7 +54,7 @@ export interface PipelineOptions<R, T, Q> {
   readonly keepMs?: number;
   /** How many rows of finished inputs the database keeps. Default: all. */
   readonly keepInputs?: number;
-  /** Logs problems, for example a pino logger. Default: warnings of the process. */
+  /** The logger for problems, such as a pino logger. Default: `process.emitWarning`. */
   readonly log?: QueueLogger;
   /** Time and randomness. Default: those of the system. */
   readonly environment?: IngestEnvironment;
@@ -80,7 +80,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof PipelineOptions<never, never,
 const BATCH: ReadonlySet<string> = new Set<keyof Limits>(['records', 'bytes', 'ms']);
 const DAY_MS = 86_400_000;
 
-/** Without a log, problems become warnings of the process. */
+/** The default logger. It emits warnings and errors as Node process warnings. */
 const WARNINGS: QueueLogger = { info() {}, warn: emitWarning, error: emitWarning };
 
 function emitWarning(fields: object, message: string): void {
@@ -90,7 +90,7 @@ function emitWarning(fields: object, message: string): void {
   process.emitWarning(`${where}: ${message}${why === undefined ? '' : `: ${why}`}`, 'EbbmarkIngestWarning');
 }
 
-/** @throws QueueError `invalid-input` */
+/** Validates the options of a pipeline, and applies the defaults. @throws QueueError `invalid-input` */
 export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R, T> {
   const example = `{"name": "access-logs", "messages": "inline"}`;
   if (typeof options !== 'object' || options === null) throw invalid('options', options, 'an object', example);
@@ -167,7 +167,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
 }
 
 /**
- * The minimum retention of a finished input, in commit time-outs. A lost acknowledgement causes a redelivery after two.
+ * The minimum retention of a finished input, in commit time-outs. It must outlast a redelivery, which takes two time-outs.
  */
 const KEPT_TIMEOUTS = 10;
 

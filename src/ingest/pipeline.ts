@@ -10,7 +10,7 @@ import { INPUT_STATES, type InputInfo, type InputState, type Listed, type Reader
 import { Worker } from './worker.ts';
 
 export interface RunOptions {
-  /** Drains the pipeline when it is aborted. */
+  /** Aborting this signal drains the pipeline. */
   readonly signal?: AbortSignal;
 }
 
@@ -19,13 +19,13 @@ export interface InputsRequest {
   readonly state?: InputState;
   /** The `after` of the previous page. */
   readonly after?: string;
-  /** Default: 100. At most 1,000. */
+  /** The maximum number of inputs on the page, up to 1,000. Default: 100. */
   readonly limit?: number;
 }
 
 export interface InputPage {
   readonly inputs: readonly InputInfo[];
-  /** Pass it to the next call. Absent on the last page. */
+  /** The cursor of the next page, to pass as `after`. Absent on the last page. */
   readonly after?: string;
 }
 
@@ -63,11 +63,11 @@ export class Pipeline<R, T, Q = never> {
   readonly #messages: PipelineOptions<R, T, Q>['messages'];
   readonly #jobs = new Set<Job>();
   #isRunning = false;
-  /** The connection to the queue is closed, so the pipeline cannot run again. */
+  /** Whether `run` has closed the connection to the queue. If so, the pipeline cannot run again. */
   #isOver = false;
   #prepared: Promise<void> | null = null;
 
-  /** @throws QueueError `invalid-input` */
+  /** Validates the options. Ingestion starts with `run`. @throws QueueError `invalid-input` */
   constructor(options: PipelineOptions<R, T, Q>) {
     this.#context = contextOf(options);
     this.#reader = options.read;
@@ -155,7 +155,7 @@ export class Pipeline<R, T, Q = never> {
     return this.#ingest((stopping) => reader.list!(request, stopping), false);
   }
 
-  /** Reads inputs that have no message. */
+  /** Ingests the inputs that `list` yields, without messages. This implements `redrive` and `backfill`. */
   async #ingest(
     list: (stopping: AbortSignal) => AsyncIterable<Listed | readonly Listed[]>,
     revive: boolean,
@@ -201,7 +201,7 @@ export class Pipeline<R, T, Q = never> {
       worker.stop();
     };
     const job: Job = { stop, over: Promise.resolve(), heartbeat: async () => {} };
-    /** Each heartbeat has its own loop, so that a slow database cannot delay the extension of messages. */
+    /** Repeats one kind of heartbeat. Each kind has its own loop, so a slow database cannot delay the extension of deadlines. */
     const repeat = async (what: () => Promise<void>): Promise<void> => {
       while (!over.signal.aborted) {
         await sleep(environment, commitTimeoutMs / 4, over.signal);
@@ -260,6 +260,6 @@ export class Pipeline<R, T, Q = never> {
 interface Job {
   readonly stop: () => void;
   over: Promise<void>;
-  /** Called four times in each commit timeout. */
+  /** Extends the deadlines of the job's messages. Called four times per commit time-out. */
   heartbeat: () => Promise<void>;
 }

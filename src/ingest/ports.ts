@@ -34,7 +34,7 @@ export interface QueuePort {
   /**
    * Waits up to 20 s for messages.
    *
-   * @param max the limit of messages, from 1 to 1,000. The call may return fewer
+   * @param max the maximum number of messages, from 1 to 1,000. The call may return fewer
    * @param deadlineMs how long the messages stay hidden
    * @param signal aborted when the pipeline needs no more messages. The call should then return soon, with the messages
    * it has
@@ -109,8 +109,8 @@ export interface Step<R> {
 /** An input from a reader's list. */
 export interface Listed extends Input {
   /**
-   * When the input was created, in milliseconds since 1970. The pipeline skips inputs that are older than the last
-   * pruned one, because they may already be stored.
+   * When the input was created, in milliseconds since 1970. The pipeline skips an input that is older than the last pruned row.
+   * Such an input may have been ingested already, and its row pruned.
    */
   readonly createdAt?: number;
 }
@@ -140,11 +140,11 @@ export interface Reader<R, Q = never> {
 export const INPUT_STATES = ['reading', 'waiting', 'done', 'dead'] as const;
 export type InputState = (typeof INPUT_STATES)[number];
 
-/** The identity of a worker, which is one start of a pipeline in one process. */
+/** The identity of a worker. A worker is one run of a pipeline in one process. */
 export interface Owner {
   /** The name of the pipeline. Each pipeline has its own inputs. */
   readonly pipeline: string;
-  /** Random and new at each start. So a restarted pipeline does not own its former inputs. */
+  /** A random id that is new at each start. So a restarted pipeline does not own its former inputs. */
   readonly token: string;
   /** The time limit of a commit. An owner is stale after twice this time without a heartbeat. */
   readonly commitTimeoutMs: number;
@@ -157,7 +157,7 @@ export type Readable =
   /** The worker owns the input, and continues at the position. */
   | { readonly is: 'mine'; readonly position: string | null };
 
-/** The state of an input from the view of a worker. */
+/** The state of an input, as one worker sees it. */
 export type Standing =
   | Readable
   /** Another worker owns the input. It becomes free in `staleInMs`, unless that worker sends a heartbeat. */
@@ -179,8 +179,8 @@ export interface Move {
   readonly input: Input;
   readonly from: Readable;
   /**
-   * A time, on the database's clock, at which the queue still had the message. The guard uses it to detect an input
-   * that only looks new because its row was pruned since then.
+   * A database time at which the queue still had the message. If rows were pruned since about then, an input without a row may be
+   * finished instead of new. The sink then rejects the move.
    */
   readonly since: number;
   /** The position after the last record of the commit. */
@@ -208,7 +208,7 @@ export interface InputInfo {
   readonly input: Input | null;
 }
 
-/** Writes the records in the open transaction, for the moves that passed the guard. */
+/** Writes records in the open transaction. `passed` has the keys of the inputs whose records may be written. */
 export type WriteMoves<T> = (transaction: T, passed: ReadonlySet<string>) => unknown;
 
 /**
@@ -230,7 +230,7 @@ export interface SinkPort<T> {
   /**
    * Advances the positions of inputs and writes their records, in one transaction.
    *
-   * The guard comes first. It decides which moves pass:
+   * The guard, an optimistic concurrency check, comes first. It decides which moves pass:
    *
    * - A known input passes if the worker still owns it, and its position is unchanged.
    * - A new input passes if it still has no row. Also, each pruned input must have ended more than two commit time-outs
@@ -245,7 +245,7 @@ export interface SinkPort<T> {
    * Deletes the rows of inputs that finished more than `keepMs` ago. It also deletes the oldest rows beyond
    * `keepInputs`, if they are older than `leastMs`.
    *
-   * @param limit the limit of rows to delete
+   * @param limit the maximum number of rows to delete
    * @returns how many were deleted
    */
   prune(pipeline: string, keep: Keep, limit: number): Promise<number>;
@@ -261,7 +261,7 @@ export interface Keep {
 }
 
 export interface ListInputs {
-  /** Default: all. */
+  /** Lists only inputs in this state. Default: all. */
   readonly state?: InputState | undefined;
   readonly after?: string | undefined;
   readonly limit: number;

@@ -17,7 +17,7 @@ const READ_CANCELLED = new Error('no more of this input is wanted');
 export interface InputRequest {
   readonly input: Input;
   readonly requester: Requester;
-  /** Overrides the `now` of `Worker.take` for this input. */
+  /** A database time at which the input existed. Default: the argument `now` of `Worker.take`. */
   readonly since?: number | undefined;
 }
 
@@ -44,7 +44,7 @@ export class Worker<R, T> {
     this.#context = context;
     this.#owner = ownerOf(context);
     this.#committer = new Committer(context, this.#owner, this.#givingUp.signal);
-    // Each reader adds a listener.
+    // Lifts Node's limit of listeners, because each reader adds one to this signal.
     setMaxListeners(0, this.#stopping.signal);
   }
 
@@ -66,7 +66,7 @@ export class Worker<R, T> {
   }
 
   /**
-   * Takes inputs. Each requester learns how its inputs end.
+   * Starts work on inputs, and reports the outcome of each to its requester.
    * @param now a time, by the clock of the database, at which the queue had the messages
    * @param revive also takes dead inputs
    */
@@ -101,7 +101,7 @@ export class Worker<R, T> {
     for (const work of opening) this.#dispatch(work, standings?.get(work.key) ?? null);
   }
 
-  /** Renews the worker's inputs, and reads the database's time. Call it four times in each commit time-out. */
+  /** Renews the ownership of the worker's inputs, and reads the database's time. Call this four times per commit time-out. */
   async heartbeat(): Promise<void> {
     const keys = [...this.#inputs.values()].filter(({ standing }) => standing.is === 'mine').map(({ key }) => key);
     await this.#committer.ask(keys);
@@ -169,7 +169,7 @@ export class Worker<R, T> {
     this.#readers--;
   }
 
-  /** Resolves when reading has ended. The last batch may still be waiting for its commit. */
+  /** Reads an input and commits it batch by batch. It may resolve before the last batch is committed. */
   async #readInput(work: ActiveInput): Promise<void> {
     const { reader, batch, environment } = this.#context;
     // An AbortController costs more than reading a short input, so only readers that declare `signal` get one.
@@ -253,7 +253,7 @@ export class Worker<R, T> {
     }
   }
 
-  /** `write` threw for the records of this input. Reads them again in smaller batches, to find the record at fault. */
+  /** Reads an input again with half the batch size after `write` threw. Repeating this isolates the bad record. */
   #bisect(work: ActiveInput, { records }: ReadBatch<R>, error: unknown): void {
     if (records.length <= 1) {
       this.#fail(work, error);

@@ -50,7 +50,7 @@ export function csv<R = Record<string, string>>(options: CsvOptions = {}): Forma
   const settings: Options = {
     columns: true,
     skip_empty_lines: true,
-    // Auto-detection could choose another delimiter when reading resumes in the middle of a file.
+    // Fixes the line endings, because auto-detection could choose others when reading resumes in the middle of a file.
     record_delimiter: ['\r\n', '\n'],
     encoding: 'utf8',
     ...options,

@@ -45,7 +45,7 @@ export function ndjson<R = unknown>(options: NdjsonOptions<R> = {}): Format<R> {
   }, 'utf8');
 }
 
-/** @param parse returns the record, or undefined to skip the line */
+/** Makes a format with one record per line. `parse` returns the record, or undefined to skip the line. */
 const byLine = <R>(parse: (line: string) => R | undefined, encoding: 'utf8' | 'latin1'): Format<R> =>
   async function* (content) {
     for await (const { block, at } of blocksOf(content)) {
@@ -60,7 +60,7 @@ const byLine = <R>(parse: (line: string) => R | undefined, encoding: 'utf8' | 'l
           const record = parse(withoutMarks(line.toString(encoding), at + start));
           if (record !== undefined) steps.push({ record, next: content.position(at + end), bytes: end - start });
         } catch (error) {
-          // The records before the error are valid.
+          // Yields the valid records before the bad line first, so that they are committed.
           if (steps.length > 0) yield steps;
           if (!(error instanceof UnrecoverableError)) throw error;
           throw new UnrecoverableError(`The line at byte ${at + start} cannot be read: ${error.message}`, {

@@ -1,7 +1,7 @@
 import type { Contents, Message } from '../ports.ts';
 import { textOf } from './json.ts';
 
-/** The message is an address: `s3://uploads/a.ndjson`, `https://example.org/a.csv` or `/data/a.csv`. */
+/** The preprocessor for messages that consist of one address: an `s3://` URL, an http URL, or a file path. */
 export function rawUri({ payload }: Pick<Message, 'payload'>): Contents {
   const uri = textOf(payload)?.trim() ?? '';
   if (uri === '') return { inputs: [], malformed: 'the message is not an address; for example: s3://uploads/a.ndjson' };

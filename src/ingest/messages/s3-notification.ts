@@ -17,7 +17,7 @@ import { at, jsonOf } from './json.ts';
 /** The result for one part of a message. */
 type Part = { readonly input: Input } | { readonly discarded: string } | { readonly malformed: string };
 
-/** The limit of nested envelopes around a notification. EventBridge to SNS to SQS makes two. */
+/** The maximum number of nested envelopes around a notification. The route EventBridge → SNS → SQS adds two. */
 const ENVELOPES = 3;
 
 /**

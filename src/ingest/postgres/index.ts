@@ -15,7 +15,7 @@ import {
   type WriteMoves,
 } from '../ports.ts';
 
-/** `COLLATE "C"` compares bytes. It is faster than the order of a language, and the same on every server. */
+/** The schema. Ids use `COLLATE "C"`, because comparing bytes is fast and gives the same order on every server. */
 const TABLES = /* sql */ `
   CREATE TABLE IF NOT EXISTS ebbmark_pipelines (
     name text PRIMARY KEY,
@@ -44,11 +44,11 @@ const TABLES = /* sql */ `
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_done ON ebbmark_inputs (pipeline, updated_at) WHERE state = 'done';
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_open ON ebbmark_inputs (pipeline, state, id) WHERE state <> 'done';`;
 
-/** Without this lock, two processes that create the same table at the same time would fail. The number is arbitrary. */
+/** An advisory lock for creating the tables, because concurrent CREATE TABLE statements can fail. The key is arbitrary. */
 const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190331)';
 
 /**
- * An unfinished input can be taken if it has no owner, or its owner is the caller or is stale. $4 includes dead inputs.
+ * The condition for taking over an input: it has no owner, or its owner is the caller or is stale. $4 allows dead inputs too.
  */
 const MAY_TAKE = `(state = 'waiting' OR (state = 'dead' AND $4)
   OR (state = 'reading' AND (owner = $2 OR updated_at <= clock_timestamp() - $5 * interval '1 ms')))`;
@@ -57,12 +57,12 @@ const epochMs = (time: string): string => `(extract(epoch FROM ${time})::float8 
 
 const SQL = {
   register: 'INSERT INTO ebbmark_pipelines (name) VALUES ($1) ON CONFLICT DO NOTHING',
-  /** Returns at least one row, because it also tells the time, and whether the pipeline is registered. */
+  /** Reads the state of inputs and the database time. It returns no row only if the pipeline is not registered. */
   lookUp: `SELECT ${epochMs('clock_timestamp()')} AS at, i.id, i.state, i.owner,
       ${epochMs('i.updated_at')} - ${epochMs('clock_timestamp()')} + $3 AS "staleInMs"
     FROM ebbmark_pipelines p LEFT JOIN ebbmark_inputs i ON i.pipeline = p.name AND i.id = ANY ($2)
     WHERE p.name = $1`,
-  /** Locks rows in key order, to prevent deadlocks between workers. */
+  /** Takes ownership of inputs. It locks their rows in key order, to prevent deadlocks between workers. */
   take: `UPDATE ebbmark_inputs i SET state = 'reading', owner = $2, error = NULL, updated_at = clock_timestamp()
     FROM (SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($3) AND ${MAY_TAKE} ORDER BY id FOR UPDATE) l
     WHERE i.pipeline = $1 AND i.id = l.id RETURNING i.id, i.position`,
@@ -88,8 +88,8 @@ const SQL = {
   forgetTo: 'UPDATE ebbmark_pipelines SET forgotten_to = greatest(forgotten_to, $2) WHERE name = $1',
   countDone: `SELECT count(*)::float8 AS n FROM ebbmark_inputs WHERE pipeline = $1 AND state = 'done'`,
   /**
-   * The array makes PostgreSQL select the rows only once. In a join, the inner query could run again, and find other
-   * rows.
+   * Deletes the oldest finished inputs. ARRAY makes PostgreSQL run the subquery only once. In a join, the subquery could run
+   * again and find other rows.
    */
   deleteOldest: `WITH deleted AS (
       DELETE FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY (ARRAY(
@@ -239,14 +239,14 @@ class PostgresSink implements SinkPort<PoolClient> {
 
 interface LookupRow {
   readonly at: number;
-  /** Null: none of the inputs is in the database. */
+  /** The key of the input. Null if none of the inputs is in the database. */
   readonly id: string | null;
   readonly state: InputState;
   readonly owner: string;
   readonly staleInMs: number;
 }
 
-/** The longest time for a call that is not a commit. */
+/** The time-out of all calls except commits. */
 const CALL_MS = 60_000;
 
 /**
@@ -259,7 +259,7 @@ const begin = (timeoutMs: number): string => `
   SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs};
   SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`;
 
-/** The guard of `SinkPort.commit`: advances the inputs that have not changed since the worker read them. */
+/** Advances the position of each input that is unchanged since the worker read it. Returns the keys of those inputs. */
 async function guard(
   client: PoolClient,
   { pipeline, token, commitTimeoutMs }: Owner,
@@ -292,14 +292,14 @@ async function guard(
   const since = opened.map((move) => move.since);
   await change(SQL.insert, opened, names, since, 2 * commitTimeoutMs);
   if (opened.length === 0) return passed;
-  // While the insert waited for a lock, another worker may have finished the same input, and pruned its row.
+  // Checks for pruning again: while the insert waited for a lock, another worker may have finished and pruned the input.
   const { rows } = await client.query<{ readonly at: number }>(SQL.forgottenTo, [pipeline]);
   const isSafe = opened.every((move) => !passed.has(move.key) || move.since > rows[0]!.at + 2 * commitTimeoutMs);
   if (!isSafe) throw new Error('inputs were forgotten during the commit');
   return passed;
 }
 
-/** PostgreSQL cannot store the character 0 in a text. */
+/** Replaces NUL characters, which PostgreSQL cannot store in a text column. */
 const clean = (text: string | null): string | null => text?.replaceAll('\0', '\ufffd') ?? null;
 
 /** The SQLSTATE of a transaction that was idle for too long, because `write` waited for something else. */
@@ -310,13 +310,14 @@ const TRANSIENT_SQLSTATE = /^(?:(?:08|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2})$/;
 const codeOf = (error: unknown): string | undefined => (error as { readonly code?: string } | null)?.code;
 
 /**
- * Runs a part of a transaction. An error becomes a WriteError, unless PostgreSQL says that the database is the cause.
+ * Runs a part of a transaction, and wraps its errors in WriteError. Transient database errors pass through unchanged.
  */
 async function classifyErrors<R>(part: () => Promise<R>): Promise<R> {
   try {
     return await part();
   } catch (error) {
-    // Node and libraries use `code` too, so only known SQLSTATEs count. The `error` event reports a lost connection.
+    // Matches only known SQLSTATEs, because errors of Node and of libraries have a `code` too.
+    // `#transaction` detects a lost connection separately, by the client's `error` event.
     throw error instanceof WriteError || TRANSIENT_SQLSTATE.test(codeOf(error) ?? '') ? error : new WriteError(error);
   }
 }

@@ -41,17 +41,17 @@ export interface SqsOptions {
   readonly client: SqsCalls;
 }
 
-/** SQS's limit of messages in one call. */
+/** The maximum number of messages in one SQS call. */
 const BATCH = 10;
-/** The limit of concurrent receive calls. */
+/** The maximum number of concurrent receive calls. */
 const RECEIVERS = 10;
 const WAIT_MS = 20_000;
 /**
- * Long polls are short, so that a stop takes effect soon. Aborting a poll instead could hide its messages until their
- * deadline.
+ * The duration of one long poll, in seconds. It is short, because a stop waits for the poll. Aborting the poll instead could
+ * leave its messages hidden until their deadline.
  */
 const SLICE_S = 2;
-/** The longest time for which SQS hides a message, including all extensions. */
+/** The maximum visibility time-out of SQS, including all extensions. */
 const HIDDEN_S = 12 * 3_600;
 /** How long an entry waits for its batch to fill. */
 const LINGER_MS = 50;
@@ -87,7 +87,7 @@ class SqsQueue implements QueuePort {
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
-    // The caller's deadline starts now, so the wait may use only a quarter of it.
+    // Polls for at most a quarter of the deadline, because the caller counts the deadline from the start of this call.
     const until = performance.now() + Math.min(WAIT_MS, deadlineMs / 4);
     do {
       const messages = await this.#receive(max, deadlineMs);
@@ -112,7 +112,7 @@ class SqsQueue implements QueuePort {
     );
     const messages = calls.flatMap((call) => (call.status === 'fulfilled' ? (call.value.Messages ?? []) : []));
     const failed = calls.find((call) => call.status === 'rejected');
-    // Throws only if no call got messages, because received messages are hidden from other workers.
+    // Throws only if no call got messages. Otherwise the received messages would stay hidden without being processed.
     if (failed !== undefined && messages.length === 0) throw failed.reason;
     const isFull = messages.length === receivers * request.MaxNumberOfMessages;
     this.#receivers = Math.min(RECEIVERS, isFull ? 2 * receivers : Math.max(1, Math.ceil(messages.length / BATCH)));
@@ -167,7 +167,7 @@ class SqsBatcher<E extends Entry> {
     this.#send = send;
   }
 
-  /** @returns the receipts that were refused */
+  /** Sends entries in shared batches. Returns the receipts that SQS refused. */
   async add(entries: readonly E[]): Promise<readonly string[]> {
     const answers = entries.map(
       (entry) => new Promise<boolean>((resolve, reject) => this.#waiting.push({ entry, resolve, reject })),
@@ -183,7 +183,7 @@ class SqsBatcher<E extends Entry> {
     if (this.#waiting.length > 0) void this.#call(this.#waiting.splice(0));
   }
 
-  /** Never rejects. */
+  /** Sends one batch, retries entries that failed through a fault of SQS, and settles each entry's promise. Never rejects. */
   async #call(items: readonly Waiting<E>[], tries = TRIES): Promise<void> {
     try {
       const { Failed = [] } = await this.#send(items.map(({ entry }, i) => ({ ...entry, Id: String(i) })));

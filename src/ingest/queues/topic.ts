@@ -10,7 +10,7 @@ import type { Message, QueuePort } from '../ports.ts';
 const WAIT_MS = 20_000;
 /** How long a settlement is retried. If it is lost, the message comes again when its lease ends. */
 const RETRY_MS = 20_000;
-/** A lease with a delayed release lasts this much longer than the delay. */
+/** A safety margin. To delay a release, the port extends the lease by the delay plus this time. */
 const SPARE_MS = 30_000;
 
 /**
@@ -100,7 +100,7 @@ class TopicQueue implements QueuePort {
     this.#disconnect?.();
   }
 
-  /** @returns the receipts that were refused */
+  /** Sends one kind of settlement for all receipts, in batches. Returns the receipts that the queue refused. */
   async #settle<K extends keyof SettleRequest>(
     kind: K,
     receipts: readonly string[],

@@ -20,7 +20,7 @@ export const READER_OPTIONS = ['format', 'missing'];
 /** The content does not exist any more. A retry would not help. */
 export class MissingError extends UnrecoverableError {}
 
-/** A reader for content with an address. */
+/** Makes a reader for inputs that are files, objects or web pages. `open` fetches the bytes, and `format` parses them. */
 export function readerOf<R>(
   { format, missing = 'dead' }: ReaderOptions<R>,
   open: (location: Location, signal: AbortSignal) => Open,

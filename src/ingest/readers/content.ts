@@ -13,7 +13,7 @@ import { UnrecoverableError } from '../../client/errors.ts';
 export type Open = (
   /** The first byte that is needed. The stream may begin earlier (see `start`). */
   offset: number,
-  /** If not empty, the content must have this tag. */
+  /** The expected version of the content, such as an ETag. Empty means any version. */
   tag: string,
 ) => Promise<{ readonly stream: Readable; readonly start: number; readonly tag: string }>;
 
@@ -32,7 +32,7 @@ export class Content {
   #encoding: Encoding | null = null;
   #tag = '';
 
-  /** @param position an earlier result of `position`, or null */
+  /** Prepares to read from `position`, which is an earlier result of the method `position`. Null means the start. */
   constructor(open: Open, position: string | null) {
     this.#open = open;
     const [offset = '0', encoding, tag = ''] = position?.split(' ') ?? [];
@@ -69,7 +69,7 @@ export class Content {
 }
 
 function encodingOf(head: Buffer): Encoding {
-  // Node 22's zstd decoder is unsafe here: it stops silently after the first frame, or at truncated data.
+  // Refuses zstd, because Node 22's decoder stops silently after the first frame, or at truncated data.
   if (head.indexOf(ZSTD) === 0)
     throw new UnrecoverableError('The data is compressed with zstd; only gzip can be read.');
   return head.indexOf(GZIP) === 0 ? 'gzip' : '';

@@ -31,7 +31,7 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     // A server may ignore the range, and send the whole content with status 200.
     if (error === null) return { stream: answer.body, start: answer.statusCode === 206 ? offset : 0, tag: found };
     await answer.body.dump();
-    // The position is exactly at the end of the content.
+    // Status 416 means that no bytes are left after the offset.
     if (answer.statusCode === 416) return { stream: Readable.from([]), start: offset, tag };
     throw error;
   });

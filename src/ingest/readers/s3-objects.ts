@@ -73,7 +73,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
           { abortSignal: signal },
         )
         .catch((error: unknown) => {
-          // The position is exactly at the end of the object.
+          // Status 416 means that no bytes are left after the offset.
           if (statusOf(error) === 416) return { Body: Readable.from([]), ETag: tag };
           throw missing(error, location) ?? error;
         });
@@ -112,7 +112,7 @@ const statusOf = (error: unknown): number | undefined =>
 async function* listed(client: S3Calls, { bucket, prefix }: S3Listing): AsyncGenerator<readonly Listed[]> {
   let next: { KeyMarker?: string; VersionIdMarker?: string } | null = {};
   while (next !== null) {
-    // listObjectsV2 returns no versions. The inputs must have the same versions as in the notifications.
+    // Lists versions, because a backfill must give each object the same identity as its notification does.
     const page = await client.listObjectVersions({ Bucket: bucket, ...(prefix && { Prefix: prefix }), ...next });
     yield (page.Versions ?? []).flatMap(({ Key, VersionId, ETag, IsLatest, LastModified }) => {
       if (IsLatest !== true || Key === undefined) return [];

@@ -225,7 +225,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 }
 
-/** @returns null if `write` was synchronous */
+/** Calls `write`, and wraps its errors in WriteError. Returns a promise if `write` is asynchronous, otherwise null. */
 function callWrite(write: () => unknown): Promise<void> | null {
   let written: unknown;
   try {
