@@ -15,7 +15,7 @@ interface Waiting<I, O> {
   readonly reject: (error: unknown) => void;
 }
 
-/** The limit of concurrent calls. More would add load to a server that is already slow. */
+/** The maximum number of concurrent calls. More would add load to a server that is already slow. */
 const CALLS = 4;
 
 /**
@@ -49,7 +49,7 @@ export class Batcher<I, O> {
     return this.#waiting.length === 0 && this.#inFlight === 0;
   }
 
-  /** @param bytes the approximate size of the item in a call */
+  /** Adds an item to the next batch, and returns its result. @param bytes the approximate encoded size of the item */
   add(item: I, bytes: number): Promise<O> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ item, bytes, context: context.active(), resolve, reject });

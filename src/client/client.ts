@@ -55,7 +55,7 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
 
 const LONGEST_MS = 2 ** 31 - 1;
 const RESULT_WAIT_MS = 20_000;
-/** The limit of connections for `result()` calls: a quarter of a server's default limit. */
+/** The maximum number of connections for `result()` calls: a quarter of a server's default limit. */
 const RESULT_CONNECTIONS = 256;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',
@@ -84,6 +84,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
   #drain: Promise<void> | null = null;
 
   /**
+   * Creates a client.
    * @param queue the address of a server, or a queue from `openQueue`. The client does not stop that queue.
    * @throws QueueError `invalid-input`, `topic-invalid`
    */

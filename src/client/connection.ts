@@ -51,12 +51,12 @@ export class Connection {
     return () => this.#onLost.delete(callback);
   }
 
-  /** @throws a permanent error at once; the last transient error after `forMs`; the signal's reason */
+  /** Runs `send` with retries. @throws a permanent error at once; the last transient error after `forMs`; the signal's reason */
   async call<T>(
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // The deadline first bounds the wait for a shared back-off. It starts anew at the call's first failure.
+    // `forMs` applies twice: to the initial wait for a shared back-off, and again from the call's first failure.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;
@@ -125,7 +125,7 @@ export class Connection {
 /** Waits until the back-off is over or the call's deadline is reached. */
 async function waitForBackoff(until: number, over: Promise<void>, signal: AbortSignal): Promise<void> {
   const left = until - performance.now();
-  // No back-off lasts a minute, so a distant deadline needs no timer. It could overflow `setTimeout`.
+  // Sets no timer for a distant deadline, which could overflow `setTimeout`. Every back-off ends within a minute anyway.
   if (left > 60_000) return untilAborted(over, signal);
   const rested = new AbortController();
   try {

@@ -25,7 +25,7 @@ export interface TwoPhase {
 
 interface Drain {
   readonly over: Promise<void>;
-  /** @param error why the drain failed; absent if it succeeded */
+  /** Resolves `over`, or rejects it if an error is given. */
   readonly end: (error?: unknown) => void;
 }
 
@@ -45,7 +45,7 @@ export abstract class Drainable implements TwoPhase {
 
   constructor(context: ClientContext, onClosed: () => void) {
     this.#context = context;
-    // Each running call adds a listener.
+    // Lifts Node's limit of listeners, because each running call adds one to this signal.
     setMaxListeners(0, this.#closing.signal);
     this.#onClosed = onClosed;
   }
@@ -74,7 +74,7 @@ export abstract class Drainable implements TwoPhase {
   /** Releases work that has not begun. Called once, after `stopAccepting`. */
   protected abstract releaseUnstarted(): void;
 
-  /** Aborted when this is closed. */
+  /** A signal that is aborted when this publisher or subscriber closes. */
   protected get closing(): AbortSignal {
     return this.#closing.signal;
   }
@@ -88,7 +88,7 @@ export abstract class Drainable implements TwoPhase {
     return this.#drain !== null && this.#phase === 'draining';
   }
 
-  /** @throws ClientDrainingError, ClientClosedError */
+  /** Refuses new work once draining has begun. @throws ClientDrainingError, ClientClosedError */
   protected checkOpen(): void {
     if (this.#phase === 'closed') throw new ClientClosedError();
     if (this.#phase === 'draining') throw new ClientDrainingError();
@@ -144,7 +144,7 @@ export abstract class Drainable implements TwoPhase {
     if (this.#inFlight === 0 && this.isDrainPending) this.#end();
   }
 
-  /** @param error why the work was not finished; absent if it was */
+  /** Closes, and ends a pending drain. @param error the reason if work is left unfinished */
   #end(error?: unknown): void {
     if (this.#phase === 'closed') return;
     this.startDraining();

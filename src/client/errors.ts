@@ -70,7 +70,7 @@ export class TaskFailedError extends Error {
   readonly topic: string;
   readonly id: string;
   readonly state: TaskState;
-  /** The reason that the worker gave, or the caller that cancelled the task. */
+  /** The reason for the failure or cancellation, as the worker or the cancelling caller gave it. */
   readonly reason: string | null;
   readonly attempt: number;
 
@@ -89,12 +89,12 @@ export class UnrecoverableError extends Error {
   override readonly name = 'UnrecoverableError';
 }
 
-/** A handler throws this to choose when the task is tried again, in place of the topic's backoff. The attempt counts. */
+/** A handler throws this to set the delay of the retry, in place of the topic's backoff. It counts as a failed attempt. */
 export class RetryAfterError extends Error {
   override readonly name = 'RetryAfterError';
   readonly ms: number;
 
-  /** @param ms milliseconds, at most 366 days */
+  /** @param ms the delay before the retry, in milliseconds; at most 366 days */
   constructor(ms: number, message = `will be tried again in ${ms} ms`) {
     super(message);
     this.ms = integer(ms, '/ms', 0, DELAY_MS.max);

@@ -17,7 +17,7 @@ import { PrefetchEstimator } from './prefetch-estimator.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
 import type { Delivery } from './task.ts';
 
-/** An empty lease call that returns faster than this is always followed by a pause. */
+/** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
@@ -31,7 +31,7 @@ export interface Taker {
 export interface FetcherHost {
   /** Aborted when the subscriber closes. */
   readonly closing: AbortSignal;
-  /** Whether a run or an iterator is active, and no drain is waiting. */
+  /** Whether the subscriber needs tasks: a `run` or an iterator is active, and no drain is pending. */
   wantsTasks(): boolean;
   /** Called around each lease call, so that a drain waits for the response. */
   beginWork(): void;
@@ -50,7 +50,7 @@ export class Fetcher {
   readonly #host: FetcherHost;
   /** Prefetched tasks, with the time of their arrival. */
   readonly #buffer = new Map<Delivery, number>();
-  /** Tasks that takers have received, and not settled yet. */
+  /** Tasks that were handed to a handler or an iterator, and are not settled yet. */
   readonly #taken = new Set<Delivery>();
   readonly #takers = new Set<Taker>();
   readonly #stopped = new AbortController();
@@ -107,7 +107,7 @@ export class Fetcher {
     });
   }
 
-  /** Resolves the takers with null. */
+  /** Ends the waits of these callers without a task: each gets null. */
   cancel(takers: ReadonlySet<Taker>): void {
     for (const taker of takers) {
       this.#takers.delete(taker);
@@ -144,7 +144,7 @@ export class Fetcher {
     if (this.#host.closing.aborted || (this.#stopped.signal.aborted && !this.#isLeasing)) this.cancel(this.#takers);
   }
 
-  /** Leases at the end of this event loop iteration, so that one call serves all of its takers. */
+  /** Schedules a lease call for the end of this event loop iteration, so that one call serves all waiting callers. */
   #leaseSoon(): void {
     this.#soon ??= setImmediate(() => {
       this.#soon = null;
@@ -154,7 +154,7 @@ export class Fetcher {
     });
   }
 
-  /** @returns how many tasks to lease now, or null for none */
+  /** Computes how many tasks the next lease call asks for. Returns null if no call is needed. */
   #demand(): Demand | null {
     const { prefetch } = this.#settings;
     const takers = this.#takers.size;
@@ -163,7 +163,8 @@ export class Fetcher {
     const max = Math.min(takers + room, LEASE_TASKS);
     if (prefetch !== null) return max > 0 ? { max } : null;
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
-    // A pure prefetch must not long-poll. It would block the next call for a free slot, which may get more topics.
+    // A call that only prefetches must not long-poll. It would block the next regular call, which can also lease from topics with
+    // limits.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 
@@ -224,7 +225,7 @@ export class Fetcher {
     else this.#host.release(delivery);
   }
 
-  /** When the oldest prefetched task becomes stale. With an explicit `prefetch`, tasks never do. */
+  /** When the oldest prefetched task has waited too long, and must be released. Infinity if the user has set `prefetch`. */
   get #staleAt(): number {
     const [arrivedAt] = this.#settings.prefetch === null ? this.#buffer.values() : [];
     return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS;

@@ -55,7 +55,7 @@ export interface HttpQueueOptions {
   readonly tls?: TlsSource | undefined;
 }
 
-/** A call rejects with the QueueError that the server sent, or with a ConnectionError if no server answers. */
+/** The client of a remote queue. A call rejects with the server's QueueError, or a ConnectionError if no server answers. */
 export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements QueueCalls {
   readonly #transport: HttpTransport;
   readonly #timeoutMs: number;
@@ -82,7 +82,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     }
   }
 
-  /** If the signal aborts, the call still returns the tasks that the server has already leased. */
+  /** Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased. */
   async lease({ signal, ...request }: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const route = ROUTES.lease;
     const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
@@ -95,7 +95,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   }
 
   /**
-   * Stays connected until the server stops. If the worker is gone for longer than `returnAfterMs`, the server ends its leases.
+   * Keeps a connection open to show that the worker is alive. After `returnAfterMs` without one, the server ends its leases.
    * @throws the signal's reason
    */
   async presence(worker: string, returnAfterMs: number, signal: AbortSignal): Promise<void> {
@@ -156,7 +156,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return route.decode(this.#read(answer)) as Output<N>;
   }
 
-  /** @throws QueueError from the server; ConnectionError if the answer does not come from Ebbmark */
+  /** Parses a response. @throws QueueError from the server; ConnectionError if the response does not come from Ebbmark */
   #read({ status, text }: HttpAnswer): unknown {
     if (status === 204) return undefined;
     const answer = parseJson(text);
@@ -208,7 +208,7 @@ const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(n
   Record<HttpOperation, ReturnType<typeof routeOf>>
 >;
 
-/** @returns undefined if the text is not JSON */
+/** Parses JSON. Returns undefined if the text is invalid. */
 function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);

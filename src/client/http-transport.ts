@@ -46,7 +46,8 @@ export class HttpTransport {
   readonly #secure: () => SecureOptions;
 
   /**
-   * @param key the API key. Null: none
+   * Creates a transport. It connects at the first call.
+   * @param key the API key, or null for none
    * @param tls certificates for an https address
    * @throws QueueError `invalid-input` if the address or a certificate is invalid
    */
@@ -74,7 +75,7 @@ export class HttpTransport {
     };
   }
 
-  /** @throws ConnectionError; the signal's reason */
+  /** Sends a request, and reads the whole response. @throws ConnectionError; the signal's reason */
   send(call: HttpCall & { readonly onAbort?: 'destroy' }): Promise<HttpAnswer>;
   send(call: HttpCall): Promise<HttpAnswer | null>;
   send({
@@ -124,7 +125,7 @@ export class HttpTransport {
       };
       let timer = setTimeout(() => request.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
       signal?.addEventListener('abort', abort, { once: true });
-      // A connection that breaks during an answer can emit several errors.
+      // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);
       request.once('response', (response) => {
         let text = '';

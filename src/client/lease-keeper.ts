@@ -159,7 +159,7 @@ export class ActiveLease {
       this.#leaseUntil = leaseUntil;
       this.#arm(wasCut ? Number.POSITIVE_INFINITY : this.#endsAt - leadMs);
     } else if (isLeaseLost(answer.code)) this.#lose(answer.detail);
-    // At the topic's `maxRunMs`, the lease stays valid until its current end.
+    // The topic's `maxRunMs` forbids further extensions. The lease is not lost: it stays valid until its current end.
     else if (answer.code === 'run-limit') this.#listener.extensionFailed(refusalOf(answer));
     else this.#arm(performance.now() + leadMs / 4);
   }

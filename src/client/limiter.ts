@@ -17,6 +17,7 @@ export class Limiter {
   }
 
   /**
+   * Runs `work` as soon as a slot is free.
    * @param signal aborts the wait for a slot, but not `work`
    * @throws the signal's reason; any error of `work`
    */

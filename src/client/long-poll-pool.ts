@@ -19,6 +19,7 @@ export class LongPollPool {
   readonly #shortLimit: number;
 
   /**
+   * Divides the connections into the three groups.
    * @param limit the total number of connections, at least 4
    * @param longMs the duration of a long poll
    */

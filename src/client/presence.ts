@@ -14,7 +14,7 @@ export class Presence {
   readonly #worker: string;
   readonly #returnAfterMs: number;
   readonly #onRefused: (error: unknown) => void;
-  /** Aborts the connection. Null: not connected. */
+  /** Aborting this controller closes the presence connection. Null while disconnected. */
   #controller: AbortController | null = null;
 
   constructor(backend: Backend, worker: string, returnAfterMs: number, onRefused: (error: unknown) => void) {

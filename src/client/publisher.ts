@@ -78,9 +78,9 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
    * While no server answers, this tries again for `retryMs`, by default for 60 seconds. In a web handler, use a client with
    * a short `retryMs`, such as 2,000, so that requests do not pile up.
    *
-   * Each publish has its own key. If an answer is lost, the client repeats the publish, and the task is stored once. There are two
-   * exceptions: if the topic's `dedupWindowMs` is shorter than `retryMs`, a late repetition can store the task again; and with
-   * `onDuplicate: 'again'`, the client does not repeat a publish that may have succeeded.
+   * Each publish has a deduplication id. If an answer is lost, the client retries, and the task is still stored only once. Two
+   * exceptions exist. If the topic's `dedupWindowMs` is shorter than `retryMs`, a late retry can store the task again. With
+   * `onDuplicate: 'again'`, the client does not retry a publish that may have succeeded.
    *
    * @param payload a JSON value, or bytes. Do not change the value before the promise resolves; bytes are copied.
    * @returns the task, once it is on disk
@@ -215,7 +215,7 @@ class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
   #key = '';
   #count = 0;
 
-  /** @throws QueueError `invalid-input` if the payload or the metadata are not JSON */
+  /** Adds a task to the next batch. @throws QueueError `invalid-input` if the payload or the metadata are not JSON */
   publish(payload: TaskPayload, options: PublishOptions): Promise<EnqueueResult> {
     const bytes = payload instanceof Uint8Array ? payload.byteLength * 1.4 : jsonText(payload, '/payload').length;
     const metadata = options.metadata === undefined ? 0 : jsonText(options.metadata, '/metadata').length;

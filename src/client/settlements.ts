@@ -25,6 +25,7 @@ export class Settlements {
   readonly #extensions = new Batcher<Items['extend'], SettleItem>((extend) => this.#extend(extend));
 
   /**
+   * Creates the batchers of one subscriber.
    * @param retryMs how long to retry settlements
    * @param extendForMs how long to retry extensions. This is shorter, because the worker abandons a lease at its end.
    */
@@ -44,27 +45,27 @@ export class Settlements {
     this.#extendForMs = extendForMs;
   }
 
-  /** @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
+  /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
   ack(leaseId: string, result: TaskPayload | undefined): Promise<SettleItem> {
     if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId } }, ITEM_BYTES);
     const { value, length } = contentOf(result, '/result');
     return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value } }, ITEM_BYTES + length);
   }
 
-  /** @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
+  /** Fails an attempt. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
   nack(leaseId: string, nack: Nack): Promise<SettleItem> {
     const [change, length] = copyChange(nack);
     const item = { leaseId, ...nack, ...change };
     return this.#settlements.add({ kind: 'nack', item }, ITEM_BYTES + (nack.reason?.length ?? 0) + length);
   }
 
-  /** @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
+  /** Returns a task to the queue. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
   release(leaseId: string, asked: TaskChange): Promise<SettleItem> {
     const [change, length] = copyChange(asked);
     return this.#settlements.add({ kind: 'release', item: { leaseId, ...change } }, ITEM_BYTES + length);
   }
 
-  /** @throws QueueError `invalid-input` if the position is neither a JSON value nor bytes */
+  /** Saves a task's progress. @throws QueueError `invalid-input` if the position is neither a JSON value nor bytes */
   progress(leaseId: string, position: TaskPayload): Promise<SettleItem> {
     const { value, length } = contentOf(position, '/position');
     return this.#settlements.add({ kind: 'progress', item: { leaseId, position: value } }, ITEM_BYTES + length);
@@ -101,7 +102,7 @@ function put<K extends Kind>(
   return request[kind].push(item) - 1;
 }
 
-/** @returns a copy of the change, and the encoded length of its payload */
+/** Copies a new priority and payload. Returns the copy, and the encoded length of the payload. */
 function copyChange({ priority, payload }: TaskChange): readonly [TaskChange, number] {
   const change = priority === undefined ? {} : { priority };
   if (payload === undefined) return [change, 0];

@@ -18,7 +18,7 @@ export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'p
    */
   readonly prefetch?: number;
   /**
-   * The server ends this worker's leases once it has been disconnected for this many milliseconds. The attempts count.
+   * The server ends this worker's leases once it has been disconnected for this many milliseconds. Each counts as an attempt.
    * Combine it with a long `leaseMs` if handlers block the event loop. It has no effect on an embedded queue.
    * Default: the tasks return when their leases expire.
    */
@@ -31,7 +31,7 @@ export interface SubscriberSettings {
   /** The fields that all lease calls of the subscriber share. */
   readonly request: Omit<LeaseRequest, 'max' | 'signal'> &
     Required<Pick<LeaseRequest, 'worker' | 'leaseMs' | 'waitMs'>>;
-  /** Null: the prefetch adapts to the speed of the handlers. */
+  /** The number of tasks to prefetch. Null means that it adapts to the speed of the handlers. */
   readonly prefetch: number | null;
   readonly returnAfterMs: number | null;
 }
@@ -47,7 +47,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof SubscriberOptions>([
   'worker',
 ]);
 
-/** @throws QueueError `invalid-input` */
+/** Validates the options of a subscriber, and applies the defaults. @throws QueueError `invalid-input` */
 export function subscriberSettings(topics: readonly string[], options: SubscriberOptions): SubscriberSettings {
   checkFields(options, '', "a subscriber's options", OPTIONS, '{"leaseMs": 30000}');
   const { leaseMs, prefetch, returnAfterMs, waitMs, worker = defaultWorker(), ...filters } = options;
@@ -56,7 +56,7 @@ export function subscriberSettings(topics: readonly string[], options: Subscribe
     request: {
       ...filters,
       topics,
-      // Presence needs a unique name, and a restarted container has the same host name and process id.
+      // With `returnAfterMs`, the name gets a random suffix. A restarted container has the same host name and process id.
       worker: presenceMs === null ? worker : `${worker}/${randomBytes(3).toString('hex')}`,
       leaseMs: optionalInteger(leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max) ?? 30_000,
       waitMs: optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 20_000,

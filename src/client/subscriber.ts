@@ -28,7 +28,7 @@ export type Handler<K extends Task> = (task: K) => unknown;
 
 const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency']);
 
-/** An extension must be complete a second before the lease ends. */
+/** The safety margin between the time-out of an extension request and the end of its lease. */
 const SPARE_MS = 1_000;
 
 /**
@@ -46,7 +46,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   #settling = 0;
   #onSettled: (() => void)[] = [];
 
-  /** @throws QueueError `invalid-input`, `topic-invalid` */
+  /** Validates the topics and options. Leasing starts later. @throws QueueError `invalid-input`, `topic-invalid` */
   constructor(context: ClientContext, topics: readonly string[], options: SubscriberOptions, onClosed: () => void) {
     super(context, onClosed);
     if (topics.length === 0) throw invalid('/topics', topics, 'at least one topic', '["mail/welcome", "crawl/*"]');
@@ -120,7 +120,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
    * The iteration ends when the subscriber is drained or closed. If the caller leaves it early, prefetched tasks are
    * released, and an unsettled last task fails.
    *
-   * @throws ClientDrainingError, ClientClosedError if that happened before the iteration began
+   * @throws ClientDrainingError, ClientClosedError if the subscriber is already draining or closed when the iteration begins
    */
   [Symbol.asyncIterator](): AsyncIterableIterator<K> {
     const takers = new Set<Taker>();
@@ -286,5 +286,5 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   }
 }
 
-/** The cast is safe, because the topic's schema has validated the payload. */
+/** Casts a delivery to the user's task type. This is safe, because the topic's schema has validated the payload. */
 const asTask = <K extends Task>(delivery: Delivery): K => delivery as Task as K;

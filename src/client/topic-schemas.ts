@@ -9,7 +9,7 @@ export type TopicSchemas = Readonly<Record<string, StandardSchemaV1>>;
 /** The schemas of a client without `topics`: any payload for any topic. */
 export type AnyTopics = { readonly '*': StandardSchemaV1<TaskPayload, TaskPayload> };
 
-/** The topics that a definition covers. */
+/** The topic names that a schema's key matches: the key itself, or for `mail/*` any name that begins with `mail/`. */
 export type NameOf<K extends string> = K extends `${infer Prefix}*` ? `${Prefix}${string}` : K;
 
 /** All topics that are defined. */
@@ -31,7 +31,7 @@ export type PayloadOf<T extends TopicSchemas, N extends string> = StandardSchema
  *     const topics = defineTopics({ 'mail/*': z.object({ to: z.email() }) });
  *     const client = new Client('http://127.0.0.1:8080', { topics });
  *
- * `publish` checks a payload, and sends it as it is. The worker gets what the schema makes of it, including defaults.
+ * `publish` validates a payload, and sends it unchanged. The worker gets the schema's parsed output, including defaults.
  *
  * @param schemas by topic. Zod, Valibot, ArkType and all other libraries with Standard Schema (https://standardschema.dev) work.
  * @throws QueueError `topic-invalid`; `invalid-input` if a value is not a schema
@@ -50,7 +50,7 @@ export function defineTopics<const T extends TopicSchemas>(schemas: T): T {
 /** Finds the schema of a topic, and validates payloads with it. */
 export class SchemaRegistry {
   readonly #exact = new Map<string, StandardSchemaV1>();
-  /** The longest prefix first. */
+  /** The schemas of prefixes, the longest prefix first. */
   readonly #prefixes: (readonly [string, StandardSchemaV1])[] = [];
   /** True if the client has no schemas, and so accepts any topic and payload. */
   readonly isOpen: boolean;

@@ -3,7 +3,7 @@ import type { ErrorContext } from './context.ts';
 import { RetryAfterError } from './errors.ts';
 
 const WINDOW_MS = 60_000;
-/** The limit of warnings in one window. A handler that fails on every task must not flood the log. */
+/** The maximum number of warnings in one window. A handler that fails on every task must not flood the log. */
 const MAX_WARNINGS = 20;
 
 /** The first words of a warning, by the kind of failure. */
@@ -27,12 +27,12 @@ export class Warnings {
   report(error: unknown, { during, topic, id }: ErrorContext): void {
     // A RetryAfterError postpones the task on purpose.
     if (isInstance(error, RetryAfterError)) return;
-    // Drops the message id after the ~, because it may be a URL with a token.
+    // Omits the message id, which follows the ~ in a task id, because it may be a URL with a secret token.
     const task = id === undefined ? '' : ` (task ${id.split('~', 1)[0]} of ${topic})`;
     this.show(SUBJECTS[during], error, task);
   }
 
-  /** @param where names the task. Errors that differ only in this text count as the same */
+  /** Emits a warning, unless it is a duplicate or over the limit. `where` names the task, and is ignored for duplicates. */
   show(subject: string, error: unknown, where = ''): void {
     const now = performance.now();
     if (now - this.#since >= WINDOW_MS) {
