@@ -54,6 +54,7 @@ export class Drain {
   #settleError: unknown = null;
 
   /**
+   * Prepares a drain, which `run` starts.
    * @param queue must report every change to `pace`
    * @throws QueueError `invalid-input`
    */
@@ -69,7 +70,7 @@ export class Drain {
     this.#patience = new Patience(pace, realMs);
   }
 
-  /** @throws TestTimeoutError if tasks are left */
+  /** Works on tasks and moves the clock until no task is left. @throws TestTimeoutError if a time limit is reached first */
   async run(): Promise<DrainReport> {
     const before = this.#queue.status();
     const began = this.#pace.clock.now;

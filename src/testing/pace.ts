@@ -17,7 +17,7 @@ export class Pace {
   readonly #waiting = new Set<() => void>();
   #moving: Promise<void> = Promise.resolve();
 
-  /** @param isLeased tells whether any task is leased */
+  /** @param isLeased returns whether any task is leased */
   constructor(clock: VirtualClock, isLeased: () => boolean) {
     this.clock = clock;
     this.#isLeased = isLeased;
@@ -80,7 +80,7 @@ export class Patience {
   readonly #realMs: number;
   #waitedMs = 0;
 
-  /** @param realMs milliseconds of real time */
+  /** @param realMs the time-out, in milliseconds of real time */
   constructor(pace: Pace, realMs: number) {
     this.#pace = pace;
     this.#realMs = realMs;

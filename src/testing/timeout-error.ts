@@ -28,7 +28,7 @@ export async function timedOut(queue: Queue, what: string, left: readonly TaskIn
 
 async function blockerOf(queue: Queue, topic: string): Promise<readonly string[]> {
   const { blockers } = await queue.why(topic);
-  // The lines of the tasks already say that they are delayed or leased.
+  // Omits `no-ready-task`, because the list of tasks already shows that they are delayed or leased.
   const relevant = blockers.filter(({ code }) => code !== 'no-ready-task');
   return relevant.map(({ detail, remedy }) => `  ${topic}: ${detail} What you can do: ${remedy}`);
 }

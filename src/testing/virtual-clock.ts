@@ -20,7 +20,7 @@ export class VirtualClock {
   /** Timers of 0 ms that have not run yet. */
   #immediates = 0;
 
-  /** @param start milliseconds since 1970 */
+  /** Creates a clock that starts at `start`, in milliseconds since 1970. */
   constructor(start: number, seed: number) {
     this.#start = start;
     const seeds = new SeededRandom(seed);

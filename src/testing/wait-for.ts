@@ -19,7 +19,7 @@ export interface WaitOptions {
 const REAL_MS = 4_000;
 /** The default of `withinMs`: an hour. */
 const WAIT_WITHIN_MS = 3_600_000;
-/** Ten years. */
+/** The upper bound of `withinMs` and `realMs`: ten years. */
 const LONGEST_MS = 3650 * 86_400_000;
 
 /** The task to wait for. */
@@ -42,7 +42,7 @@ export class TaskSearch {
   /** The task that the filter names, as it was last seen. */
   seen: TaskInfo | null = null;
 
-  /** @throws QueueError `invalid-input` */
+  /** Validates the filter. @throws QueueError `invalid-input` */
   constructor(filter: TaskFilter) {
     const example = '{"topic": "mail", "messageId": "welcome-ada", "state": "done"}';
     if (typeof filter !== 'object' || filter === null)
@@ -62,7 +62,7 @@ export class TaskSearch {
     }
   }
 
-  /** @returns a task that matches the filter, or null */
+  /** Returns a task that matches the filter, or null if there is none. */
   async find(queue: Queue): Promise<TaskInfo | null> {
     const { topic, messageId, id } = this.#filter;
     if (messageId !== undefined) return this.#ifMatching(queue.taskByMessageId(topic, messageId));
