@@ -7,15 +7,16 @@
 
 /** A task that waits for the relay. */
 export interface Waiting {
-  /** Increases with each row, so the tasks of a transaction keep their order. */
+  /** The row's sequence number. It increases with each row, so the tasks of a transaction keep their order. */
   readonly id: string;
-  /** A random id of the row. It stays the same for all attempts. */
+  /** A random id of the row. It becomes the default message id, so the queue deduplicates repeated enqueues. */
   readonly key: string;
   readonly topic: string;
   readonly task: string;
 }
 
 /**
+ * The outbox's operations on the user's database.
  * @typeParam T the type of an open transaction in the user's code
  * @typeParam W the result of a write: nothing on SQLite, which writes at once, and a promise on PostgreSQL
  */

@@ -11,13 +11,13 @@ import { type OutboxOptions, taskText } from './task.ts';
 export interface RelayOptions extends BackendOptions {
   /** Stops the relay once its calls in flight have ended. */
   readonly signal?: AbortSignal;
-  /** Called with errors after which the relay continues. Default: a warning of the process. */
+  /** Receives errors from which the relay recovers. Default: `process.emitWarning`. */
   readonly onError?: (error: unknown) => void;
 }
 
 /**
- * The retention of results. It must exceed that of dead letters (two weeks by default), because a redrive runs a task
- * again.
+ * How long `once` keeps results. This must exceed the retention of dead letters (two weeks by default), because a redrive runs a
+ * task again.
  */
 const KEEP_MS = 30 * 86_400_000;
 const PRUNE_INTERVAL_MS = 600_000;
@@ -71,9 +71,9 @@ export class Outbox<T, W = unknown> {
   }
 
   /**
-   * Wraps a handler so that its effects happen exactly once. The handler gets a transaction, and its writes are committed together
-   * with the end of the task. A task can come again if the worker dies before it reports to the queue. Then the handler does not run,
-   * and the first result counts.
+   * Wraps a handler so that its effects happen exactly once. The handler gets a transaction, in which the outbox also stores the
+   * task's result. If the worker dies before its ack and the task is redelivered, the wrapper returns the stored result without
+   * running the handler.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */
@@ -94,7 +94,7 @@ export class Outbox<T, W = unknown> {
     const now = performance.now();
     if (now < this.#prunedAt + PRUNE_INTERVAL_MS) return;
     this.#prunedAt = now;
-    // The task's effects are committed, so a failed clean-up must not fail it. The next one runs in ten minutes.
+    // Only warns if pruning fails, because the task's effects are already committed. Pruning runs again in ten minutes.
     await this.#database.prune(KEEP_MS).catch(warn);
   }
 }

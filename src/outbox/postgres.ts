@@ -23,7 +23,7 @@ export interface PostgresPool<C extends PostgresClient> {
 }
 
 /**
- * Outbox rows are short-lived, so autovacuum runs after a fixed number of dead rows instead of a fraction of the table.
+ * The schema. Outbox rows are short-lived, so autovacuum runs after a fixed number of dead rows, not a fraction of the table.
  */
 const TABLES = /* sql */ `
   CREATE TABLE IF NOT EXISTS ebbmark_outbox (
@@ -50,7 +50,7 @@ const TABLES = /* sql */ `
   COMMENT ON COLUMN ebbmark_outbox.error IS 'why the queue refuses the task; set it to null to try again';
   COMMENT ON TABLE ebbmark_done IS 'results of tasks whose effects are committed';`;
 
-/** Without this lock, two processes that create the same table at the same time would fail. */
+/** An advisory lock for creating the tables, because concurrent CREATE TABLE statements can fail. */
 const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190332)';
 
 const SQL = {
@@ -115,7 +115,7 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
     await this.#query(SQL.markRejected, id, error.replaceAll('\0', '\ufffd'));
   }
 
-  /** If another worker has the same task, the INSERT waits until its transaction ends. */
+  /** Runs `work` unless the task has a result. If another worker runs the same task, the INSERT waits for its transaction. */
   once(task: string, work: (transaction: C) => Promise<string>): Promise<string> {
     return this.#transaction(async (client) => {
       const { rowCount } = (await client.query(SQL.begin, [task])) as Result<never>;

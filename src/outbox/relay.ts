@@ -16,14 +16,14 @@ import { QueueError, textOfError } from '../core/errors.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
 
-/** The limit of tasks in one pass. */
+/** The maximum number of tasks that one pass reads from the outbox. */
 const PASS_TASKS = 1_000;
-/** The size limit of one call: half of a server's limit. */
+/** The maximum size of one enqueue call: half of a server's default body limit. */
 const CALL_BYTES = 4 * 1024 * 1024;
 const CALLS_AT_ONCE = 8;
 /** The polling interval. Reading an empty table costs the database about 50 µs. */
 const POLL_MS = 25;
-/** If a relay dies, another one takes over after this time. */
+/** The duration of the leader's lease. If the leading relay dies, another relay takes over after this time. */
 const LEAD_MS = 5_000;
 /** The pause after a full topic or a database error. */
 const RETRY_MS = 1_000;
@@ -93,7 +93,7 @@ export class Relay {
     return leads;
   }
 
-  /** @returns how many tasks it has processed */
+  /** Relays the oldest tasks of the outbox once. Returns the number of rows that it has read. */
   async #pass(): Promise<number> {
     const now = performance.now();
     for (const [topic, until] of this.#full) if (until <= now) this.#full.delete(topic);
@@ -114,7 +114,7 @@ export class Relay {
     for (const items of calls(await this.#read(rows))) if (!(await this.#send(topic, items))) return;
   }
 
-  /** @returns false if the topic accepts no more tasks now */
+  /** Enqueues tasks and deletes their rows. Splits a refused call in half. Returns false if the topic must wait. */
   async #send(topic: string, items: readonly Item[]): Promise<boolean> {
     const results = await this.#enqueue(topic, items);
     if (results === null) {
@@ -149,7 +149,7 @@ export class Relay {
     return items;
   }
 
-  /** @returns null if the whole call was refused. The reason may be a single task, or the size of the call */
+  /** Makes one enqueue call. Returns null if the queue refused the whole call, and smaller calls may succeed. */
   async #enqueue(topic: string, items: readonly Item[]): Promise<readonly EnqueueResult[] | null> {
     const tasks = items.map(({ task }) => task);
     // A stop does not abort a call in flight: its tasks may be stored, and their rows must then be deleted. Retries end

@@ -130,7 +130,7 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
     return statement;
   }
 
-  /** Waits until no handler runs. Otherwise a statement of the relay would join the handler's transaction. */
+  /** Runs `call` after all earlier calls. Otherwise a statement of the relay could join a handler's open transaction. */
   #serialized<R>(call: () => R | Promise<R>): Promise<R> {
     const answer = this.#lastCall.then(call);
     this.#lastCall = answer.catch(() => {});

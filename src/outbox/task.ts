@@ -53,8 +53,8 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
 }
 
 /**
- * Reads a task for the queue. It always has a message id, so it is safe to enqueue it again. If the user has set none, the id comes
- * from the key of the row.
+ * Parses an outbox row into a task. The task always has a message id, so enqueuing it again is safe. If the user has set none,
+ * the id derives from the row's key.
  * @throws SyntaxError if the row is not valid JSON, because other code has written it
  */
 export function readTask(text: string, key: string): TaskInput {
