@@ -35,7 +35,7 @@ function factorsFor(cluster: Cluster, { replication }: CassandraAddress): Readon
       throw invalid(
         'replication',
         count,
-        `at available the number of nodes in ${dc} that are up`,
+        `at most the number of nodes in ${dc} that are up`,
         `replication=${available}`,
       );
     }
