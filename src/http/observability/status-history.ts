@@ -1,3 +1,4 @@
+import { LRUCache } from 'lru-cache';
 import type { Queue, QueueStatus } from '../../api/queue.ts';
 
 /** The gauges in each sample. A sample holds their sums over all servers, except for MAX_GAUGES. */
@@ -39,8 +40,8 @@ export class History {
   readonly #timers: readonly NodeJS.Timeout[];
   /** Counters since this history began, over all servers. */
   readonly #totals = COUNTERS.map(() => 0);
-  /** The last status of each server, by its name and start time. */
-  #lastStatus = new Map<string, QueueStatus>();
+  /** The last status of each server, by its name and start time. Each restart adds a key, so old keys are evicted. */
+  readonly #lastStatus = new LRUCache<string, QueueStatus>({ max: 1_000 });
   #cached: { readonly at: number; readonly sample: Promise<Sample> } | null = null;
 
   constructor(queue: Pick<Queue, 'servers'>) {
@@ -66,16 +67,14 @@ export class History {
 
   async #takeSample(): Promise<Sample> {
     const servers = await this.#queue.servers();
-    const counted = new Map(this.#lastStatus);
     for (const { name, status } of servers) {
       if (status === null) continue;
       const key = `${name}/${status.startedAt}`;
       // A newly seen server adds nothing to the totals, because its earlier counts cannot be assigned to a time.
-      const before = counted.get(key) ?? status;
+      const before = this.#lastStatus.get(key) ?? status;
       for (const [index, counter] of COUNTERS.entries()) this.#totals[index]! += status[counter] - before[counter];
-      counted.set(key, status);
+      this.#lastStatus.set(key, status);
     }
-    this.#lastStatus = counted;
     const states = GAUGES.map((name) => {
       const values = servers.map(({ status }) => status?.[name] ?? 0);
       return MAX_GAUGES.includes(name) ? Math.max(...values) : values.reduce((sum, value) => sum + value, 0);
