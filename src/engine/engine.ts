@@ -105,7 +105,7 @@ export class Engine {
     this.commits = new GroupCommit(this.store, state, env, {
       beforeSend: () => this.scheduler.waiters.serve(),
       durable: (wasLate) => this.#onDurable(wasLate),
-      rolledBack: (error) => this.#onRolledBack(error),
+      rolledBack: (error, wasLate) => this.#onRolledBack(error, wasLate),
     });
     this.schedules = new TimerQueue(env, on.schedulesDue);
     this.memory = new MemoryBudget(topicBytes, residents, this.schedules);
@@ -221,9 +221,10 @@ export class Engine {
     this.state.residents.evict(this.commits.inFlight, this.memory.isTight);
   }
 
-  #onRolledBack(error: unknown): void {
+  #onRolledBack(error: unknown, wasLate: boolean): void {
     if (error instanceof FencedError) this.stop();
     if (this.commits.isRemote) this.extendLeaseGrace();
+    if (wasLate) this.scheduler.waiters.wakeAll();
     // The rollback has cancelled the commit that would have served the woken calls.
     if (this.scheduler.waiters.hasWoken) void this.commits.join();
   }

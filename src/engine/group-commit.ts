@@ -33,7 +33,7 @@ interface CommitEvents {
   beforeSend(): void;
   /** Runs when a commit is durable. @param wasLate whether the store counted as down until now */
   durable(wasLate: boolean): void;
-  rolledBack(error: unknown): void;
+  rolledBack(error: unknown, wasLate: boolean): void;
 }
 
 export class GroupCommit {
@@ -110,12 +110,13 @@ export class GroupCommit {
     const index = this.#sent.indexOf(first);
     // The refusal of an earlier commit has already rolled this commit back.
     if (index < 0) return;
+    const wasLate = this.isLate;
     const refused = this.#sent.splice(index);
     // The callers of the unsent commit may have read changes that are now rolled back.
     this.#next?.reject(error);
     this.#next = null;
     this.#state.rollBack(refused.map(({ commit }) => commit));
     for (const { durable } of refused) durable.reject(error);
-    this.#on.rolledBack(error);
+    this.#on.rolledBack(error, wasLate);
   }
 }

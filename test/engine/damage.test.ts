@@ -16,7 +16,7 @@ test.each<[string, Partial<CheckpointRow>]>([
   const server = new Server();
   await server.start();
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]);
-  const ack = (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId }));
+  const ack = (await server.queue.lease({ max: 2, worker: 'w' })).map(({ leaseId }) => ({ leaseId }));
   const key = { topic: 'a', tier: 5, id: 0 };
   const [before] = await server.store.read('checkpoint', [key]);
   const after = { ...before, ...patch, version: before!.version + 1 };
@@ -26,6 +26,7 @@ test.each<[string, Partial<CheckpointRow>]>([
   const queue = await server.start();
   expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b', payload: 2 }]);
   expect((await queue.settle({ ack })).ack).toMatchObject([damaged, { ok: true }]);
+  await queue.endLeases('w');
   await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
   await expect(queue.enqueue('a', { payload: 3 })).rejects.toMatchObject(damaged);
   expect((await queue.cursors('a')).priorities).toMatchObject([{ nextId: 2 }]);

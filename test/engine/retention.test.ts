@@ -1,5 +1,6 @@
 /** Settled tasks stay in the store for their whole retention, whatever happens to the timers and the commits. */
 import { expect, test } from 'vitest';
+import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { Server } from './support/server.ts';
 
 const RETENTION_MS = 320_000;
@@ -43,4 +44,19 @@ test('a task whose ack the store has refused is not deleted', async () => {
   await expect(ackSecond()).rejects.toMatchObject({ code: 'store-unavailable' });
   await server.pass(RETENTION_MS + 2 * WINDOW_MS);
   expect(await storedIds()).toEqual([1]);
+});
+
+test('a hundred million settled tasks behind one open task are deleted in bounded memory', async () => {
+  const server = new Server();
+  await (await server.start()).enqueue('a', { payload: 'open' });
+  const [task] = await server.queue.lease({ leaseMs: 43_200_000 });
+  await server.queue.stop();
+  const before = server.tables.find('checkpoint', { topic: 'a', tier: 5 }) as CheckpointRow;
+  const columns = { nextId: 1e8, scanCursor: 1e8, openRanges: '[0,1,100000000]', trimMarks: `[${server.clock.now}]` };
+  server.tables.apply([{ table: 'checkpoint', before, after: { ...before, ...columns } }]);
+  const queue = await server.start();
+  await server.pass(2 * 3_600_000);
+  expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 0, segments: 1 }]);
+  await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+  expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 1e8 }]);
 });

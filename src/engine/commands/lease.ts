@@ -280,6 +280,8 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   const { settings, leaseCalls } = log.topic;
   const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, settings.maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
+  // Its entry must go now. If the task came back before the next lease, it would keep its old place ahead of other retries.
+  if (isRetry(row)) log.open?.dropFirstRetry(state.undo);
   const leased = successor(row);
   leased.status = 'leased';
   leased.attempt = attempt;

@@ -53,6 +53,8 @@ export async function setSchedule(
     if (before !== null && isSame(before, definition)) return before;
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
+    // The commit can succeed although this call ends with `outcome-unknown`.
+    state.undo.afterDecision(() => setTimer(engine, after));
     return after;
   });
   setTimer(engine, row);

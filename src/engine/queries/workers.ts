@@ -102,7 +102,7 @@ async function runOut(engine: Engine, leased: readonly Lease[], isTheirs: (row: 
   for (const step of stepsOver(engine, leased)) {
     await engine.execute(() => {
       for (const row of rowsOf(engine, step)) {
-        if (isTheirs(row) && row.leaseUntil! > env.now())
+        if (isTheirs(row) && row.leaseUntil! > env.now() && state.topic(row.topic).damage === null)
           state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
       }
     });

@@ -59,7 +59,8 @@ export class Retention {
   trim(log: Log, now: number): void {
     const state = this.#state;
     const { segmentSize, trimRows } = this.#store;
-    state.undo.set(log, 'marks', this.#closed(log, log.marks, now));
+    const marks = [...this.#closed(log, log.marks, now)];
+    const holes = new Set(log.holes);
     let rowsLeft = trimRows;
     /** Deletes as much of a range as the row budget allows. @returns the id up to which the range is deleted */
     const deleteRange = (from: number, to: number): number => {
@@ -69,24 +70,25 @@ export class Retention {
       return end;
     };
     const isAboveTrimmed = (segment: number): boolean => (segment + 1) * segmentSize > log.trimmed;
-    let holes = [...(log.holes ?? [])];
-    while (rowsLeft > 0) {
-      const [mark, ...later] = log.marks;
-      if (mark === undefined || trimTime(log, mark) > now) break;
+    for (let [mark] = marks; mark !== undefined && rowsLeft > 0 && trimTime(log, mark) <= now; [mark] = marks) {
       if (mark.to > log.trimmed) state.edit(log).trimmed = deleteRange(log.trimmed, mark.to);
-      const [segment, ...others] = (mark.segments ?? []).filter((one) => isAboveTrimmed(one) && !log.holes?.has(one));
-      if (segment !== undefined) {
-        const [start, end] = [segment * segmentSize, (segment + 1) * segmentSize];
-        const partlyTo = deleteRange(Math.max(start, mark.partlyTo ?? 0), end);
-        if (partlyTo === end) holes.push(segment);
-        this.#setMarks(log, [
-          { ...mark, partlyTo, segments: partlyTo === end ? others : [segment, ...others] },
-          ...later,
-        ]);
-      } else if (log.trimmed >= mark.to) this.#setMarks(log, later);
-      holes = holes.filter(isAboveTrimmed);
-      state.undo.set(log, 'holes', holes.length === 0 ? null : new Set(holes));
+      const segments = (mark.segments ?? []).filter((segment) => isAboveTrimmed(segment) && !holes.has(segment));
+      let partlyTo = mark.partlyTo ?? 0;
+      for (const segment of segments) {
+        if (rowsLeft === 0) break;
+        const end = (segment + 1) * segmentSize;
+        partlyTo = deleteRange(Math.max(end - segmentSize, partlyTo), end);
+        if (partlyTo === end) holes.add(segment);
+      }
+      const left = segments.filter((segment) => !holes.has(segment));
+      if (left.length === 0 && log.trimmed >= mark.to) marks.shift();
+      else marks[0] = { ...mark, partlyTo, segments: left };
     }
+    // The undo log keeps each replaced value. So the marks and holes are assigned once, not for each segment.
+    if (formatMarks(marks) !== log.trimMarks) state.edit(log).trimMarks = formatMarks(marks);
+    state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
+    for (const segment of holes) if (!isAboveTrimmed(segment)) holes.delete(segment);
+    state.undo.set(log, 'holes', holes.size === 0 ? null : holes);
   }
 
   /** Counts the segments of a log that still hold tasks. */

@@ -116,8 +116,14 @@ export class Rescuer {
     ] as const;
     return timers
       .filter(([, job, at]) => isOverdue(at, env.now()) && !job.has(topic.name))
-      .map(([what, job]) => ({
-        ...{ kind: 'timers', topic: topic.name, what, evidence: stateOf(topic) },
+      .map(([what, job, at]) => ({
+        // A change of the topic does not set the timer of earlier delayed tasks, so it proves nothing about that timer.
+        ...{
+          kind: 'timers',
+          topic: topic.name,
+          what,
+          evidence: job === delayedPromoter ? [topic, at] : stateOf(topic),
+        },
         repair: () => job.add([topic.name]),
       }));
   }

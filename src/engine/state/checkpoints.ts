@@ -40,7 +40,9 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
     // Delayed tasks have no ids, so their size is tracked under the id 0.
     trackSize(draft, after, 0);
   }
-  if (draft.delayed === 0) draft.largeBytes = 0;
+  if (draft.delayed > 0) return;
+  draft.largeBytes = 0;
+  draft.wakeAt = null;
 }
 
 /** Moves both cursors as far as the cached rows allow. */
@@ -48,7 +50,7 @@ export function advanceCursors(state: State, log: Log): void {
   const draft = state.edit(log);
   if (log.ready === 0) draft.scanCursor = log.nextId;
   while (canAdvanceScan(log)) draft.scanCursor++;
-  while (log.completionCursor < log.scanCursor && !log.open?.has(log.completionCursor)) draft.completionCursor++;
+  draft.completionCursor = Math.min(log.scanCursor, log.open?.lowestFrom(log.completionCursor) ?? log.scanCursor);
   if (log.scanCursor < log.nextId) return;
   // No task waits for its first lease, so the log needs no expiry timer.
   draft.wakeAt = null;

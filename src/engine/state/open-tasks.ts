@@ -43,6 +43,14 @@ export class OpenTasks extends Deadlines {
     this.#deletions++;
   }
 
+  /** The lowest id, given that none is below `from`. The work is bounded by the number of ids, however wide the gap is. */
+  lowestFrom(from: number): number {
+    for (let id = from; id < from + this.size; id++) if (this.has(id)) return id;
+    let lowest = Number.POSITIVE_INFINITY;
+    for (const id of this) lowest = Math.min(lowest, id);
+    return lowest;
+  }
+
   /** The id of the next retry. Null: no retry is ready. */
   get firstRetry(): number | null {
     while (this.#retries?.peek()?.isRolledBack) this.#retries.pop();

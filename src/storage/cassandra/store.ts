@@ -40,7 +40,8 @@ export class CassandraStore implements AuditableStore {
   readonly shards: number;
   readonly segmentSize = SEGMENT_SIZE;
   readonly file = null;
-  readonly trimRows = Number.POSITIVE_INFINITY;
+  /** Each segment is one deletion in the journal's record, and a record has a size limit. */
+  readonly trimRows = 20 * SEGMENT_SIZE;
   readonly largeBytes = Number.POSITIVE_INFINITY;
   readonly shardTable: ShardTable;
   /** Runs at the end of `close`. */

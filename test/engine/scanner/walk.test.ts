@@ -1,4 +1,5 @@
 import { expect, test, vi } from 'vitest';
+import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { NO_REPAIRS } from '../../../src/engine/suspect.ts';
 import { Server } from '../support/server.ts';
 
@@ -57,4 +58,26 @@ test('the scanner loads an active topic that a start has skipped', async () => {
   await server.pass(20_000);
   expect(await queue.lease()).toHaveLength(1);
   expect(queue.status().repairs).toBe(1);
+});
+
+test('a cancelled delayed task causes no repair after a restart', async () => {
+  const server = await serverWith(1);
+  await server.queue.cancel('t/0', (await server.queue.enqueue('t/0', { payload: 1, delayMs: 1_000 })).id!);
+  await server.queue.stop();
+  const queue = await server.start({ scanner: SCANNER });
+  await queue.enqueue('t/0', { payload: 2, delayMs: 600_000 });
+  await server.pass(120_000);
+  expect(queue.status().repairs).toBe(0);
+});
+
+test('the scanner recovers the timer of a delayed task in a topic that keeps changing', async () => {
+  const server = await serverWith(1);
+  const set = vi.spyOn(TimerQueue.prototype, 'set').mockReturnValue();
+  await server.queue.enqueue('t/0', { payload: 1, delayMs: 1_000 });
+  set.mockRestore();
+  for (let second = 0; second < 20; second++) {
+    await server.queue.enqueue('t/0', { payload: 2 });
+    await server.pass(1_000);
+  }
+  expect(server.queue.status()).toMatchObject({ delayed: 0, repairs: 1 });
 });

@@ -324,8 +324,8 @@ export const MUTANTS: readonly Mutant[] = [
     'completion-passes-leases',
     'the completion cursor passes leased tasks',
     CHECKPOINTS,
-    ' && !log.open?.has(log.completionCursor)',
-    '',
+    'log.open?.lowestFrom(log.completionCursor) ?? log.scanCursor',
+    'log.scanCursor',
   ),
   one(
     'scan-passes-tasks',
