@@ -182,6 +182,17 @@ test('delayed tasks with many priorities stay within the memory budget when they
   expect(queue.status().topicMemory).toBeLessThan(1.01);
 });
 
+test.each([
+  ['paused', (queue: EngineQueue, prefix: string) => queue.pause(prefix)],
+  ['purged', (queue: EngineQueue, prefix: string) => queue.purge(prefix, { forget: true })],
+])('prefixes that are %s cannot take the memory for topics', async (_how, change) => {
+  const { queue } = await started({ topicBytes: 120_000 });
+  for (let index = 0; index < 10; index++) await change(queue, `a/${index}/*`);
+  await expect(change(queue, 'a/more/*')).rejects.toMatchObject({ code: 'store-full' });
+  await change(queue, 'a/0/*');
+  expect(await queue.enqueue('b/1', { payload: 1 })).toMatchObject({ deduplicated: false });
+});
+
 test('reads of unknown topics do not use up the memory for topics', async () => {
   const { queue } = await started({ topicBytes: 100_000 });
   for (let index = 0; index < 200; index++) await queue.topic(`${index}/a/b/c/d/e`).catch(() => {});

@@ -22,11 +22,9 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     });
   }
   const changing = engine.execute(() => {
-    // A pause may use the memory reserve, because an operator needs it most when memory is short.
-    if (state.get('prefix', { prefix: name }) === null && (patch?.paused !== true || engine.memory.isFull))
-      engine.memory.checkRoom('the settings of more prefixes');
+    state.need('prefix', [{ prefix: name }]);
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
-    changePrefix(state, name, { settings: JSON.stringify(own) });
+    changePrefix(engine, name, { settings: JSON.stringify(own) }, patch.paused === true);
   });
   // Reschedules the prefix's topics even if the commit fails: the new settings applied until the rollback.
   await changing.finally(() => engine.topicScan.offer(name));
@@ -40,12 +38,15 @@ function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
   return paused ? { ...next, paused } : next;
 }
 
+/** @param isUrgent see `MemoryBudget.checkRoomForPrefix` @throws QueueError `store-full` if a new row does not fit */
 export function changePrefix(
-  state: State,
+  { state, memory }: Engine,
   prefix: string,
   patch: Partial<Pick<PrefixRow, 'settings' | 'generation'>>,
+  isUrgent: boolean,
 ): void {
   const row = state.get('prefix', { prefix });
+  if (row === null) memory.checkRoomForPrefix(isUrgent);
   const { version, settings, generation } = row ?? { version: 0, settings: '{}', generation: 0 };
   state.put('prefix', row, { prefix, version: version + 1, settings, generation, ...patch });
 }

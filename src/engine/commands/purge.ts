@@ -9,6 +9,7 @@
  * with one write.
  */
 
+import { QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -34,7 +35,10 @@ export async function purgeTopics(
   finishLater: (topics: readonly string[]) => void,
 ): Promise<void> {
   const purgeTopic = async (topic: string, forget: boolean): Promise<void> => {
-    await purge(engine, topic, forget);
+    await purge(engine, topic, forget).catch((error: unknown) => {
+      if (error instanceof QueueError && error.code === 'outcome-unknown') finishLater([topic]);
+      throw error;
+    });
     // The purge is durable now, even if the store fails before all tasks are cancelled.
     await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
@@ -64,7 +68,7 @@ export async function purge(engine: Engine, name: string, forget: boolean): Prom
 /** Frees the message ids of all topics below a prefix. */
 export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
   engine.execute(() =>
-    changePrefix(engine.state, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }),
+    changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }, true),
   );
 
 export async function finishPurge(engine: Engine, name: string): Promise<void> {
@@ -74,7 +78,7 @@ export async function finishPurge(engine: Engine, name: string): Promise<void> {
     await (log.tier === DELAYED_TIER ? cancelDelayed(engine, log) : cancelReady(engine, log));
   await engine.execute(() => {
     const topic = state.topic(name);
-    if (topic.era === era && topic.row!.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
+    if (topic.era === era && topic.row?.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
   });
 }
 

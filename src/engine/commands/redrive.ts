@@ -2,7 +2,7 @@
 
 import type { RedriveRequest, RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
-import { DEAD_TIER, ENQUEUE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
+import { DEAD_TIER, ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -17,8 +17,6 @@ import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
 import { find, isByUid, isPastRetention, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
 
-const MAX_REDRIVEN = 1_000_000;
-
 type Refusal = RedriveResult['refused'][number];
 type Letter = AnyTask | Refusal;
 
@@ -32,7 +30,7 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const { ids, reason } = request;
   const isOfPrefix = isPrefix(checkTopics(name));
   if (isOfPrefix && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
-  const limit = optionalInteger(request.limit, '/limit', 1, MAX_REDRIVEN) ?? MAX_REDRIVEN;
+  const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_TASKS) ?? REDRIVE_TASKS;
   const tally: Tally = { redriven: 0, refused: [] };
   if (ids !== undefined) {
     checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');

@@ -25,6 +25,8 @@ export const MAX_CACHE_BYTES = 64 * MIB;
 const RESERVE = 0.25;
 /** Defines a small tenant, which may use the reserve: its number of topics times this size is below the budget. */
 const BYTES_PER_SMALL_TENANT_TOPIC = 20_000;
+/** The share of the budget for the settings of prefixes. They are never evicted, so they must not crowd out topics. */
+const PREFIX_SETTINGS = 0.125;
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
 
@@ -87,6 +89,17 @@ export class MemoryBudget {
   /** Throws if only the memory reserve is left. @param what for example «new schedules» @throws QueueError `store-full` */
   checkRoom(what: string): void {
     if (this.isTight) throw this.#refusal(what);
+  }
+
+  /**
+   * Checks that the settings of one more prefix fit.
+   * @param isUrgent a pause or a purge may use the reserve, because an operator needs them most when memory is short
+   * @throws QueueError `store-full`
+   */
+  checkRoomForPrefix(isUrgent: boolean): void {
+    const isOverShare = this.#residents.prefixes.configBytes >= this.limitBytes * PREFIX_SETTINGS;
+    if (isOverShare) throw this.#refusal('the settings of more prefixes, which may take an eighth of the budget');
+    if (isUrgent ? this.isFull : this.isTight) throw this.#refusal('the settings of more prefixes');
   }
 
   #refusal(what: string): QueueError {

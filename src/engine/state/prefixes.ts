@@ -142,7 +142,12 @@ export class Prefixes {
 
   /** The estimated memory of all prefixes and their settings. */
   get bytes(): number {
-    return this.#size * BYTES.prefix + this.#configs.size * BYTES.config;
+    return this.#size * BYTES.prefix + this.configBytes;
+  }
+
+  /** The estimated memory of the settings alone. */
+  get configBytes(): number {
+    return this.#configs.size * BYTES.config;
   }
 
   find({ prefix, shard }: KeyOf<'prefixCount'>): Prefix | undefined {

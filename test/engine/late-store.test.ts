@@ -1,0 +1,64 @@
+/** A remote store answers a commit so late that the caller has got `outcome-unknown`, or the store has counted as down. */
+import { expect, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { MemoryStore } from '../../src/storage/memory.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import type { Table } from '../../src/storage/tables.ts';
+import { Server } from './support/server.ts';
+
+/** @param table from its first change on, all commits wait for `answer` */
+async function start(table: Table) {
+  const server = new Server();
+  const store = new MemoryStore(server.tables, server.clock.environment.now);
+  const answer = deferred<void>();
+  const commit = store.commit.bind(store);
+  let isBlocked = false;
+  const remote = Object.assign(store, { shards: 2 });
+  remote.commit = async (changes, trimmed) => {
+    isBlocked ||= changes.some((change) => change.table === table);
+    await (isBlocked ? answer.promise.finally(() => (isBlocked = false)) : null);
+    return commit(changes, trimmed);
+  };
+  const options = { ...server.clock.environment, soon: queueMicrotask, scanner: false as const };
+  const queue = await EngineQueue.start(remote, options, silentLogger);
+  const outlast = async (call: Promise<unknown>): Promise<void> => {
+    const failed = expect(call).rejects.toMatchObject({ code: 'outcome-unknown' });
+    await server.settle();
+    await server.pass(21_000);
+    await failed;
+    answer.resolve();
+    await server.settle();
+    await server.pass(120_000);
+  };
+  return { server, queue, answer, outlast };
+}
+
+test('a schedule fires although setting it ended with outcome-unknown', async () => {
+  const { queue, outlast } = await start('schedule');
+  await outlast(queue.setSchedule('s', { topic: 't', pattern: '* * * * *', payload: 1 }));
+  expect((await queue.schedule('s')).fired).toBeGreaterThan(0);
+});
+
+test('a purge finishes although it ended with outcome-unknown', async () => {
+  const { queue, outlast } = await start('topic');
+  await queue.enqueue('t', { payload: 1, delayMs: 86_400_000 });
+  await outlast(queue.purge('t'));
+  expect(queue.status().delayed).toBe(0);
+});
+
+test('a worker that began to wait while the store was late is served after the refusal', async () => {
+  const { server, queue, answer } = await start('topic');
+  await queue.enqueue('t', { payload: 1 });
+  const refused = queue.pause('other').catch(() => {});
+  await server.settle();
+  await server.pass(3_000);
+  const waiting = queue.lease({ waitMs: 30_000 });
+  await server.pass(100);
+  answer.reject(new StoreUnavailableError('refused'));
+  await refused;
+  await server.settle();
+  await server.pass(30_000);
+  expect(await waiting).toHaveLength(1);
+});
