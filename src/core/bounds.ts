@@ -80,6 +80,8 @@ export const KEY_TIME = {
 } as const;
 /** The maximum number of schedules of a key with prefixes: in total, and with a seconds field in the cron pattern. */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
+/** The maximum number of dead letters that one redrive moves. */
+export const REDRIVE_TASKS = 1_000_000_000;
 /** The maximum number of disconnected workers whose reconnection a server awaits with a timer. */
 export const ABSENT_WORKERS = 10_000;
 /** A revoked or expired key stays in the list for this time. */

@@ -610,3 +610,10 @@ describe('a reservation', () => {
     );
   }, 60_000);
 });
+
+it('a lease that prefetches stays valid when the budget lowers its max', async () => {
+  await start({ tasks: 100 });
+  await server.post(PATH, { tasks: Array.from({ length: 95 }, () => ({ payload: 1 })) });
+  await server.post('/v1/leases', { max: 95 });
+  expect(await server.post('/v1/leases', { max: 10, ahead: 8, waitMs: 1 })).toMatchObject({ status: 200 });
+});

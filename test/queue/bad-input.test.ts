@@ -52,3 +52,11 @@ test('options of a client, of its subscribers and of its waits', async () => {
   await expect(handle.result(untyped({ timeout: 100 }))).rejects.toThrow(/"timeout" is not a field of a wait/);
   await client.close();
 });
+
+test('options are refused if they are no object, or have an unknown field or a flag of another type', async () => {
+  const { queue } = await testQueue();
+  const { id } = await queue.enqueue('t', { payload: 1 });
+  await expect(queue.cancel('t', id!, untyped('spam'))).rejects.toThrow('is not an object with the options of cancel');
+  await expect(queue.redrive('t', untyped({ id: [id] }))).rejects.toThrow('is not a field of the options of redrive');
+  await expect(queue.purge('t', untyped({ forget: 'true' }))).rejects.toThrow('/forget: "true" is not true or false');
+});

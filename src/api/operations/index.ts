@@ -3,6 +3,7 @@
  * of API keys, the HTTP client and the test queue all derive from it. CONTRIBUTING.md shows how to add a row.
  */
 import type { Infer } from '../schemas/schema.ts';
+import { checkOptions } from './check-options.ts';
 import { needsOptions, type Operation, takesOptions } from './operation.ts';
 import { SCHEDULE_OPERATIONS } from './schedules.ts';
 import { SERVER_OPERATIONS } from './servers.ts';
@@ -79,8 +80,9 @@ export function classWith<Methods, N extends OperationName>(
         const operation = OPERATIONS[name];
         const optionsAt = operation.params?.length ?? 0;
         const hasDefault = takesOptions(operation) && !needsOptions(operation);
-        const method = (...args: unknown[]): Promise<unknown> => {
+        const method = async (...args: unknown[]): Promise<unknown> => {
           if (hasDefault && args[optionsAt] === undefined) args[optionsAt] = {};
+          checkOptions(name, operation, args);
           return dispatch(name, args);
         };
         Object.assign(this, { [name]: method });

@@ -1,5 +1,5 @@
 /** The schemas of topics: counts, lists, purge and redrive. */
-import { PAGE_TASKS, WAIT_MS } from '../../core/bounds.ts';
+import { PAGE_TASKS, REDRIVE_TASKS, WAIT_MS } from '../../core/bounds.ts';
 import { NextPage, PrefixFilter, pageRequest, Refusal, TaskId } from './common.ts';
 import { Component, Count, Flag, HttpOnly, List, Optional, Strict, Strings, Text, Within } from './schema.ts';
 import { TopicSettings } from './topic-settings.ts';
@@ -78,7 +78,7 @@ export const RedriveRequest = Strict(
       }),
     ),
     limit: Optional(
-      Within({ min: 1, max: 1_000_000_000 }, 'Redrives at most this many tasks, the oldest first. Default: all.', 100),
+      Within({ min: 1, max: REDRIVE_TASKS }, 'Redrives at most this many tasks, the oldest first. Default: all.', 100),
     ),
   },
   undefined,

@@ -57,12 +57,16 @@ export class Leasing {
     const reserved = this.#budgets.shareOfLeases(account, max);
     if (reserved === 0) throw this.#budgets.overShare('tasks');
     account.add('tasks', reserved);
-    const leaseNow = (room: number) => queue.lease({ ...withoutWait, ...keyLimit, max: room });
+    const leaseNow = (room: number) => queue.lease({ ...withMax(withoutWait, room), ...keyLimit });
     const ready = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
     if (ready === null) throw this.#budgets.tooManyTasks();
     if (ready.length > 0 || !waitMs || signal?.aborted) return ready;
     const room = this.#budgets.roomForLeases(max);
-    const tasks = await queue.lease({ ...request, ...keyLimit, max: Math.max(1, room), ...(signal ? { signal } : {}) });
+    const tasks = await queue.lease({
+      ...withMax(request, Math.max(1, room)),
+      ...keyLimit,
+      ...(signal ? { signal } : {}),
+    });
     const excess = this.#budgets.excessOf(tasks.length);
     const kept = tasks.length - excess;
     if (excess > 0) this.#release(queue, tasks.slice(kept));
@@ -91,4 +95,10 @@ export class Leasing {
       );
     });
   }
+}
+
+/** Lowers the `max` of a request. Prefetched tasks are cut first, so a valid `ahead` stays below `max`. */
+function withMax(request: LeaseRequest, room: number): LeaseRequest {
+  const { max = 1, ahead } = request;
+  return { ...request, max: room, ...(ahead !== undefined && { ahead: Math.max(0, ahead - (max - room)) }) };
 }
