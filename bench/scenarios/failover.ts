@@ -1,12 +1,6 @@
 /** Kills one of three servers while many topics have waiting tasks, and measures when the other two serve them. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import {
-  kill,
-  type ServerProcess,
-  startServer,
-  untilEven,
-  untilReady,
-} from '../../test/slow/faults/support/servers.ts';
+import { kill, type ServerProcess, startServer, untilEven, untilReady } from '../../test/support/server-process.ts';
 import type { BenchOptions } from '../options.ts';
 import { type Row, valueRow } from '../support/report.ts';
 import { percentile, together } from '../support/rounds.ts';

@@ -1,16 +1,15 @@
-/** What an audit of a SQLite file finds after somebody has changed it by hand, and what a repair makes of it. */
-import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { expect, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { opened, scratch } from '../storage/sqlite/support.ts';
+import { opened } from '../storage/sqlite/support.ts';
+import { tempFile } from '../support/temp.ts';
 
 /** A store with two tasks that are ready, a leased one, a delayed one, a dead letter, and one that is done. */
 async function worked(): Promise<string> {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
   const large = 'x'.repeat(10_000);
   await queue.enqueue('t', [
@@ -86,7 +85,7 @@ test('a log that the index of active logs lacks', async () => {
 });
 
 test('a task whose message id went to another task is not reported when that id has expired', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
   await queue.enqueue('t', { payload: 'old', messageId: 'm' });
   await queue.lease({ leaseMs: 600_000 });

@@ -6,25 +6,18 @@ import { expect, it, onTestFinished } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
-import { eventually, startServer, type TestServer } from '../http/support/server.ts';
-import { type Passage, startProxy } from './support/proxy.ts';
+import { eventually, startServer } from '../http/support/server.ts';
+import { startProxy } from './support/proxy.ts';
 import { gate, startWorld, tapped } from './support/queue.ts';
 
-interface BreakableWorld {
-  readonly server: TestServer;
-  readonly proxy: Passage;
-  readonly client: Client;
-  readonly told: readonly (ErrorContext & { readonly error: unknown })[];
-}
-
-async function startBreakable(options: ClientOptions = {}): Promise<BreakableWorld> {
+async function startBreakable(options: ClientOptions = {}) {
   const server = await startServer();
-  const proxy = await startProxy(server.port);
+  const proxy = await startProxy(server.url);
   const told: (ErrorContext & { readonly error: unknown })[] = [];
   const client = new Client(proxy.url, { onError: (error, trouble) => told.push({ ...trouble, error }), ...options });
   onTestFinished(async () => {
     client.close();
-    await proxy.close();
+
     await server.close();
   });
   return { server, proxy, client, told };
@@ -50,11 +43,10 @@ const connect = (url: string, options: ClientOptions = {}): Client => {
 
 it('a publish whose answer is lost is there once', async () => {
   const { server, proxy, client, told } = await startBreakable();
-  proxy.hold(true);
+  proxy.hold();
   const publisher = client.publisher();
   const published = Promise.all([1, 2, 3].map((n) => publisher.publish('mail', n)));
   await eventually(() => server.queue.status().ready === 3);
-  proxy.hold(false);
   proxy.cut();
   const handles = await published;
   expect(handles.map(({ deduplicated }) => deduplicated)).toEqual([false, false, false]);
@@ -76,10 +68,9 @@ it('a settlement whose answer is lost counts once', async () => {
   ] as const) {
     const iterator = client.subscriber(topic)[Symbol.asyncIterator]();
     const { value: task } = await iterator.next();
-    proxy.hold(true);
+    proxy.hold();
     const settled = task[end]('because');
     await eventually(async () => (await server.queue.topic(topic)).counts.leased === 0);
-    proxy.hold(false);
     proxy.cut();
     await settled;
   }
@@ -113,7 +104,7 @@ it('a lease that ends while the server cannot be reached is lost by our own cloc
   await client.publisher().publish('mail', 1);
   const lost = gate<unknown>();
   void client.subscriber('mail', { leaseMs: 600 }).run(async (task) => {
-    proxy.hold(true);
+    proxy.hold();
     await new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
     lost.open(task.signal.reason);
   });
@@ -233,12 +224,11 @@ it.each([
 it('with onDuplicate again, a publish that may have been carried out is not made again', async () => {
   const { server, proxy, client } = await startBreakable();
   const publisher = client.publisher();
-  proxy.hold(true);
+  proxy.hold();
   const published = publisher.publish('crawl', 1, { messageId: 'page', onDuplicate: 'again' });
   await eventually(() => server.queue.status().ready === 1);
   const [task] = await server.queue.lease({ topics: ['crawl'] });
   await server.queue.settle({ ack: [{ leaseId: task!.leaseId }] });
-  proxy.hold(false);
   proxy.cut();
   await expect(published).rejects.toThrow(ConnectionError);
   expect(server.queue.status()).toMatchObject({ ready: 0, enqueued: 1 });
@@ -276,7 +266,7 @@ it('connections are kept and used again', async () => {
   const { client, proxy } = await startBreakable();
   const publisher = client.publisher();
   for (let n = 0; n < 50; n++) await publisher.publish('mail', n);
-  expect(proxy.connections()).toBe(1);
+  expect(proxy.connections).toBe(1);
 });
 
 it('an address may have a path, and a name with a password', async () => {

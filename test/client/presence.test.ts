@@ -31,15 +31,14 @@ async function busyWorker(queue: Queue, url: string, topic: string, key?: string
 }
 
 it('a worker that connects again keeps its tasks; one that does not loses them, and the attempt counts', async () => {
-  const { queue, server, port, url } = await start();
-  const proxy = await startProxy(port);
-  onTestFinished(() => proxy.close());
+  const { queue, server, url } = await start();
+  const proxy = await startProxy(url);
   const back = await busyWorker(queue, proxy.url, 'back');
   const gone = await busyWorker(queue, url, 'gone');
   await eventually(() => server.budgets.usage().connections.now >= 2);
-  const before = proxy.connections();
+  const before = proxy.connections;
   proxy.cut();
-  await eventually(() => proxy.connections() > before);
+  await eventually(() => proxy.connections > before);
   gone.client.close();
   // The server stops to wait for the first worker before it stops to wait for this one.
   const lost = await untilState(queue, 'gone', gone.id, 'ready');

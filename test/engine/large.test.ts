@@ -1,5 +1,3 @@
-/** Large payloads, and results and progress of bytes. */
-import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
@@ -8,8 +6,9 @@ import { EngineQueue } from '../../src/engine/queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import { startServer } from '../http/support/server.ts';
-import { opened, scratch } from '../storage/sqlite/support.ts';
+import { opened } from '../storage/sqlite/support.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 import { Server } from './support/server.ts';
 
 const MIB = 1024 * 1024;
@@ -17,7 +16,7 @@ const bytes = (length: number, value: number) => new Uint8Array(length).fill(val
 const isSame = (a: unknown, b: Uint8Array) => a instanceof Uint8Array && Buffer.compare(a, b) === 0;
 
 test('a payload of a mebibyte goes wherever its task goes, and with it in the end', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const it = await testQueue({ path });
   await it.queue.configure('t', { retentionMs: 300_000, maxAttempts: 2, backoffMs: 0 });
   const text = 'x'.repeat(MIB - 2);

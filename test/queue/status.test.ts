@@ -1,8 +1,6 @@
-/** Tests the figures on waiting tasks and leases in a server's status. */
-import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { scratch } from '../storage/sqlite/support.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 
 test('how long the oldest ready task has waited, at the most', async () => {
   const { queue, env } = await testQueue();
@@ -37,7 +35,7 @@ test('a retry waits from when it came back; dead letters do not wait', async () 
 });
 
 test('is known after a restart', async () => {
-  const { queue, env, restart } = await testQueue({ path: join(scratch(), 'store.db') });
+  const { queue, env, restart } = await testQueue({ path: tempFile() });
   await queue.enqueue('t', { payload: 1 });
   await env.advance(3_000);
   await queue.enqueue('t', { payload: 2 });

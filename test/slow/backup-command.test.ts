@@ -1,38 +1,23 @@
 /** Tests the commands `backup`, `restore` and `compact`. */
-import { copyFile, mkdtemp, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises';
+import { copyFile, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
-import { HttpQueue } from '../../src/client/http-queue.ts';
 import { openQueue, saveBackup } from '../../src/open.ts';
-import { type Running, run, start } from '../cli/support/run.ts';
+import { run } from '../cli/support/run.ts';
+import { serve } from '../support/serve.ts';
+import { tempDir } from '../support/temp.ts';
 
 let directory: string;
-const started: Running[] = [];
-beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'ebbmark-backup-'));
-});
-afterEach(async () => {
-  for (const { child, ended } of started.splice(0)) {
-    child.kill('SIGKILL');
-    await ended;
-  }
-  await rm(directory, { recursive: true, force: true });
+beforeEach(() => {
+  directory = tempDir();
 });
 
 const at = (name: string): string => join(directory, name);
 const storeAt = (name: string): string => `sqlite:${at(name)}`;
-
-async function serve(name: string): Promise<Running & { readonly url: string; readonly queue: HttpQueue }> {
-  const server = start(['serve', '--listen', '127.0.0.1:0', '--store', storeAt(name)]);
-  started.push(server);
-  const [, url] = await server.until(/"url":"([^"]+)"/);
-  return { ...server, url: url!, queue: new HttpQueue(url!) };
-}
 
 async function opened(name: string): Promise<Queue> {
   const queue = await openQueue({ store: storeAt(name) });
@@ -57,7 +42,7 @@ const restore = (file: string, name: string, ...more: readonly string[]) =>
 
 describe('a backup of a running server', () => {
   it('is made, restored, and continues from the time of the backup', async () => {
-    const server = await serve('queue.db');
+    const server = await serve(storeAt('queue.db'));
     await server.queue.enqueue('t', [{ payload: 'before' }, { payload: 'before', messageId: 'known' }]);
     const backup = await run(['backup', at('backup.db'), '--url', server.url, '--json']);
     expect(backup).toMatchObject({ code: 0, err: '' });
@@ -68,7 +53,7 @@ describe('a backup of a running server', () => {
 
     const restored = await restore('backup.db', 'restored.db');
     expect(restored).toMatchObject({ code: 0, out: expect.stringContaining('2 entries, 1 message rows') });
-    const again = await serve('restored.db');
+    const again = await serve(storeAt('restored.db'));
     const tasks = await again.queue.lease({ topics: ['t'], max: 10 });
     expect(tasks.map(({ payload }) => payload)).toEqual(['before', 'before']);
     expect((await run(['audit', '--store', storeAt('restored.db')])).err).toContain('in use by a running server');
@@ -78,7 +63,7 @@ describe('a backup of a running server', () => {
   });
 
   it('replaces a file only on request', async () => {
-    const server = await serve('queue.db');
+    const server = await serve(storeAt('queue.db'));
     await writeFile(at('there.db'), 'mine');
     const refused = await run(['backup', at('there.db'), '--url', server.url]);
     expect(refused).toMatchObject({
@@ -126,7 +111,7 @@ describe('a backup of a store that no server has open', () => {
   });
 
   it('is refused while a server has the store open', async () => {
-    const server = await serve('queue.db');
+    const server = await serve(storeAt('queue.db'));
     const result = await run(['backup', at('backup.db'), '--store', storeAt('queue.db')]);
     expect(result).toMatchObject({ code: 1, err: expect.stringContaining(`--url ${server.url} in place of --store`) });
     const missing = await run(['backup', at('backup.db'), '--store', storeAt('missing.db')]);
@@ -215,7 +200,7 @@ describe('a restore', () => {
 
   it('is refused while a server has the store open, with or without the flag', async () => {
     await backupOfThree();
-    const server = await serve('queue.db');
+    const server = await serve(storeAt('queue.db'));
     for (const more of [[], ['--force']]) {
       const result = await restore('backup.db', 'queue.db', ...more);
       expect(result.code).toBe(1);
@@ -299,7 +284,7 @@ describe('ebbmark compact', () => {
     expect(result).toMatchObject({ code: 0, out: expect.stringMatching(/: [\d.]+ KiB → [\d.]+ KiB\n$/) });
     expect((await (await opened('first.db')).topics()).topics).toHaveLength(1);
     expect(await run(['compact', '--store', storeAt('missing.db')])).toMatchObject({ code: 1 });
-    const server = await serve('queue.db');
+    const server = await serve(storeAt('queue.db'));
     const refused = await run(['compact', '--store', storeAt('queue.db')]);
     expect(refused).toMatchObject({ code: 1, err: expect.stringContaining(`kill ${server.child.pid}`) });
   });

@@ -1,14 +1,15 @@
 /** Tests backups of a server under load: their content, their effect on latency, kills, and a full disk. */
 import { watch } from 'node:fs';
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { auditAt } from '../../src/audit/run.ts';
 import { openQueue } from '../../src/open.ts';
 import { run, start } from '../cli/support/run.ts';
+import { serve, serveAgain } from '../support/serve.ts';
+import type { ServerProcess } from '../support/server-process.ts';
+import { tempDir } from '../support/temp.ts';
 import { Clients } from './faults/support/clients.ts';
-import { type ServerProcess, startAgain, startServer, untilReady } from './faults/support/servers.ts';
 import { makeSmallDisk } from './faults/support/small-disk.ts';
 
 const FILL_TASKS = 40_000;
@@ -16,20 +17,10 @@ const FILL_BYTES = 2_000;
 const LOAD = { topics: 20, workers: 1, tasksPerSecond: 100, leaseMs: 60_000 };
 const PHASE_MS = 60_000;
 
-async function place(): Promise<{
-  readonly directory: string;
-  readonly store: string;
-  readonly server: ServerProcess;
-}> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-backup-'));
+async function place() {
+  const directory = tempDir();
   const store = `sqlite:${join(directory, 'queue.db')}`;
-  const server = await startServer(store);
-  onTestFinished(async () => {
-    server.child.kill('SIGKILL');
-    await server.ended;
-    await rm(directory, { recursive: true, force: true });
-  });
-  return { directory, store, server };
+  return { directory, store, server: await serve(store) };
 }
 
 async function fill({ queue }: ServerProcess): Promise<void> {
@@ -128,12 +119,7 @@ it('leaves no partial file if the backup, the server or a restore is killed', as
   await server.ended;
   expect(await readdir(directory)).not.toContain('backup.db');
 
-  const again = await startAgain(server, store);
-  onTestFinished(async () => {
-    again.child.kill('SIGKILL');
-    await again.ended;
-  });
-  await untilReady(again);
+  const again = await serveAgain(server, store);
   expect((await again.queue.topic('filled')).counts.ready).toBe(FILL_TASKS);
   expect(await run(['backup', file, '--url', again.url])).toMatchObject({ code: 0 });
 

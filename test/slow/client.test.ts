@@ -1,56 +1,16 @@
 /** Tests the client with real server and worker processes that are killed, paused and restarted. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished } from 'vitest';
 import { Client, type ClientOptions } from '../../src/client/index.ts';
-import { type Running, start } from '../cli/support/run.ts';
 import { startProxy } from '../client/support/proxy.ts';
 import { eventually } from '../http/support/server.ts';
+import { serve, serveAgain } from '../support/serve.ts';
+import { tempStore } from '../support/temp.ts';
 import type { WorkerEvent, WorkerOptions } from './support/client-worker.ts';
 
-interface Server {
-  readonly url: string;
-  readonly port: number;
-  kill(signal?: NodeJS.Signals): Promise<void>;
-  /** Restarts the server on the same port and file. */
-  restart(): Promise<void>;
-  redelivered(): Promise<number>;
-}
-
-async function startServer(): Promise<Server> {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-client-'));
-  let running: Running;
-  let port = 0;
-  const launch = async (): Promise<void> => {
-    running = start(['serve', '--store', `sqlite:${join(directory, 'q.db')}`, '--listen', `127.0.0.1:${port}`]);
-    const [, found] = await running.until(/http:\/\/127\.0\.0\.1:(\d+)/);
-    port = Number(found);
-  };
-  const kill = async (signal: NodeJS.Signals = 'SIGKILL'): Promise<void> => {
-    running.child.kill(signal);
-    await running.ended;
-  };
-  await launch();
-  onTestFinished(async () => {
-    await kill();
-    await rm(directory, { recursive: true });
-  });
-  const url = `http://127.0.0.1:${port}`;
-  return {
-    url,
-    port,
-    kill,
-    restart: launch,
-    async redelivered() {
-      const response = await fetch(`${url}/status`, { headers: { accept: 'application/json' } });
-      return ((await response.json()) as { queue: { redelivered: number } }).queue.redelivered;
-    },
-  };
-}
+const startServer = () => serve(tempStore());
 
 interface Worker {
   readonly child: ChildProcess;
@@ -127,7 +87,8 @@ it('a killed worker gives its tasks back long before their leases end, if it was
 it.each(['SIGKILL', 'SIGTERM'] as const)(
   '1,000 waits each resolve, over a restart of the server by %s',
   async (signal) => {
-    const server = await startServer();
+    const store = tempStore();
+    const server = await serve(store);
     const client = connect(server.url);
     const publisher = client.publisher();
     const handles = await Promise.all(Array.from({ length: 1_000 }, (_, n) => publisher.publish('echo', n)));
@@ -136,7 +97,11 @@ it.each(['SIGKILL', 'SIGTERM'] as const)(
     void client.subscriber('echo').run(
       async (task) => {
         // Stop the server after half of the tasks.
-        if (++done === 500) await server.kill(signal).then(() => server.restart());
+        if (++done === 500) {
+          server.child.kill(signal);
+          await server.ended;
+          await serveAgain(server, store);
+        }
         return task.payload;
       },
       { concurrency: 20 },
@@ -169,7 +134,7 @@ it('workers that drain under load leave nothing that is delivered again', async 
     Array.from({ length: count }, (_, n) => n),
   );
   expect(taken.filter(([, attempt]) => attempt !== 1)).toEqual([]);
-  expect(await server.redelivered()).toBe(0);
+  expect((await server.queue.status()).queue.redelivered).toBe(0);
 });
 
 it('a handler that outlives its lease while its process is stopped is aborted, and its ack refused', async () => {
@@ -190,24 +155,24 @@ it('a handler that outlives its lease while its process is stopped is aborted, a
 
 it('10,000 publishes through 50 reconnections: none is lost, none is there twice', async () => {
   const server = await startServer();
-  const proxy = await startProxy(server.port);
+  const proxy = await startProxy(server.url);
   const client = connect(proxy.url);
-  onTestFinished(() => proxy.close());
+
   const publisher = client.publisher();
   const published: Promise<{ readonly id: string }>[] = [];
   const rounds = 50;
   for (let round = 0; round < rounds; round++) {
     for (let n = 0; n < 200; n++) published.push(publisher.publish(`topic-${n % 5}`, round * 200 + n));
     // In every second round, the client never receives the server's responses.
-    proxy.hold(round % 2 === 0);
-    const before = proxy.connections();
+    if (round % 2 === 0) proxy.hold();
+    const before = proxy.connections;
     for (let turns = Math.random() * 20; turns > 0; turns--) await new Promise((resolve) => setImmediate(resolve));
     proxy.cut();
-    proxy.hold(false);
-    await eventually(() => proxy.connections() > before);
+
+    await eventually(() => proxy.connections > before);
   }
   const handles = await Promise.all(published);
-  expect(proxy.connections()).toBeGreaterThanOrEqual(rounds);
+  expect(proxy.connections).toBeGreaterThanOrEqual(rounds);
   expect(new Set(handles.map(({ id }) => id)).size).toBe(10_000);
   const found: number[] = [];
   const reader = connect(server.url);
@@ -218,6 +183,7 @@ it('10,000 publishes through 50 reconnections: none is lost, none is there twice
   }
   await reader.drain();
   expect(found.sort((a, b) => a - b)).toEqual(Array.from({ length: 10_000 }, (_, n) => n));
-  const counts = await fetch(`${server.url}/status`, { headers: { accept: 'application/json' } });
-  expect(await counts.json()).toMatchObject({ queue: { ready: 0, leased: 0, enqueued: 10_000, redelivered: 0 } });
+  expect(await server.queue.status()).toMatchObject({
+    queue: { ready: 0, leased: 0, enqueued: 10_000, redelivered: 0 },
+  });
 });

@@ -1,39 +1,26 @@
 /** Tests a server process under a flood of idle connections. */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
 import net from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { Client } from 'undici';
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
-import { type Running, start } from '../cli/support/run.ts';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { connectRaw, tasksPath } from '../http/support/server.ts';
+import { serve } from '../support/serve.ts';
+import { tempStore } from '../support/temp.ts';
 import type { Idle } from './support/idle-connections.ts';
 
 const CROWD = 10_000;
 const MIB = 1024 ** 2;
 
-let directory: string;
-let server: Running;
 let url: URL;
 /** A client that connected before the flood. */
 let client: Client;
 
-const startServer = async (env: Readonly<Record<string, string>>): Promise<void> => {
-  server = start(['serve', '--listen', '127.0.0.1:0', '--store', `sqlite:${join(directory, 'queue.db')}`], { env });
-  url = new URL((await server.until(/"url":"([^"]+)"/))[1]!);
+async function startServer(env: Readonly<Record<string, string>>): Promise<void> {
+  url = new URL((await serve(tempStore(), { env })).url);
   client = new Client(url.origin);
-};
-beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'ebbmark-overload-'));
-});
-afterEach(async () => {
-  await client.destroy();
-  server.child.kill('SIGKILL');
-  await server.ended;
-  await rm(directory, { recursive: true, force: true });
-});
+  onTestFinished(() => client.destroy());
+}
 
 const call = async (method: 'GET' | 'POST', path: string, body?: unknown) => {
   const headers = { 'content-type': 'application/json' };

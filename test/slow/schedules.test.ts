@@ -1,13 +1,8 @@
-/**
- * Kills a real server right after a firing is delivered, before the schedule has recorded that firing. The schedule
- * must still create exactly one task for each second.
- */
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { firedFor, seconds } from '../support/firings.ts';
-import { kill, startAgain, startServer } from './faults/support/servers.ts';
+import { serve, serveAgain } from '../support/serve.ts';
+import { kill } from '../support/server-process.ts';
+import { tempStore } from '../support/temp.ts';
 
 const LASTS_MS = 20_000;
 /** The server is killed after this many delivered firings. */
@@ -18,13 +13,8 @@ it.each([
   ['acknowledged before the kill', true],
   ['left to its lease', false],
 ] as const)('each second has one task, %s', async (_about, acks) => {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-schedules-'));
-  const store = `sqlite:${join(directory, 'queue.db')}`;
-  let server = await startServer(store);
-  onTestFinished(async () => {
-    await kill(server);
-    await rm(directory, { recursive: true, force: true });
-  });
+  const store = tempStore();
+  let server = await serve(store);
   await server.queue.configure('t', { dedupWindowMs: 0 });
   const made = await server.queue.setSchedule('s', { topic: 't', pattern: '* * * * * *', payload: 1 });
   const end = made.createdAt + LASTS_MS;
@@ -37,7 +27,7 @@ it.each([
     if (!isLast) continue;
     await kill(server);
     kills++;
-    server = await startAgain(server, store);
+    server = await serveAgain(server, store);
   }
   await server.queue.deleteSchedule('s');
   const times = await firedFor(server.queue, 't');

@@ -12,3 +12,6 @@ export function tempDir(): string {
 
 /** Returns a path for a SQLite store that does not exist yet. */
 export const tempFile = (): string => join(tempDir(), 'queue.db');
+
+/** Returns the address of a SQLite store that does not exist yet. */
+export const tempStore = (): string => `sqlite:${tempFile()}`;

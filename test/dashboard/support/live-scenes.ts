@@ -2,8 +2,8 @@
 import { setTimeout as wait } from 'node:timers/promises';
 import type { Queue } from '../../../src/api/queue.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
-import { kill, startServer, untilEven, untilReady } from '../../slow/faults/support/servers.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
+import { kill, startServer, untilEven, untilReady } from '../../support/server-process.ts';
 import { addCrawl, startFilled, startScene } from './scene.ts';
 
 export interface LiveScene {

@@ -1,16 +1,13 @@
 /** An audit finds and repairs damage in a keyspace. */
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
 import { openQueue } from '../../../src/index.ts';
 import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-
-const database = await testDatabase();
+import { database, newKeyspace, queueOn } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('an audit on Cassandra', () => {
   it('finds hidden tasks, and its repair makes them deliverable', async () => {
-    const store = database!.newAddress('replication=1');
-    onTestFinished(() => database!.drop(store));
+    const store = newKeyspace();
     const first = await openQueue({ store });
     for (let index = 0; index < 30; index++) {
       const tasks = [
@@ -33,8 +30,7 @@ describe.skipIf(database === null)('an audit on Cassandra', () => {
     const { rules } = await auditAt({ store }, { repair: true });
     expect(rules).toContainEqual(expect.objectContaining({ rule: 'missing-checkpoint', found: 1, repaired: 1 }));
     expect(await auditAt({ store }, {})).toMatchObject({ rules: [] });
-    const second = await openQueue({ store });
-    onTestFinished(() => second.stop());
+    const second = await queueOn(store);
     expect(await second.lease({ topics: ['t/3'], max: 100 })).toHaveLength(6);
   });
 });

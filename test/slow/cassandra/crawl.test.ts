@@ -1,22 +1,19 @@
 /** The example crawler with its queue embedded on Cassandra: two processes, and no server. */
 import type { RequestListener } from 'node:http';
-import { expect, it, onTestFinished, vi } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { migrateStore } from '../../../src/index.ts';
 import { readPages, startCrawler } from '../../crawler/support/crawling.ts';
 import { links, send, serve } from '../../crawler/support/web.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
 import { tempDir } from '../../support/temp.ts';
+import { database, newKeyspace } from './support/keyspace.ts';
 
 const DELAY_MS = 100;
 const HOSTS = 6;
 const PATHS = ['/', '/1', '/2', '/3', '/4', '/5', '/6', '/7'];
 
-const database = await testDatabase();
-
 /** Starts two crawlers. Resolves when both have asked for a page. */
 async function startCrawl() {
-  const store = database!.newAddress();
-  onTestFinished(() => database!.drop(store));
+  const store = newKeyspace();
   await migrateStore({ store });
 
   // Pages are held back until both crawlers have asked for one, so that neither does the whole crawl alone.

@@ -1,33 +1,15 @@
-/** The dashboard shows the topics of two servers, also through a failover. */
-import type { Browser } from 'playwright-core';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { expectAccessible } from '../../dashboard/support/accessible.ts';
 import { openPage, startBrowser } from '../../dashboard/support/browser.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-import { kill, type ServerProcess, startServer, untilEven, untilReady } from '../faults/support/servers.ts';
-
-const database = await testDatabase();
+import { serveTwo } from '../../support/serve.ts';
+import { kill } from '../../support/server-process.ts';
+import { database, newKeyspace } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the dashboard of two servers', () => {
-  let address: string;
-  let servers: ServerProcess[];
-  let browser: Browser;
-  beforeAll(async () => {
-    address = database!.newAddress('replication=1');
-    const first = await startServer(address);
-    await untilReady(first);
-    servers = [first, await startServer(address)];
-    await untilEven(servers);
-    browser = await startBrowser();
-  });
-  afterAll(async () => {
-    await browser?.close();
-    await Promise.all(servers.map(kill));
-    await database!.drop(address);
-  });
-
   it('lists the topics of both, changes them, and shows the owners of shards', async () => {
-    const [first, second] = servers as [ServerProcess, ServerProcess];
+    const [first, second] = await serveTwo(newKeyspace());
+    const browser = await startBrowser();
+    onTestFinished(() => browser.close());
     const names = Array.from({ length: 12 }, (_, index) => `mail/${index}`);
     for (const name of names) await first.queue.enqueue(name, [{ payload: 1 }]);
     const { page, faults } = await openPage(browser, `${second.url}/ui/#/topics?prefix=mail%2F`);

@@ -1,19 +1,16 @@
 /** Commits to the journal: heartbeats, and answers that are lost. */
-import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { Journal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
 import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../../../src/storage/cassandra/open-store.ts';
 import { CassandraStore } from '../../../src/storage/cassandra/store.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-import { until } from '../faults/support/servers.ts';
-import { TcpProxy } from '../faults/support/tcp-proxy.ts';
+import { until } from '../../support/server-process.ts';
+import { behindProxy, database, sharedKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 const HOUR_MS = 3_600_000;
 
 describe.skipIf(database === null)('the journal', () => {
-  const address = database?.newAddress('replication=1') ?? '';
-  afterAll(() => database?.drop(address));
+  const address = sharedKeyspace();
 
   async function connect() {
     const keyspace = await openKeyspace({ address });
@@ -42,18 +39,12 @@ describe.skipIf(database === null)('the journal', () => {
 
   it('logs a commit whose answer was lost, and retries it', async () => {
     const { revisionOf } = await connect();
-    const node = /\/\/([^/]+)/.exec(address)![1]!;
-    const proxy = new TcpProxy(node.split(',')[0]!);
+    const { proxy, address: through } = await behindProxy(address);
     const warnings: string[] = [];
     const log = { info() {}, warn: (_fields: object, message: string) => void warnings.push(message) };
-    const keyspace = await openKeyspace({ address: address.replace(node, `127.0.0.1:${await proxy.listen()}`), log });
+    const keyspace = await openKeyspace({ address: through, log });
     const store = await joinKeyspace(keyspace);
-    onTestFinished(() =>
-      store
-        .close()
-        .then(keyspace.close)
-        .then(() => proxy.close()),
-    );
+    onTestFinished(() => store.close().then(keyspace.close));
     await store.commit([], []);
     const { name } = store.shardTable;
     const revision = await revisionOf(name);

@@ -1,31 +1,19 @@
 /** Large payloads and results on Cassandra, beside other work. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { openQueue } from '../../../src/index.ts';
 import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { delayed, put } from '../../storage/rows.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
+import { database, newKeyspace, queueOn } from './support/keyspace.ts';
 
 const MIB = 1024 * 1024;
-const database = await testDatabase();
 
-async function open(store: string) {
-  const queue = await openQueue({ store, maxPayloadBytes: 16 * MIB });
-  onTestFinished(() => queue.stop());
-  return queue;
-}
-
-function newStore(): string {
-  const store = database!.newAddress('replication=1');
-  onTestFinished(() => database!.drop(store));
-  return store;
-}
+const open = (store: string) => queueOn(store, { maxPayloadBytes: 16 * MIB });
 
 const isSame = (found: unknown, bytes: Uint8Array): boolean => Buffer.compare(found as Uint8Array, bytes) === 0;
 
 describe.skipIf(database === null)('large content on Cassandra', () => {
   it('is overtaken by a small task of another topic, wherever it goes', async () => {
-    const store = newStore();
+    const store = newKeyspace();
     const queue = await open(store);
     const [payload, result] = [randomBytes(16 * MIB), randomBytes(16 * MIB)];
     async function overtaken<T>(large: Promise<T>): Promise<T> {
@@ -47,7 +35,7 @@ describe.skipIf(database === null)('large content on Cassandra', () => {
   });
 
   it('is whole after its task has come back to an earlier time, and the server has died', async () => {
-    const address = newStore();
+    const address = newKeyspace();
     const store = await openCassandraStore({ address });
     const payload = new Uint8Array(randomBytes(100_000));
     const row = { ...delayed('t'), payload };
@@ -61,7 +49,7 @@ describe.skipIf(database === null)('large content on Cassandra', () => {
   });
 
   it('keeps its order and its bytes, also beside a task that moves into its log', async () => {
-    const store = newStore();
+    const store = newKeyspace();
     const queue = await open(store);
     const { id } = await queue.enqueue('t', { payload: 'moves', delayMs: 600_000 });
     const payloads = [MIB, 10, MIB, MIB, 10].map((bytes) => randomBytes(bytes));

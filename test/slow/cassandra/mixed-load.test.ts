@@ -9,21 +9,11 @@ import type { LeasedTask, TaskInput, TaskPayload, TaskState } from '../../../src
 import { auditAt } from '../../../src/audit/run.ts';
 import { isTransient } from '../../../src/client/errors.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
 import { firedFor, seconds } from '../../support/firings.ts';
-import {
-  kill,
-  POLL_MS,
-  type ServerProcess,
-  startAgain,
-  startServer,
-  until,
-  untilEven,
-  untilReady,
-} from '../faults/support/servers.ts';
-import { TcpProxy } from '../faults/support/tcp-proxy.ts';
+import { serveAgain, serveTwo } from '../../support/serve.ts';
+import { kill, POLL_MS, type ServerProcess, until, untilEven } from '../../support/server-process.ts';
+import { behindProxy, database, newKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 const SOON_MS = 90_000;
 const HOUR_MS = 3_600_000;
 /** The pause of a producer between two rounds. */
@@ -196,22 +186,13 @@ async function stop({ child, ended }: ServerProcess): Promise<void> {
 
 describe.skipIf(database === null)('two servers under a mixed load', () => {
   it('keep their promises through delays, cuts, a restart and a kill', async () => {
-    const direct = database!.newAddress('replication=1');
-    const proxy = new TcpProxy(new URL(direct).host);
-    const store = direct.replace(proxy.target, `127.0.0.1:${await proxy.listen()}`);
-    const servers: ServerProcess[] = [];
+    const direct = newKeyspace();
+    const { proxy, address: store } = await behindProxy(direct);
+    const servers: ServerProcess[] = await serveTwo(store);
     let [isProducing, isWorking] = [true, true];
-    onTestFinished(async () => {
+    onTestFinished(() => {
       isProducing = isWorking = false;
-      await Promise.all(servers.map(kill));
-      await proxy.close();
-      await database!.drop(direct);
     });
-    for (const at of [0, 1]) {
-      servers[at] = await startServer(store);
-      await untilReady(servers[at]);
-    }
-    await untilEven(servers);
 
     const load = new Load(servers);
     await load.call((q) => q.configure('work/*', { leaseMs: 5_000, maxAttempts: 1_000, maxBackoffMs: 1_000 }));
@@ -237,8 +218,7 @@ describe.skipIf(database === null)('two servers under a mixed load', () => {
     const restart = async (at: number, end: (server: ServerProcess) => Promise<void>) => {
       await end(servers[at]!);
       await progress();
-      servers[at] = await startAgain(servers[at]!, store);
-      await untilReady(servers[at]);
+      servers[at] = await serveAgain(servers[at]!, store);
       await untilEven(servers);
     };
     const cut = async () => {

@@ -1,10 +1,7 @@
 /** Two servers that both reach Cassandra. Each reaches the other through a proxy, which can hold back answers. */
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { HttpQueue } from '../../../src/client/http-queue.ts';
-import { openQueue } from '../../../src/index.ts';
 import { openKeys } from '../../../src/open.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-import { Probes } from '../faults/support/probes.ts';
 import {
   kill,
   type ServerProcess,
@@ -13,10 +10,11 @@ import {
   until,
   untilEven,
   untilReady,
-} from '../faults/support/servers.ts';
-import { TcpProxy } from '../faults/support/tcp-proxy.ts';
+} from '../../support/server-process.ts';
+import { TcpProxy } from '../../support/tcp-proxy.ts';
+import { Probes } from '../faults/support/probes.ts';
+import { database, queueOn, sharedKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 const SOON_MS = 60_000;
 
 interface Proxied extends ServerProcess {
@@ -24,7 +22,7 @@ interface Proxied extends ServerProcess {
 }
 
 describe.skipIf(database === null)('two servers behind proxies', () => {
-  const address = database?.newAddress('replication=1') ?? '';
+  const address = sharedKeyspace();
   const servers: Proxied[] = [];
   const topicOf = (server: Proxied, prefix: string): string =>
     new Probes(prefix, shardsOf(server).slice(0, 1)).topics[0]!;
@@ -51,7 +49,6 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
   });
   afterAll(async () => {
     await Promise.all(servers.flatMap((server) => [kill(server), server.proxy.close()]));
-    await database!.drop(address);
   });
 
   it('pass payloads on unchanged, and accept the same sizes', async () => {
@@ -132,8 +129,7 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
   it('are replaced while they are frozen, and the replacement is ready only when it serves', async () => {
     await servers[0]!.queue.enqueue('frozen', [{ payload: 1 }]);
     for (const { child } of servers) child.kill('SIGSTOP');
-    const replacement = await openQueue({ store: address });
-    onTestFinished(() => replacement.stop());
+    const replacement = await queueOn(address);
     await until(SOON_MS, async () => expect(await replacement.readiness()).toMatchObject({ ready: true }));
     expect(replacement.status().shards.owned).toBe(32);
     expect(await replacement.lease({ topics: ['frozen'] })).toHaveLength(1);

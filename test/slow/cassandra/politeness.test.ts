@@ -3,34 +3,20 @@
  * for a second, with 8 workers and two servers, one of which is killed on the way and comes back.
  */
 import { once } from 'node:events';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { testDatabase } from '../../support/cassandra/database.ts';
-import { kill, type ServerProcess, startAgain, startServer, untilEven, untilReady } from '../faults/support/servers.ts';
+import { describe, expect, it } from 'vitest';
+import { serveAgain, serveTwo } from '../../support/serve.ts';
+import { kill } from '../../support/server-process.ts';
 import { fetchAll, tooSoon } from '../support/polite-crew.ts';
+import { database, newKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 const HOSTS = 200;
 const PAGES = 8;
 const REST_MS = 1_000;
 
 describe.skipIf(database === null)('politeness', () => {
-  let address: string;
-  const servers: ServerProcess[] = [];
-  beforeAll(async () => {
-    address = database!.newAddress('replication=1');
-    for (let index = 0; index < 2; index++) {
-      servers.push(await startServer(address));
-      await untilReady(servers[index]!);
-    }
-    await untilEven(servers);
-  });
-  afterAll(async () => {
-    await Promise.all(servers.map(kill));
-    await database!.drop(address);
-  });
-
   it('holds while a server is killed, and while it comes back', async () => {
-    const [first, second] = servers as [ServerProcess, ServerProcess];
+    const address = newKeyspace();
+    const [first, second] = await serveTwo(address);
     const hosts = Array.from({ length: HOSTS }, (_, index) => `host-${index}.example`);
     for (const [index, host] of hosts.entries()) {
       const { queue } = index % 2 === 0 ? first : second;
@@ -47,7 +33,7 @@ describe.skipIf(database === null)('politeness', () => {
       await kill(first);
       // Its hosts are fetched from again once the other has taken them over.
       await once(marks, 'three quarters');
-      servers[0] = await startAgain(first, address);
+      await serveAgain(first, address);
     })();
     const log = await fetchAll({
       queues: [first.queue, second.queue],

@@ -2,75 +2,26 @@
  * The queue on a real node: whole servers as processes, and a network that holds answers back. Two servers on one keyspace
  * are in servers.test.ts; what happens where nodes die is in faults.test.ts.
  */
-import { afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { openQueue, type TaskInput } from '../../../src/index.ts';
 import { run } from '../../cli/support/run.ts';
-import { keyspaceOf, type TestDatabase, testDatabase } from '../../support/cassandra/database.ts';
-import {
-  kill,
-  POLL_MS,
-  type ServerProcess,
-  startServer,
-  until,
-  untilEven,
-  untilReady,
-} from '../faults/support/servers.ts';
-import { TcpProxy } from '../faults/support/tcp-proxy.ts';
+import { keyspaceOf } from '../../support/cassandra/database.ts';
+import { serve, serveReady } from '../../support/serve.ts';
+import { POLL_MS, type ServerProcess, until, untilEven, untilReady } from '../../support/server-process.ts';
+import { behindProxy, database, newKeyspace, queueOn } from './support/keyspace.ts';
 import { mainCalls } from './support/main-calls.ts';
 
-const found = await testDatabase();
-
-describe.skipIf(found === null)('the queue on Cassandra', () => {
-  let database: TestDatabase;
-  const servers: ServerProcess[] = [];
-  const proxies: TcpProxy[] = [];
-  const addresses: string[] = [];
-  beforeAll(() => {
-    database = found!;
-  });
-  afterEach(async () => {
-    await Promise.all(servers.splice(0).map(kill));
-    await Promise.all(proxies.splice(0).map((proxy) => proxy.close()));
-    for (const address of addresses.splice(0)) await database.drop(address);
-  });
-
-  const newAddress = (): string => {
-    const address = database.newAddress('replication=1');
-    addresses.push(address);
-    return address;
-  };
-  const serve = async (...given: Parameters<typeof startServer>): Promise<ServerProcess> => {
-    const server = await startServer(...given);
-    servers.push(server);
-    return server;
-  };
-  /** A proxy before the database, and the same keyspace through it. */
-  const behindProxy = async (address: string) => {
-    const proxy = new TcpProxy(/\/\/([^/,]+)/.exec(address)![1]!);
-    proxies.push(proxy);
-    const port = await proxy.listen();
-    return { proxy, address: throughPort(address, port) };
-  };
-  const throughPort = (address: string, port: number) => address.replace(/\/\/[^/]+/, `//127.0.0.1:${port}`);
+describe.skipIf(database === null)('the queue on Cassandra', () => {
   const leaseIds = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
 
   describe('serves the main calls', () => {
     it('in process', async () => {
-      const queue = await openQueue({ store: newAddress() });
-      onTestFinished(() => queue.stop());
+      const queue = await queueOn(newKeyspace());
       await mainCalls(queue, 'in-process');
     });
 
-    it('as a server, over HTTP', async () => {
-      const server = await serve(newAddress());
-      await untilReady(server);
-      await mainCalls(server.queue, 'over-http');
-      server.child.kill('SIGTERM');
-      expect(await server.ended).toMatchObject({ code: 0, err: '' });
-    });
-
     it('keeps its tasks over a restart', async () => {
-      const address = newAddress();
+      const address = newKeyspace();
       const first = await openQueue({ store: address });
       await first.enqueue('kept', [
         { payload: 1, messageId: 'm' },
@@ -78,8 +29,7 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
       ]);
       expect(await first.lease({ topics: ['kept'], leaseMs: 120_000, waitMs: 10_000 })).toMatchObject([{ payload: 1 }]);
       await first.stop();
-      const second = await openQueue({ store: address });
-      onTestFinished(() => second.stop());
+      const second = await queueOn(address);
       const { ready, delayed, ...counts } = (await second.topic('kept')).counts;
       // The delayed task may be due by now.
       expect([ready + delayed, counts]).toEqual([1, { leased: 1, dead: 0 }]);
@@ -91,9 +41,8 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
   describe('an outage of answers', () => {
     /** A queue through a proxy, that has done all that a first call does. */
     const slow = async () => {
-      const { proxy, address } = await behindProxy(newAddress());
-      const server = await serve(address);
-      await untilReady(server);
+      const { proxy, address } = await behindProxy(newKeyspace());
+      const server = await serveReady(address);
       await server.queue.enqueue('t', [{ payload: 0, messageId: 'zero' }]);
       const [task] = await server.queue.lease({ topics: ['t'], leaseMs: 120_000, waitMs: 10_000 });
       return { proxy, server, task: task! };
@@ -168,24 +117,8 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
     });
   });
 
-  it('starts while the cluster is down, and becomes ready when it is there', async () => {
-    const address = newAddress();
-    const { proxy, address: through } = await behindProxy(address);
-    const port = Number(/:(\d+)\//.exec(through)![1]);
-    await proxy.close();
-    const server = await serve(through);
-    const { ready, reasons } = await server.readiness();
-    expect(ready).toBe(false);
-    expect(reasons).toEqual([expect.stringMatching(/not reached its store yet: .*ECONNREFUSED/)]);
-    await expect(server.queue.enqueue('t', [{ payload: 1 }])).rejects.toMatchObject({ code: 'store-unavailable' });
-    await proxy.listen(port);
-    await untilReady(server);
-    await server.queue.enqueue('t', [{ payload: 1 }]);
-    expect(await server.queue.lease({ topics: ['t'], waitMs: 5_000 })).toHaveLength(1);
-  });
-
   it('ends by a signal also while it tries to reach a cluster that answers nothing', async () => {
-    const { proxy, address } = await behindProxy(newAddress());
+    const { proxy, address } = await behindProxy(newKeyspace());
     proxy.hold();
     const server = await serve(address);
     server.child.kill('SIGTERM');
@@ -194,24 +127,23 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
 
   describe('the schema', () => {
     it('can be created by two processes at once', async () => {
-      const address = newAddress();
+      const address = newKeyspace();
       const both = await Promise.all([run(['migrate', '--store', address]), run(['migrate', '--store', address])]);
       for (const one of both) expect(one.code, one.err).toBe(0);
       expect(both.map(({ out }) => out).join()).toContain('was created (schema 1)');
       expect((await run(['migrate', '--store', address])).out).toBe(`${address} is up to date (schema 1).\n`);
-      await untilReady(await serve(address, { args: ['--migrate', 'off'] }));
+      await serveReady(address, { args: ['--migrate', 'off'] });
     });
 
     it('is not created with --migrate off, and a waiting server starts once it exists', async () => {
-      const address = newAddress();
+      const address = newKeyspace();
       const refused = await run(['serve', '--listen', '127.0.0.1:0', '--store', address, '--migrate', 'off']);
       expect(refused).toMatchObject({ code: 1 });
       expect(refused.err).toContain('ebbmark migrate --store');
       const topics = await run(['topics', '--store', address]);
       expect(topics).toMatchObject({ code: 1, err: expect.stringContaining('ebbmark migrate') });
 
-      const { proxy, address: through } = await behindProxy(address);
-      const port = Number(/:(\d+)\//.exec(through)![1]);
+      const { proxy, port, address: through } = await behindProxy(address);
       await proxy.close();
       const server = await serve(through, { env: { EBBMARK_MIGRATE: 'off' } });
       await proxy.listen(port);
@@ -221,9 +153,9 @@ describe.skipIf(found === null)('the queue on Cassandra', () => {
     });
 
     it('of a newer version is refused', async () => {
-      const address = newAddress();
+      const address = newKeyspace();
       await run(['migrate', '--store', address]);
-      const client = await database.connect();
+      const client = await database!.connect();
       onTestFinished(() => client.shutdown());
       const table = `${keyspaceOf(address)}.meta`;
       await client.execute(`UPDATE ${table} SET value = '999' WHERE name = 'schema' IF EXISTS`);

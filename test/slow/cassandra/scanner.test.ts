@@ -1,16 +1,8 @@
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ActiveLogs } from '../../../src/storage/cassandra/active-logs.ts';
 import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { recoversIndexAndCursor, recoversTimersAndWakeUps, scanningQueue } from '../../engine/scanner/recovery.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-
-const database = await testDatabase();
-
-function newKeyspace(): string {
-  const address = database!.newAddress('replication=1');
-  onTestFinished(() => database!.drop(address));
-  return address;
-}
+import { database, newKeyspace } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the completion scanner on Cassandra', () => {
   it('recovers lost timers and wake-ups, also of topics that another server owns', async () => {

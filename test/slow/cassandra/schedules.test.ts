@@ -1,27 +1,16 @@
 /** Two servers run schedules that fire each second. The test kills the owner of the schedules while they fire. */
-import { describe, expect, it, onTestFinished } from 'vitest';
-import { testDatabase } from '../../support/cassandra/database.ts';
+import { describe, expect, it } from 'vitest';
 import { firedFor, seconds } from '../../support/firings.ts';
-import { kill, shardsOf, startServer, until, untilEven, untilReady } from '../faults/support/servers.ts';
+import { serveTwo } from '../../support/serve.ts';
+import { kill, shardsOf, until } from '../../support/server-process.ts';
+import { database, newKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 const SCHEDULES = 8;
 const SOON_MS = 60_000;
 
 describe.skipIf(database === null)('schedules on two servers', () => {
   it('fire each second once, also those of the one that is killed', async () => {
-    const address = database!.newAddress('replication=1');
-    const first = await startServer(address);
-    onTestFinished(async () => {
-      await kill(first);
-      await database!.drop(address);
-    });
-    await untilReady(first);
-    const second = await startServer(address);
-    onTestFinished(() => kill(second));
-    await untilReady(second);
-    await untilEven([first, second]);
-
+    const [first, second] = await serveTwo(newKeyspace());
     // The owner of shard 0 runs all schedules, so the test kills it.
     const [stays, dies] = shardsOf(first).includes(0) ? [second, first] : [first, second];
     const names = Array.from({ length: SCHEDULES }, (_, index) => `s${index}`);

@@ -1,11 +1,9 @@
 /**
- * Two servers as processes on one keyspace of one node: who holds what, who is asked for what, and what happens where one
- * of them ends or stands still. The same under load, on three nodes, is in faults.test.ts.
+ * Two server processes on one keyspace: routing, hand-over, failover and fencing. faults.test.ts tests the same under load,
+ * on three nodes.
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { run } from '../../cli/support/run.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-import { Probes } from '../faults/support/probes.ts';
 import {
   kill,
   type ServerProcess,
@@ -15,9 +13,10 @@ import {
   until,
   untilEven,
   untilReady,
-} from '../faults/support/servers.ts';
+} from '../../support/server-process.ts';
+import { Probes } from '../faults/support/probes.ts';
+import { database, sharedKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 /** The promised duration of a failover. */
 const TAKE_OVER_MS = 15_000;
 /** The limit for a hand-over. It usually takes about a second, and longer on a busy machine. */
@@ -29,11 +28,10 @@ const leaseIds = (tasks: readonly { readonly leaseId: string }[]) => tasks.map((
 const told = (what: string, ms: number) => console.log(`${what}: ${Math.round(ms)} ms`);
 
 describe.skipIf(database === null)('two servers on one keyspace', () => {
-  let address: string;
+  const address = sharedKeyspace();
   let first: ServerProcess;
   let second: ServerProcess;
   beforeAll(async () => {
-    address = database!.newAddress('replication=1');
     first = await startServer(address);
     await untilReady(first);
     second = await startServer(address);
@@ -41,7 +39,6 @@ describe.skipIf(database === null)('two servers on one keyspace', () => {
   });
   afterAll(async () => {
     await Promise.all([first, second].map((server) => server && kill(server)));
-    await database!.drop(address);
   });
 
   it('have even shares', async () => {

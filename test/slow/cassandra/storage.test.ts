@@ -2,9 +2,8 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
 import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { storeConformance } from '../../storage/conformance.ts';
-import { keyspaceOf, testDatabase } from '../../support/cassandra/database.ts';
-
-const database = await testDatabase();
+import { keyspaceOf } from '../../support/cassandra/database.ts';
+import { database } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('Cassandra', () => {
   storeConformance('Cassandra', async () => {

@@ -1,17 +1,15 @@
 /** Servers that take the shards of each other, two at a time, while the former owner writes at full speed. */
-import { afterAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { FencedError, type Store } from '../../../src/storage/store.ts';
 import type { TopicRow } from '../../../src/storage/tables.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
+import { database, sharedKeyspace } from './support/keyspace.ts';
 
-const database = await testDatabase();
 const ROUNDS = 12;
 const KEY = { topic: 'counted' };
 
 describe.skipIf(database === null)('the shards of a server that is presumed dead', () => {
-  const address = database?.newAddress('replication=1') ?? '';
-  afterAll(() => database?.drop(address));
+  const address = sharedKeyspace();
 
   it('go to one new owner, which finds all acknowledged commits', async () => {
     /** For each version, the server whose commit of it succeeded. */

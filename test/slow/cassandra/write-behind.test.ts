@@ -1,18 +1,14 @@
 /** Reads and writes between the journal and the tables: races, tombstones, old records, and the end of a server. */
-import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { openQueue } from '../../../src/index.ts';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { readJournal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
 import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace, openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import { delayed, message, put, task } from '../../storage/rows.ts';
-import { testDatabase } from '../../support/cassandra/database.ts';
-
-const database = await testDatabase();
+import { database, queueOn, sharedKeyspace } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the tables behind the journal', () => {
-  const address = database?.newAddress('replication=1') ?? '';
-  afterAll(() => database?.drop(address));
+  const address = sharedKeyspace();
 
   async function joined() {
     const keyspace = await openKeyspace({ address });
@@ -98,8 +94,7 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
     for await (const { topic } of store.logsOfTasks()) expect(topic).not.toBe('remind');
     await store.close();
 
-    const queue = await openQueue({ store: address });
-    onTestFinished(() => queue.stop());
+    const queue = await queueOn(address);
     await queue.enqueue('remind', [
       { payload: 'soon', delayMs: 500 },
       { payload: 'last', runAt: dueAt + 1 },

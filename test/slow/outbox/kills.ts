@@ -12,10 +12,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import pg from 'pg';
-import { HttpQueue } from '../../../src/client/http-queue.ts';
 import { Outbox, postgres } from '../../../src/outbox/index.ts';
-import { start } from '../../cli/support/run.ts';
 import { startPostgres } from '../../support/postgres.ts';
+import { startAgain, startServer } from '../../support/server-process.ts';
 
 export interface Outcome {
   readonly transactions: number;
@@ -39,12 +38,8 @@ export async function runKills(transactions: number, kills: number): Promise<Out
   await new Outbox(outbox).prepare();
   await pool.query('CREATE TABLE orders (id int PRIMARY KEY); CREATE SEQUENCE tries');
 
-  const serve = async (listen: string) => {
-    const server = start(['serve', '--listen', listen, '--store', `sqlite:${join(directory, 'queue.db')}`]);
-    const [, url] = await server.until(/"url":"([^"]+)"/);
-    return { child: server.child, url: url! };
-  };
-  const first = await serve('127.0.0.1:0');
+  const store = `sqlite:${join(directory, 'queue.db')}`;
+  const first = await startServer(store);
   const shop = (role: string): ChildProcess => {
     const args = ['--import', 'tsx', SHOP, role, String(database.connection.host), first.url];
     return spawn(process.execPath, args, { stdio: ['ignore', 'ignore', 'inherit'] });
@@ -58,7 +53,7 @@ export async function runKills(transactions: number, kills: number): Promise<Out
   };
   const count = async (text: string): Promise<number> => Number((await pool.query(text)).rows[0].n);
 
-  const queue = new HttpQueue(first.url);
+  const { queue } = first;
   try {
     for (let killed = 0; killed <= kills; killed++) {
       const until = (transactions * (killed + 1)) / (kills + 1);
@@ -66,7 +61,7 @@ export async function runKills(transactions: number, kills: number): Promise<Out
       if (killed === kills) break;
       const role = roles[killed % roles.length]!;
       await kill(role);
-      processes[role] = role === 'serve' ? (await serve(new URL(first.url).host)).child : shop(role);
+      processes[role] = role === 'serve' ? (await startAgain(first, store)).child : shop(role);
     }
     await kill('sell');
     while ((await outbox.waiting(1, [])).length > 0) await sleep(20);

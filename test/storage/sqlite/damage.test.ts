@@ -4,14 +4,15 @@ import Database from 'better-sqlite3';
 import { describe, expect, it } from 'vitest';
 import { PAGE_BYTES, SCHEMA } from '../../../src/storage/sqlite/format.ts';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
+import { tempDir, tempFile } from '../../support/temp.ts';
 import { fill, idsOf, range } from './fill.ts';
-import { contents, opened, scratch } from './support.ts';
+import { contents, opened } from './support.ts';
 
 const PAGE = PAGE_BYTES;
 
 /** A cleanly closed store with 500 tasks. */
 async function closedStore(): Promise<{ directory: string; path: string }> {
-  const directory = scratch();
+  const directory = tempDir();
   const path = join(directory, 'store.db');
   const store = opened(path);
   for (let n = 0; n < 500; n += 100) await fill(store, n, 100, 150);
@@ -24,7 +25,7 @@ async function killedStore(): Promise<{ directory: string; path: string }> {
   const { path: closed } = await closedStore();
   const store = opened(closed);
   for (let n = 500; n < 600; n += 20) await fill(store, n, 20);
-  const directory = scratch();
+  const directory = tempDir();
   const path = join(directory, 'store.db');
   for (const end of ['', '-wal']) copyFileSync(`${closed}${end}`, `${path}${end}`);
   return { directory, path };
@@ -63,28 +64,28 @@ describe('a file that is not a whole store is refused and left as it is', () => 
     ['one byte', Buffer.from('S')],
     ['zeros', Buffer.alloc(8192)],
   ])('%s', async (_, content) => {
-    const directory = scratch();
+    const directory = tempDir();
     const path = join(directory, 'store.db');
     writeFileSync(path, content);
     expectRefused(directory, path, 'is not an Ebbmark store');
   });
 
   it('the first bytes of a header', async () => {
-    const directory = scratch();
+    const directory = tempDir();
     const path = join(directory, 'store.db');
     writeFileSync(path, 'SQLite format 3\0 and then');
     expectRefused(directory, path, 'cut off after 25 bytes');
   });
 
   it("another application's file, also with a log beside it", async () => {
-    const directory = scratch();
+    const directory = tempDir();
     const path = join(directory, 'other.db');
     sqliteFile(path, 77, 3);
     expectRefused(directory, path, 'another application (application_id 77)');
     const db = new Database(path);
     db.pragma('journal_mode = WAL');
     db.exec('INSERT INTO mine VALUES (1)');
-    const copy = scratch();
+    const copy = tempDir();
     for (const end of ['', '-wal']) copyFileSync(`${path}${end}`, join(copy, `other.db${end}`));
     db.close();
     expectRefused(copy, join(copy, 'other.db'), 'another application');
@@ -102,7 +103,7 @@ describe('a file that is not a whole store is refused and left as it is', () => 
     const { path: original } = await closedStore();
     const db = new Database(original);
     db.pragma(`user_version = ${SCHEMA + 1}`);
-    const directory = scratch();
+    const directory = tempDir();
     const path = join(directory, 'store.db');
     for (const end of ['', '-wal']) copyFileSync(`${original}${end}`, `${path}${end}`);
     db.close();
@@ -143,7 +144,7 @@ describe('a file that is not a whole store is refused and left as it is', () => 
   });
 
   it.each([1, 7])('a store of a development version, with schema %i', (schema) => {
-    const directory = scratch();
+    const directory = tempDir();
     const path = join(directory, 'store.db');
     sqliteFile(path, Buffer.from('Ebbn').readUInt32BE(), schema);
     expectRefused(directory, path, 'has a format that this version cannot read');
@@ -210,7 +211,7 @@ describe('after a crash', () => {
 
 describe('damage met at run time', () => {
   it('is reported, and nothing more is written', async () => {
-    const path = join(scratch(), 'store.db');
+    const path = tempFile();
     const before = opened(path);
     // More than SQLite keeps in memory.
     for (let n = 0; n < 500; n += 50) await fill(before, n, 50, 150_000);

@@ -8,9 +8,10 @@ import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, Store, TrimmedRange } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
 import { testQueue } from '../../support/queue.ts';
+import { tempDir, tempFile } from '../../support/temp.ts';
 import { log, put, task } from '../rows.ts';
 import { range } from './fill.ts';
-import { opened, scratch } from './support.ts';
+import { opened } from './support.ts';
 
 const TOPICS = range(0, 10).map((index) => `t${index}`);
 const TASKS = 70;
@@ -45,7 +46,7 @@ const touchLogs = async (store: Store): Promise<Change[]> =>
 
 /** The file as a crash would leave it now. */
 function afterCrash(path: string): string {
-  const copy = join(scratch(), 'copy.db');
+  const copy = join(tempDir(), 'copy.db');
   for (const end of ['', '-wal']) copyFileSync(path + end, copy + end);
   return copy;
 }
@@ -72,7 +73,7 @@ const step = fc.record({
 test('the store agrees with the one in memory: at once, after a crash, and after a stop', async () => {
   let crashesWithRecords = 0;
   const property = fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), async (steps) => {
-    const path = join(scratch(), 'store.db');
+    const path = tempFile();
     const [store, model] = [opened(path), new MemoryStore(new MemoryTables(), Date.now)];
     for (const one of [store, model]) await one.commit(firstRows(), []);
     for (const { topics, ids, patch, also } of steps) {
@@ -105,7 +106,7 @@ test.each([
   { bound: 'commits', commits: 1_200, tasks: 1, most: 1_064 },
   { bound: 'rows', commits: 200, tasks: 20, most: 150 },
 ])('the journal is bounded by $bound, and keeps each record that is needed', async ({ commits, tasks, most }) => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const store = opened(path);
   await store.commit(firstRows(commits * tasks), []);
   for (const index of range(0, commits)) {
@@ -119,7 +120,7 @@ test.each([
 });
 
 test('the journal is bounded by its length, and a quiet store empties it', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const store = opened(path);
   await store.commit(firstRows(10), []);
   for (const index of range(0, 150)) {

@@ -1,11 +1,11 @@
 /** Very large content goes into the file in pieces, ahead of its commit. */
 import { randomBytes } from 'node:crypto';
-import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { expect, test } from 'vitest';
 import { ackAll, testQueue } from '../../support/queue.ts';
+import { tempFile } from '../../support/temp.ts';
 import { common, put } from '../rows.ts';
-import { opened, scratch } from './support.ts';
+import { opened } from './support.ts';
 
 const MIB = 1024 * 1024;
 
@@ -52,7 +52,7 @@ test('a large task that fills the store is accepted', async () => {
 });
 
 test('pieces keep every character, and are deleted when their content is replaced or trimmed', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const it = await testQueue({ path });
   await it.queue.configure('t', { retentionMs: 300_000 });
   // The first cut would fall into a surrogate pair.
@@ -71,7 +71,7 @@ test('pieces keep every character, and are deleted when their content is replace
 });
 
 test('pieces that no commit names are deleted after a restart, and all others stay', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const rowOf = (topic: string) =>
     ({ topic, uid: common.uid, name: 'payload', version: 1, value: `"${topic.repeat(300_000)}"` }) as const;
   const [kept, lost] = [put('content', null, rowOf('a')), put('content', null, rowOf('b'))];

@@ -6,8 +6,9 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
+import { tempDir, tempFile } from '../../support/temp.ts';
 import { idsOf } from './fill.ts';
-import { contents, opened, scratch } from './support.ts';
+import { contents, opened } from './support.ts';
 
 const WRITER = fileURLToPath(new URL('writer.ts', import.meta.url));
 
@@ -30,7 +31,7 @@ async function startWriter(path: string): Promise<{ child: ChildProcess; lines: 
 }
 
 it('refuses a file that another process has open, and says what to do', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   await startWriter(path);
   const open = () => new SqliteStore(path);
   expect(open).toThrow(expect.objectContaining({ name: 'StoreInUseError' }));
@@ -39,7 +40,7 @@ it('refuses a file that another process has open, and says what to do', async ()
 });
 
 it('unlocks the file however the process ends, and keeps acknowledged commits', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const { child, lines, line } = await startWriter(path);
   while (lines.length < 200) await line();
   child.kill('SIGKILL');
@@ -57,7 +58,7 @@ it('unlocks the file however the process ends, and keeps acknowledged commits', 
 });
 
 it('refuses a file that this process has open, under any name, and keeps the lock', async () => {
-  const directory = scratch();
+  const directory = tempDir();
   const path = join(directory, 'store.db');
   const link = join(directory, 'link.db');
   const store = opened(path);
@@ -73,7 +74,7 @@ it('refuses a file that this process has open, under any name, and keeps the loc
 });
 
 it('refuses a path in a missing directory', async () => {
-  const directory = scratch();
+  const directory = tempDir();
   expect(() => new SqliteStore(join(directory, 'a', 'store.db'))).toThrow(
     `the directory ${join(directory, 'a')} does not exist: create it, or correct the path`,
   );
@@ -81,13 +82,13 @@ it('refuses a path in a missing directory', async () => {
 });
 
 it('takes an empty file for a new store', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   closeSync(openSync(path, 'w'));
   opened(path);
 });
 
 it('follows a symbolic link to the file', async () => {
-  const directory = scratch();
+  const directory = tempDir();
   mkdirSync(join(directory, 'elsewhere'));
   const target = join(directory, 'elsewhere', 'store.db');
   await opened(target).close();
@@ -102,7 +103,7 @@ it.each([
   ['a directory', (directory: string) => directory],
   ['a file below a file', (directory: string) => join(directory, 'file', 'store.db')],
 ])('says that %s cannot be a store', async (_, name) => {
-  const directory = scratch();
+  const directory = tempDir();
   writeFileSync(join(directory, 'file'), 'text');
   const before = contents(directory);
   expect(() => new SqliteStore(name(directory))).toThrow(expect.objectContaining({ name: 'StoreUnavailableError' }));

@@ -1,16 +1,16 @@
 /** The store file is deleted, moved or replaced while a queue has it open. */
 import { copyFileSync, renameSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../../src/api/environment.ts';
 import { silentLogger } from '../../../src/api/logger.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
 import { eventually } from '../../http/support/server.ts';
+import { tempFile } from '../../support/temp.ts';
 import { fill, idsOf } from './fill.ts';
-import { opened, scratch } from './support.ts';
+import { opened } from './support.ts';
 
 it('refuses changes, is not ready and says so, until the same file is back', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const aside = `${path}.aside`;
   const lines: string[] = [];
   const tell = (fields: { readonly err?: unknown }, message: string) => lines.push(`${message}; ${fields.err ?? ''}`);
@@ -43,7 +43,7 @@ it('refuses changes, is not ready and says so, until the same file is back', asy
 });
 
 it('replaces a deleted log, so that a crash loses no commit', async () => {
-  const [path, crashed] = [join(scratch(), 'store.db'), join(scratch(), 'store.db')];
+  const [path, crashed] = [tempFile(), tempFile()];
   const store = opened(path);
   await fill(store, 0, 1);
   rmSync(`${path}-wal`);

@@ -6,8 +6,9 @@ import { expect, it } from 'vitest';
 import { openFile } from '../../../src/storage/sqlite/open-file.ts';
 import { Snapshots } from '../../../src/storage/sqlite/snapshot.ts';
 import type { Snapshot } from '../../../src/storage/store.ts';
+import { tempDir, tempFile } from '../../support/temp.ts';
 import { fill, idsOf, range, trim } from './fill.ts';
-import { opened, scratch } from './support.ts';
+import { opened } from './support.ts';
 
 const MIB = 1024 * 1024;
 
@@ -20,7 +21,7 @@ async function readInto(path: string, snapshot: Snapshot, meanwhile: () => Promi
 }
 
 it('is the store as it was at its beginning, whatever is written meanwhile', async () => {
-  const directory = scratch();
+  const directory = tempDir();
   const store = opened(join(directory, 'store.db'));
   for (let n = 0; n < 2_000; n += 100) await fill(store, n, 100);
   const snapshot = store.file!.snapshot()!;
@@ -39,7 +40,7 @@ it('is the store as it was at its beginning, whatever is written meanwhile', asy
 });
 
 it('excludes a second snapshot, and suspends WAL checkpoints until it is closed', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const store = opened(path);
   const first = store.file!.snapshot()!;
   expect(store.file!.snapshot()).toBeNull();
@@ -60,7 +61,7 @@ it('excludes a second snapshot, and suspends WAL checkpoints until it is closed'
 });
 
 it('is cancelled if the WAL grows too large, and the store goes on', async () => {
-  const store = opened(join(scratch(), 'store.db'));
+  const store = opened(tempFile());
   await fill(store, 0, 10);
   const snapshot = store.file!.snapshot()!;
   expect(await snapshot.read()).not.toBeNull();
@@ -77,7 +78,7 @@ it('is cancelled if the WAL grows too large, and the store goes on', async () =>
 });
 
 it('lets automatic WAL checkpoints resume', () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const { db, close } = openFile(path);
   const snapshots = new Snapshots(db, path, 1);
   const before = db.pragma('wal_autocheckpoint', { simple: true });
@@ -93,7 +94,7 @@ it('lets automatic WAL checkpoints resume', () => {
 });
 
 it('keeps the lock on the file, while it is read and afterwards', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const store = opened(path);
   await fill(store, 0, 100);
   const other = () =>
@@ -108,7 +109,7 @@ it('keeps the lock on the file, while it is read and afterwards', async () => {
 });
 
 it('ends with the store', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const store = opened(path);
   for (let n = 0; n < 1_000; n += 100) await fill(store, n, 100);
   const snapshot = store.file!.snapshot()!;

@@ -4,15 +4,16 @@ import { expect, it } from 'vitest';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { eventually } from '../../http/support/server.ts';
 import { ackAll, testQueue } from '../../support/queue.ts';
+import { tempDir, tempFile } from '../../support/temp.ts';
 import { fill, idsOf, range, trim } from './fill.ts';
-import { contents, opened, scratch } from './support.ts';
+import { contents, opened } from './support.ts';
 
 const MIB = 1024 * 1024;
 const TASKS = 10_000;
 const BYTES = 1_000;
 
 it('is given back after a drain, once the retention is over, and the log with it', async () => {
-  const path = join(scratch(), 'store.db');
+  const path = tempFile();
   const size = () => statSync(path).size;
   const { queue, env } = await testQueue({ path });
   await queue.configure('t', { retentionMs: 300_000 });
@@ -47,7 +48,7 @@ it('is given back after a drain, once the retention is over, and the log with it
 });
 
 it('stays in the file up to a quarter of the used space', async () => {
-  const store = opened(join(scratch(), 'store.db'));
+  const store = opened(tempFile());
   for (let n = 0; n < 10_000; n += 200) await fill(store, n, 200, BYTES);
   const { bytes } = store.file!.space();
   await trim(store, 0, 1_500);
@@ -62,7 +63,7 @@ it('stays in the file up to a quarter of the used space', async () => {
 });
 
 it('goes on beside writes, and ends with the store', async () => {
-  const store = opened(join(scratch(), 'store.db'));
+  const store = opened(tempFile());
   for (let n = 0; n < 10_000; n += 200) await fill(store, n, 200, BYTES);
   await trim(store, 0, 10_000);
   let isDone = false;
@@ -80,7 +81,7 @@ it('goes on beside writes, and ends with the store', async () => {
   expect(writes).toBeGreaterThan(20);
   expect(store.file!.space().bytes).toBeLessThan(2 * MIB);
 
-  const other = opened(join(scratch(), 'store.db'));
+  const other = opened(tempFile());
   for (let n = 0; n < 2_000; n += 200) await fill(other, n, 200, BYTES);
   await trim(other, 0, 2_000);
   const cut = other.file!.reclaim();
@@ -88,7 +89,7 @@ it('goes on beside writes, and ends with the store', async () => {
 });
 
 it('is given back at once by a compaction', async () => {
-  const directory = scratch();
+  const directory = tempDir();
   const path = join(directory, 'store.db');
   const store = opened(path);
   for (let n = 0; n < 4_000; n += 200) await fill(store, n, 200, BYTES);

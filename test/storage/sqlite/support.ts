@@ -1,16 +1,8 @@
 import { createHash } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { type SqliteOptions, SqliteStore } from '../../../src/storage/sqlite/store.ts';
-
-/** A temporary directory that is deleted when the test ends. */
-export function scratch(): string {
-  const directory = mkdtempSync(join(tmpdir(), 'ebbmark-sqlite-'));
-  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
-  return directory;
-}
 
 /** Opens a store that is closed when the test ends, if it isn't by then. */
 export function opened(path: string, options?: SqliteOptions): SqliteStore {

@@ -7,9 +7,6 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { run } from '../../../cli/support/run.ts';
 import { databaseAt } from '../../../support/cassandra/database.ts';
 import { type CassandraNode, type NodeOptions, startCluster, startNode } from '../../../support/cassandra/node.ts';
-import { Clients } from './clients.ts';
-import { Probes } from './probes.ts';
-import { type Measure, PHASE_MS, type Result, type Scenario, shownMs, underLoad } from './scenario.ts';
 import {
   kill,
   lastHandedOutAt,
@@ -20,8 +17,11 @@ import {
   until,
   untilEven,
   untilReady,
-} from './servers.ts';
-import { TcpProxy } from './tcp-proxy.ts';
+} from '../../../support/server-process.ts';
+import { TcpProxy } from '../../../support/tcp-proxy.ts';
+import { Clients } from './clients.ts';
+import { Probes } from './probes.ts';
+import { type Measure, PHASE_MS, type Result, type Scenario, shownMs, underLoad } from './scenario.ts';
 
 /** The size of a scenario's cluster. Scenarios of the same size share one cluster. */
 export interface Setup {

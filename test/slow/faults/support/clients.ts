@@ -3,9 +3,9 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
+import { POLL_MS } from '../../../support/server-process.ts';
 import { type Event, History } from './history.ts';
 import type { LoadOptions } from './load.ts';
-import { POLL_MS } from './servers.ts';
 
 const LOAD = fileURLToPath(new URL('load.ts', import.meta.url));
 

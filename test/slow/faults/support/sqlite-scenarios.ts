@@ -6,12 +6,20 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import {
+  kill,
+  type ServerOptions,
+  type ServerProcess,
+  startAgain,
+  startServer,
+  until,
+  untilReady,
+} from '../../../support/server-process.ts';
 import { type Client, Clients } from './clients.ts';
 import { DoublingProxy } from './doubling-proxy.ts';
 import type { Event, History } from './history.ts';
 import type { LoadOptions } from './load.ts';
 import { type Measure, PHASE_MS, type Result, type Scenario, shownMs, underLoad } from './scenario.ts';
-import { kill, type ServerOptions, type ServerProcess, startAgain, startServer, until, untilReady } from './servers.ts';
 import { makeSmallDisk } from './small-disk.ts';
 
 export interface SqliteScenario extends Scenario {

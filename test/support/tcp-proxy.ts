@@ -10,6 +10,8 @@ export class TcpProxy {
   #holding = false;
   /** The delay of responses. Their order is preserved. */
   delayMs = 0;
+  /** The number of connections that were accepted so far. */
+  connections = 0;
 
   constructor(target: string) {
     this.target = target;
@@ -27,12 +29,6 @@ export class TcpProxy {
   hold(): void {
     this.#holding = true;
     for (const { node } of this.#pairs) node.pause();
-  }
-
-  /** Sends the responses that were held back. */
-  release(): void {
-    this.#holding = false;
-    for (const { node } of this.#pairs) node.resume();
   }
 
   /** Breaks all connections; answers that were held back are lost. New connections work. */
@@ -53,6 +49,7 @@ export class TcpProxy {
   }
 
   #connect(client: net.Socket): void {
+    this.connections++;
     const at = this.target.lastIndexOf(':');
     const node = net.connect(Number(this.target.slice(at + 1)), this.target.slice(0, at));
     const pair = { client, node };

@@ -1,6 +1,6 @@
 /** Starts, stops and observes `ebbmark serve` as a child process. */
-import { HttpQueue } from '../../../../src/client/http-queue.ts';
-import { type Running, type RunOptions, start } from '../../../cli/support/run.ts';
+import { HttpQueue } from '../../src/client/http-queue.ts';
+import { type Running, type RunOptions, start } from '../cli/support/run.ts';
 
 export interface ServerProcess extends Running {
   readonly url: string;
