@@ -9,22 +9,15 @@ import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
 import { State } from '../../src/engine/state/state.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
-import { ackAll } from '../support/queue.ts';
+import { ackAll, tasksOf } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
-import { Server } from './support/server.ts';
+import { started } from './support/server.ts';
 
 const MINUTE = 60_000;
 const times = <T>(count: number, make: (index: number) => T): T[] =>
   Array.from({ length: count }, (_, index) => make(index));
-const tasks = (count: number, more: Partial<TaskInput> = {}) => times(count, (payload) => ({ payload, ...more }));
 
-async function started(options?: Parameters<Server['start']>[0]): Promise<Server> {
-  const server = new Server();
-  await server.start(options);
-  return server;
-}
-
-/** @returns how many tasks the store has read in ranges since this call */
+/** Returns a function that counts the task rows of all range reads from now on. */
 function countReads(): () => Promise<number> {
   const spy = vi.spyOn(MemoryStore.prototype, 'readRange');
   return async () => {
@@ -45,9 +38,9 @@ test('a completed task leaves no timer for its lease or its time to live', async
     await queue.enqueue('a', { payload: index, ttlMs: index * MINUTE });
     await ackAll(queue, await queue.lease({ leaseMs: index * MINUTE }));
   }
-  const clocks = new Set(set.mock.contexts as TimerQueue<string>[]);
-  // Only the deletion of the settled tasks is left.
-  expect([...clocks].reduce((sum, { size }) => sum + size, 0)).toBe(1);
+  const timerQueues = new Set(set.mock.contexts as TimerQueue<string>[]);
+  // Only the timer that trims the settled tasks remains.
+  expect([...timerQueues].reduce((sum, { size }) => sum + size, 0)).toBe(1);
 });
 
 test('waiting tasks expire in any order, and later expiries read only their block', async () => {
@@ -71,7 +64,7 @@ test('waiting tasks expire in any order, and later expiries read only their bloc
   expect(server.queue.status()).toMatchObject({ expired: 1_000, ready: 0 });
 });
 
-test('topics that are due together are moved in several commits, and not in one each', async () => {
+test('topics that are due together share a few bounded commits', async () => {
   const server = await started();
   await Promise.all(times(1_000, (index) => server.queue.enqueue(`t${index}`, { payload: index, delayMs: 1_000 })));
   for (const [ms, counts] of [
@@ -88,7 +81,7 @@ test('topics that are due together are moved in several commits, and not in one 
 
 test('a lease over many topics reads ahead only what the cache can keep', async () => {
   const server = await started();
-  for (let index = 0; index < 100; index++) await server.queue.enqueue(`t${index}`, tasks(50));
+  for (let index = 0; index < 100; index++) await server.queue.enqueue(`t${index}`, tasksOf(50));
   await server.queue.configure('*', { maxInFlight: 1 });
   const queue = await server.start({ cacheBytes: 300_000 });
   const reads = countReads();
@@ -98,18 +91,18 @@ test('a lease over many topics reads ahead only what the cache can keep', async 
 
 test('one commit evicts as many rows as it has added', async () => {
   const server = await started({ cacheBytes: 50_000 });
-  await Promise.all(times(4, (index) => server.queue.enqueue(`t${index}`, tasks(1_000))));
+  await Promise.all(times(4, (index) => server.queue.enqueue(`t${index}`, tasksOf(1_000))));
   const reads = countReads();
   for (let index = 0; index < 4; index++) await server.queue.lease({ topics: [`t${index}`], max: 1_000 });
   expect(await reads()).toBeGreaterThan(3_900);
 });
 
-test('a start does not read the tasks that were completed behind a long one', async () => {
+test('a start does not read the tasks that were completed after a long-running task', async () => {
   const server = await started();
   await server.queue.enqueue('a', { payload: 'long' });
   await server.queue.lease({ leaseMs: MINUTE });
   for (let round = 0; round < 20; round++) {
-    await server.queue.enqueue('a', tasks(500));
+    await server.queue.enqueue('a', tasksOf(500));
     await ackAll(server.queue, (await server.queue.lease({ max: 500, leaseMs: MINUTE })).slice(round === 9 ? 1 : 0));
   }
   const reads = countReads();
@@ -121,7 +114,7 @@ test('a start does not read the tasks that were completed behind a long one', as
 
 test('after a restart, a lease loads its retries together', async () => {
   const server = await started();
-  await server.queue.enqueue('a', tasks(500));
+  await server.queue.enqueue('a', tasksOf(500));
   const leased = await server.queue.lease({ max: 500 });
   await server.queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId })) });
   const queue = await server.start();
@@ -130,7 +123,7 @@ test('after a restart, a lease loads its retries together', async () => {
   expect(decisions.mock.calls.length).toBeLessThan(5);
 });
 
-test('made-up lease ids load nothing, and a deep name has few prefixes', async () => {
+test('forged lease ids load nothing, and a deep name has few prefixes', async () => {
   const { queue, store } = await started();
   const read = vi.spyOn(store, 'read');
   const deep = 'a/'.repeat(100);
@@ -147,7 +140,7 @@ test('when memory is short, large tenants are refused first, then all new topics
   const { queue } = server;
   const fill = async (prefix: string, tenant?: readonly string[]): Promise<number> => {
     for (let index = 0; ; index++) {
-      const [result] = await queue.enqueue(`${prefix}${index}`, tasks(1), tenant && { tenant });
+      const [result] = await queue.enqueue(`${prefix}${index}`, tasksOf(1), tenant && { tenant });
       if (result!.id !== null) continue;
       expect(result).toMatchObject({ code: 'store-full', detail: expect.stringContaining('no memory for new topics') });
       return index;
@@ -199,10 +192,10 @@ test('reads of unknown topics do not use up the memory for topics', async () => 
   expect(queue.status().topicMemory).toBeLessThan(0.9);
 });
 
-test('a take-over finishes the purge of a topic that a call has loaded before', async () => {
+test('a failover finishes the purge of a topic that a call has already loaded', async () => {
   const server = await started();
-  await server.queue.enqueue('a', tasks(3, { delayMs: MINUTE }));
-  server.store.hasTrouble(2, 'died before');
+  await server.queue.enqueue('a', tasksOf(3, { delayMs: MINUTE }));
+  server.store.failCommit(2, 'died before');
   void server.queue.purge('a');
   await server.store.died;
   const page = vi.spyOn(MemoryStore.prototype, 'readPage').mockResolvedValue([]);
@@ -214,14 +207,14 @@ test('a take-over finishes the purge of a topic that a call has loaded before', 
   expect(queue.status().delayed).toBe(0);
 });
 
-test('a call that waits cannot lease all of its tasks ahead', async () => {
+test('a long poll cannot prefetch all of its tasks', async () => {
   const { queue } = await started();
   await expect(queue.lease({ max: 1, ahead: 1, waitMs: 1_000 })).rejects.toThrow('/ahead: 1 is not');
 });
 
 test('the retention goes on across restarts', async () => {
   const server = await started();
-  await server.queue.enqueue('a', tasks(3));
+  await server.queue.enqueue('a', tasksOf(3));
   await ackAll(server.queue, await server.queue.lease({ max: 2 }));
   const left = async (minutes: number): Promise<number> => {
     await server.queue.stop();
@@ -237,7 +230,7 @@ test('the retention goes on across restarts', async () => {
 
 test('a task that is completed right after a start does not prolong the retention of earlier ones', async () => {
   const server = await started();
-  await server.queue.enqueue('a', tasks(2));
+  await server.queue.enqueue('a', tasksOf(2));
   await ackAll(server.queue, await server.queue.lease());
   await server.pass(50 * MINUTE);
   await server.queue.stop();
@@ -248,7 +241,7 @@ test('a task that is completed right after a start does not prolong the retentio
 
 test('cursors that have passed cancelled tasks are stored (Q4)', async () => {
   const server = await started();
-  const results = await server.queue.enqueue('a', tasks(5));
+  const results = await server.queue.enqueue('a', tasksOf(5));
   for (const { id } of results.slice(1, 4)) await server.queue.cancel('a', id!);
   await server.queue.configure('a', { maxAttempts: 1 });
   await server.start();
@@ -263,7 +256,7 @@ test('cursors that have passed cancelled tasks are stored (Q4)', async () => {
 test('in an ordered topic, only the first task of a lost lease uses up an attempt', async () => {
   const server = await started();
   await server.queue.configure('a', { ordered: true, maxAttempts: 1, stopAtDead: true });
-  await server.queue.enqueue('a', tasks(3));
+  await server.queue.enqueue('a', tasksOf(3));
   const [first] = await server.queue.lease({ max: 3, maxPerTopic: 3, leaseMs: 1_000 });
   await server.queue.settle({ extend: [{ leaseId: first!.leaseId, leaseMs: 5_000 }] });
   await server.pass(10_000);
@@ -275,7 +268,7 @@ test('a woken worker that takes fewer tasks than it asked for leaves the rest to
   await server.queue.configure('a', { maxAttempts: 1 });
   for (let index = 0; index < 4; index++) void server.queue.lease({ max: 10, ahead: 9, waitMs: MINUTE });
   await server.settle();
-  await server.queue.enqueue('a', tasks(4));
+  await server.queue.enqueue('a', tasksOf(4));
   expect(server.queue.status()).toMatchObject({ leased: 4, waiting: 0 });
 });
 
@@ -290,7 +283,7 @@ test('a full disk does not make the engine spin', async () => {
   expect(server.queue.status().ready).toBe(1);
 });
 
-test('a schedule goes on after its topic had no holder', async () => {
+test('a schedule goes on after its topic had no owner', async () => {
   const server = await started();
   let isAway = true;
   const everywhere = {
@@ -308,11 +301,11 @@ test('a schedule goes on after its topic had no holder', async () => {
   expect(await server.queue.schedule('tick')).toMatchObject({ fired: 1 });
 });
 
-test('an alarm rings soon after the machine has slept through it', () => {
+test('a timer fires soon after the machine wakes from a suspend', () => {
   vi.useFakeTimers();
-  const ring = vi.fn();
-  new TimerQueue({ ...systemEnvironment(), now: () => Date.now() }, ring).set('a', Date.now() + 120 * MINUTE);
+  const onDue = vi.fn();
+  new TimerQueue({ ...systemEnvironment(), now: () => Date.now() }, onDue).set('a', Date.now() + 120 * MINUTE);
   vi.setSystemTime(Date.now() + 480 * MINUTE);
   vi.advanceTimersByTime(1_000);
-  expect(ring).toHaveBeenCalledWith(['a']);
+  expect(onDue).toHaveBeenCalledWith(['a']);
 });

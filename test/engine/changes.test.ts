@@ -1,4 +1,4 @@
-/** A worker changes the task that it gives back. */
+/** Changes to existing tasks: by a nack or a release, and by a purge that frees message ids. */
 import { expect, test } from 'vitest';
 import { Server } from './support/server.ts';
 
@@ -29,7 +29,7 @@ test.each([
   expect(await queue.task('a', id)).toMatchObject({ state: 'done', payload });
 });
 
-test('a change that breaks a rule leaves the lease as it is', async () => {
+test('an invalid change keeps the lease', async () => {
   const server = new Server();
   const queue = await server.start();
   await queue.enqueue('a', { payload: 1 });
@@ -49,7 +49,7 @@ test('a Buffer that the caller changes while the topic is loaded is stored as it
   expect(await queue.lease()).toMatchObject([{ payload: new Uint8Array([1, 2]) }]);
 });
 
-test('a purge that forgets also forgets the id of a task that arrives meanwhile', async () => {
+test('a purge with `forget` also frees the message id of a concurrent enqueue', async () => {
   const queue = await new Server().start();
   await queue.enqueue('crawl/a', { payload: 1 });
   const late = { payload: 2, messageId: 'late' };
@@ -68,7 +68,7 @@ test('a task is still found when a purge has freed its message id, and another t
   expect(await queue.taskByMessageId('a', 'm')).toMatchObject({ payload: 'new', state: 'ready' });
 });
 
-test('a purge that forgets resets the count of a prefix whose topics have left memory', async () => {
+test('a purge with `forget` resets the count of a prefix whose topics were evicted', async () => {
   const server = new Server();
   await (await server.start()).enqueue('crawl/a', { payload: 1 });
   const [task] = await server.queue.lease();

@@ -1,4 +1,4 @@
-/** The queue on the clocks of the machine, where the time on the wall is not that of the monotonic clock. */
+/** The queue on real clocks, where the wall clock and the monotonic clock show different times. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 
@@ -10,7 +10,7 @@ test('a topic that is blocked until a time is served from then on', async () => 
   await queue.enqueue('t', { payload: 1 });
   const [blocker] = (await queue.why('t')).blockers;
   expect(blocker).toMatchObject({ code: 'blocked' });
-  // The two clocks are read one after the other.
+  // The engine reads the two clocks at slightly different moments.
   expect(Math.abs(blocker!.until! - blockedUntil)).toBeLessThan(50);
   expect(await queue.lease({ waitMs: 10_000 })).toHaveLength(1);
   expect(Date.now()).toBeGreaterThanOrEqual(blockedUntil);

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import type { Change } from '../../src/storage/store.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
-import { Server } from './support/server.ts';
+import { started } from './support/server.ts';
 
 const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a is damaged: .*ebbmark audit/) };
 
@@ -10,11 +10,10 @@ test.each<[string, Partial<CheckpointRow>]>([
   ['cursors that are out of order', { completionCursor: 2 }],
   ['a negative count', { ready: -1 }],
   ['a lease without a task', { leased: 2 }],
-  ['marks that are no JSON', { trimMarks: '[' }],
+  ['trim marks that are invalid JSON', { trimMarks: '[' }],
   ['a size that the next lease makes negative', { bytes: 1 }],
 ])('a checkpoint with %s stops only its own topic', async (_damage, patch) => {
-  const server = new Server();
-  await server.start();
+  const server = await started();
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]);
   const ack = (await server.queue.lease({ max: 2, worker: 'w' })).map(({ leaseId }) => ({ leaseId }));
   const key = { topic: 'a', tier: 5, id: 0 };

@@ -1,4 +1,4 @@
-/** Features in combination, and calls whose cost the caller must not choose. */
+/** Features in combination, and calls whose cost must stay bounded for any input. */
 import { expect, test, vi } from 'vitest';
 import { State } from '../../src/engine/state/state.ts';
 import { Server } from './support/server.ts';
@@ -6,8 +6,8 @@ import { Server } from './support/server.ts';
 const DAY_MS = 86_400_000;
 const LARGE = 'x'.repeat(5_000);
 
-async function started(startsAt?: number) {
-  const server = new Server(startsAt);
+async function started() {
+  const server = new Server();
   const queue = await server.start();
   const kill = async () => queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId, dead: true }] });
   return { server, queue, kill };
@@ -21,7 +21,7 @@ test('a cursor beyond the end of a log is clamped, and one of another log is ref
   await expect(list(`4-1.${'0'.repeat(27)}`)).rejects.toMatchObject({ code: 'invalid-input' });
 });
 
-test('a replacement brings its own time to live, and no delay goes beyond that', async () => {
+test('a replacement sets a new time to live, which no delay may exceed', async () => {
   const { server, queue } = await started();
   const task = { payload: 2, messageId: 'm', onDuplicate: 'replace' } as const;
   const { id } = await queue.enqueue('a', { ...task, payload: 1, ttlMs: 1_000 });
@@ -42,7 +42,7 @@ test('a dead letter whose time to live is over stays, and does not use up the li
   expect(queue.status().dead).toBe(1);
 });
 
-test('ids find their task after its message id was used again, also the id in the log', async () => {
+test('both forms of a task id find the task after its message id was reused', async () => {
   const { server, queue, kill } = await started();
   const enqueue = async () => (await queue.enqueue('a', { payload: 1, messageId: 'm', onDuplicate: 'again' })).id!;
   const dead = await enqueue();
@@ -117,13 +117,13 @@ test('a read beside a replacement gets the payload that belongs to its version o
   for (const { payload, priority } of [task, ...page.tasks]) expect(payload).toBe(priority === 1 ? LARGE : 'short');
 });
 
-test('a search looks into large payloads', async () => {
+test('a search includes large payloads', async () => {
   const { queue } = await started();
   await queue.enqueue('a', [{ payload: `${LARGE}needle` }, { payload: LARGE }]);
   expect((await queue.tasks('a', { contains: 'needle', preview: true })).tasks).toHaveLength(1);
 });
 
-test('settings that disagree with a prefix do not prevent a pause, and blockedUntil is a date', async () => {
+test('settings that conflict with a prefix do not prevent a pause, and blockedUntil must be a valid date', async () => {
   const { queue } = await started();
   await queue.configure('a/1', { maxBackoffMs: 2_000, buckets: 2 });
   await queue.configure('a/*', { backoffMs: 5_000, ordered: true });

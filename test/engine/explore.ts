@@ -1,7 +1,7 @@
 /**
- * Tries every sequence of commands, the shortest first. `support/explorer.ts` says how.
+ * Tries every sequence of commands, the shortest first. See `support/explorer.ts` for the method.
  *
- *   npx tsx test/engine/explore.ts [DEPTH]     sequences of up to so many commands; 12 when absent
+ *   npx tsx test/engine/explore.ts [DEPTH]     the maximum length of a sequence; default: 12
  */
 import { Explorer } from './support/explorer.ts';
 

@@ -1,4 +1,4 @@
-/** Calls in the same process: none of them keeps others from their turn. */
+/** No call of an embedded queue starves timers, other calls or other topics. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue, type Queue } from '../../src/index.ts';
 import { Server } from './support/server.ts';
@@ -9,7 +9,7 @@ async function opened(): Promise<Queue> {
   return queue;
 }
 
-/** A call that holds the event loop would go on until then. */
+/** The deadline for a loop of calls that blocks the event loop. */
 const GIVE_UP_MS = 20_000;
 
 test('a loop of calls lets timers through, whatever it calls', async () => {
@@ -49,7 +49,7 @@ test('a loop of calls lets timers through, whatever it calls', async () => {
   }
 });
 
-test('callers who leave together do not hold up the queue', async () => {
+test('many long polls that abort together do not block the queue', async () => {
   const queue = await opened();
   const topics = Array.from({ length: 1_000 }, (_, index) => `t${index}`);
   const callers = Array.from({ length: 300 }, () => new AbortController());
@@ -59,7 +59,7 @@ test('callers who leave together do not hold up the queue', async () => {
   for (const caller of callers) caller.abort();
   await queue.enqueue('t1', { payload: 'free' });
   expect(await Promise.all(polls)).toEqual(polls.map(() => []));
-  // It took half a minute when each of them looked at all others.
+  // This would take half a minute if each abort scanned all other long polls.
   expect(performance.now() - since).toBeLessThan(GIVE_UP_MS / 2);
   expect(await queue.lease({ topics: ['t1'] })).toMatchObject([{ payload: 'free', attempt: 1 }]);
 });

@@ -1,29 +1,23 @@
-/** What the simulator has found once: a store that refuses commits, answers late, or has other rows than expected. */
+/** Regression tests from the simulator: the store refuses commits, answers late, or returns unexpected rows. */
 import { expect, test, vi } from 'vitest';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { auditStore } from './support/audit.ts';
-import { Server } from './support/server.ts';
+import { Server, started } from './support/server.ts';
 
-/** 22:13:20 */
+/** The initial time of the test clock: 22:13:20 UTC. */
 const START = 1_700_000_000_000;
 
 const unavailable = expect.objectContaining({ code: 'store-unavailable' });
 
-async function started(): Promise<Server> {
-  const server = new Server();
-  await server.start();
-  return server;
-}
-
-test('a decision that was given up, since the store was away, does not stop the server', async () => {
+test('a decision that is rolled back during an outage of the store does not stop the server', async () => {
   const server = await started();
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
   const { queue, store } = { queue: await server.start(), store: server.store };
   await queue.enqueue('a', { payload: 1, messageId: 'm' });
   store.isFailing = true;
-  // The first task is put in before it turns out that rows for the second one have to be read.
+  // The decision inserts the first task, and then has a cache miss for the second.
   const tasks = [{ payload: 2 }, { payload: 3, messageId: 'm', onDuplicate: 'replace' }] as const;
   await expect(queue.enqueue('a', tasks)).rejects.toEqual(unavailable);
   store.isFailing = false;
@@ -31,7 +25,7 @@ test('a decision that was given up, since the store was away, does not stop the 
   expect(await queue.enqueue('a', tasks)).toMatchObject([{ deduplicated: false }, { replaced: true }]);
 });
 
-test('a lease call that waits, and lacks rows, lets them come', async () => {
+test('a long poll with a cache miss waits for the rows instead of spinning', async () => {
   const server = await started();
   await server.queue.enqueue('a', [
     { payload: 1, priority: 9 },
@@ -42,7 +36,7 @@ test('a lease call that waits, and lacks rows, lets them come', async () => {
   const { token } = environment;
   let tries = 0;
   environment.token = () => {
-    if (++tries > 100) throw new Error('it tries again and again');
+    if (++tries > 100) throw new Error('the lease call spins');
     return token();
   };
   const queue = await server.start();
@@ -62,7 +56,7 @@ test('nothing is leased to a call that has failed', async () => {
   expect(server.queue.status()).toMatchObject({ ready: 1, leased: 0 });
 });
 
-test('a task that falls due while others are brought up is not forgotten', async () => {
+test('a task that falls due while others are promoted keeps its timer', async () => {
   const server = await started();
   const { queue, store } = server;
   await queue.enqueue('a', { payload: 1, delayMs: 100 });
@@ -77,19 +71,19 @@ test('a task that falls due while others are brought up is not forgotten', async
   expect(await auditStore(new MemoryStore(server.tables, () => 0))).toEqual([]);
 });
 
-test('a purge that is in force is finished, though the store fails meanwhile', async () => {
+test('a committed purge finishes, although the store refuses its next commit', async () => {
   const server = await started();
   const { queue, store } = server;
   await queue.enqueue('a', { payload: 1 });
   const purged = queue.purge('a');
-  // The first commit puts it in force, the second one cancels the task.
-  store.hasTrouble(2);
+  // The first commit records the purge, and the second cancels the task.
+  store.failCommit(2);
   await purged;
   await server.pass(1_000);
   expect((await queue.topic('a')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 });
 });
 
-test('ids that the queue gives itself outlast the dedup window of a topic', async () => {
+test('the message ids of schedules and the outbox outlast the dedup window of a topic', async () => {
   const { queue } = await started();
   await queue.configure('a', { dedupWindowMs: 0 });
   for (const messageId of ['schedule:tick:01HF7YAT1RP3TMXJ8C41VN3M5A:1700000005000', 'outbox:7']) {
@@ -103,11 +97,11 @@ test('ids that the queue gives itself outlast the dedup window of a topic', asyn
 test('a refused commit leaves nothing behind', async () => {
   const server = await started();
   const { queue, store } = server;
-  store.hasTrouble(1);
+  store.failCommit(1);
   await expect(queue.enqueue('a', [{ payload: 1 }, { payload: 2 }, { payload: 3 }])).rejects.toEqual(unavailable);
   await expect(queue.topic('a')).rejects.toMatchObject({ code: 'topic-not-found' });
   await queue.enqueue('a', { payload: 4 });
-  store.hasTrouble(1);
+  store.failCommit(1);
   await expect(queue.enqueue('a', [{ payload: 5 }, { payload: 6 }])).rejects.toEqual(unavailable);
   await queue.enqueue('a', { payload: 7 });
   expect(await queue.cursors('a')).toMatchObject({ priorities: [{ nextId: 2, ready: 2 }] });
@@ -125,7 +119,7 @@ test('settled tasks are deleted, though the store refuses that at first', async 
   store.isFailing = true;
   await server.pass(350_000);
   store.isFailing = false;
-  // What is at rest is forgotten now.
+  // This commit evicts the idle topics.
   await queue.pause('b');
   await server.pass(1_000);
   expect(await store.readRange('task', { topic: 'a', tier: 5, id: 0 }, 10)).toEqual([]);
@@ -139,7 +133,7 @@ test('a topic without dead letters has no cursors for them after a redrive', asy
   expect((await queue.cursors('a')).priorities).toHaveLength(1);
 });
 
-test('a schedule that fired ahead, by a clock that was wrong, goes on by the right one', async () => {
+test('a schedule that fired while the clock was ahead follows the corrected clock after a restart', async () => {
   const ahead = new Server(START + 10 * 86_400_000);
   await (await ahead.start()).setSchedule('tick', { topic: 'a', pattern: '* * * * *', payload: 1 });
   await ahead.pass(60_000);
@@ -151,7 +145,7 @@ test('a schedule that fired ahead, by a clock that was wrong, goes on by the rig
   expect({ fired, nextAt }).toEqual({ fired: 3, nextAt: START + 160_000 });
 });
 
-test('rows that a decision needs stay in memory, however little there is', async () => {
+test('rows that a decision needs stay cached, however small the cache is', async () => {
   const server = await started();
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
   const queue = await server.start({ cacheBytes: 0 });
@@ -160,10 +154,10 @@ test('rows that a decision needs stay in memory, however little there is', async
   let reads = 0;
   let isAmid = false;
   store.read = async (table, keys) => {
-    if (++reads > 100) throw new Error('it reads again and again');
+    if (++reads > 100) throw new Error('the read spins');
     const rows = await read(table, keys);
     if (isAmid) return rows;
-    // Meanwhile another call is answered, and all that can be forgotten is.
+    // Another call commits meanwhile, which evicts all rows that are not pinned.
     isAmid = true;
     await queue.pause('b');
     isAmid = false;
@@ -206,13 +200,13 @@ test('a slow read hides no task that was on its way to the store when the read b
   const [, other] = [queue.enqueue('a', { payload: 2 }), queue.enqueue('a', { payload: 3 })];
   const leased = queue.lease({ max: 3 });
   await other;
-  // After each commit, memory forgets all rows that it may.
+  // Each commit evicts all rows that are not pinned.
   for (let commits = 0; commits < 3; commits++) await queue.topic('a');
   server.store.answerRange();
   expect((await leased).map(({ payload }) => payload)).toEqual([1, 2, 3]);
 });
 
-test('a lapse that waits for rows is not begun again and again', async () => {
+test('the lease reaper does not restart while it waits for rows', async () => {
   const server = await started();
   await server.queue.configure('a', { ordered: true });
   await server.queue.enqueue('a', [{ payload: 1, ttlMs: 500 }, { payload: 2 }]);
@@ -221,13 +215,13 @@ test('a lapse that waits for rows is not begun again and again', async () => {
   await server.start();
   const read = server.store.read.bind(server.store);
   let reads = 0;
-  // The first task comes at once. The second one, which has to come back with it, takes for ever.
+  // The first task loads at once. The second must be requeued with it, and its read never ends.
   server.store.read = (table, keys) => (++reads === 1 || reads > 10 ? read(table, keys) : new Promise(() => {}));
   await server.pass(5_000);
   expect(reads).toBe(2);
 });
 
-test('after a restart, an interval counts from the last lease, also if a decision was given up since', async () => {
+test('after a restart, an interval counts from the last lease, also after a rollback', async () => {
   const server = await started();
   await server.queue.configure('a', { minIntervalMs: 1_000 });
   await server.queue.enqueue('a', [{ payload: 1, messageId: 'm' }, { payload: 2 }, { payload: 3 }]);
@@ -238,7 +232,7 @@ test('after a restart, an interval counts from the last lease, also if a decisio
   expect(await server.queue.lease()).toHaveLength(1);
   const queue = await server.start();
   await queue.taskByMessageId('a', 'm');
-  // The second acknowledgement lacks the row of its message id, so the first one is undone once.
+  // The second ack has a cache miss for its message row, so the engine rolls back the first ack once.
   await queue.settle({ ack: [{ leaseId: first!.leaseId }, { leaseId: other!.leaseId }] });
   expect(queue.measures().ageAtSuccess.count).toBe(2);
   expect(await (await server.start()).lease()).toEqual([]);
@@ -247,12 +241,12 @@ test('after a restart, an interval counts from the last lease, also if a decisio
 test('a task does not count as settled because of a commit that is then refused', async () => {
   const { queue, store } = await started();
   const { id } = await queue.enqueue('a', { payload: 1 });
-  store.hasTrouble(1);
+  store.failCommit(1);
   const answers = await Promise.allSettled([queue.cancel('a', id!), queue.cancel('a', id!)]);
   expect(answers).toMatchObject([{ reason: unavailable }, { reason: unavailable }]);
 });
 
-test('the log of an undone decision is written before its shard leaves', async () => {
+test('a decision that was rolled back causes no write after its shard is handed over', async () => {
   const server = await started();
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
   const { queue, store } = { queue: await server.start(), store: server.store };
@@ -276,7 +270,7 @@ test('tasks in three topics wake three workers that wait for their prefix', asyn
   expect(queue.status()).toMatchObject({ leased: 3, waiting: 0 });
 });
 
-test('peers hear of a task that was redriven in an ordered topic', async () => {
+test('peers learn of a task that was redriven in an ordered topic', async () => {
   const { queue } = await started();
   await queue.configure('a', { ordered: true });
   await queue.enqueue('a', { payload: 1 });

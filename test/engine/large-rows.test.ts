@@ -1,4 +1,4 @@
-/** On Cassandra, the row of a task includes its payload. No amount of such rows may be read into memory at once (Q10). */
+/** On Cassandra, the row of a task includes its payload. So the engine must bound the bytes that it reads at once (Q10). */
 import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { TaskInput } from '../../src/api/queue.ts';

@@ -15,7 +15,7 @@ const MIB = 1024 * 1024;
 const bytes = (length: number, value: number) => new Uint8Array(length).fill(value);
 const isSame = (a: unknown, b: Uint8Array) => a instanceof Uint8Array && Buffer.compare(a, b) === 0;
 
-test('a payload of a mebibyte goes wherever its task goes, and with it in the end', async () => {
+test('a payload of 1 MiB follows its task through each state, and is deleted with it', async () => {
   const path = tempFile();
   const it = await testQueue({ path });
   await it.queue.configure('t', { retentionMs: 300_000, maxAttempts: 2, backoffMs: 0 });
@@ -64,7 +64,7 @@ test('results and progress are JSON or bytes, small or large', async () => {
   const position = bytes(9, 9);
   const progress = tasks.map(({ leaseId }) => ({ leaseId, position }));
   const saved = queue.settle({ progress });
-  // The buffer is the caller's again at once.
+  // The caller may reuse the buffer at once.
   position.fill(0);
   await saved;
   expect(isSame((await queue.task('t', tasks[0]!.id)).progress, bytes(9, 9))).toBe(true);
@@ -78,7 +78,7 @@ test('results and progress are JSON or bytes, small or large', async () => {
   expect((await queue.tasks('t', { state: 'done' })).tasks).toHaveLength(4);
 });
 
-test('what is larger than the limit is refused, and says so', async () => {
+test('a payload or a result over the limit is refused', async () => {
   const { queue } = await testQueue();
   await expect(queue.enqueue('t', { payload: bytes(MIB + 1, 0) })).rejects.toMatchObject({
     code: 'payload-too-large',
@@ -115,7 +115,7 @@ test('bytes travel over HTTP as they are', async () => {
   const done = await queue.task('t', put!.id!);
   expect(isSame(done.result, image)).toBe(true);
   expect(done.progress).toEqual(bytes(3, 1));
-  // As a program without our client sends and gets them.
+  // A plain HTTP caller sees bytes as Base64.
   expect((await server.get(`/v1/topics/t/tasks/${put!.id}`)).json).toMatchObject({ progressBase64: 'AQEB' });
   const neither = await server.settle({ progress: [lease] });
   expect(neither).toMatchObject({ status: 400, json: { code: 'invalid-input' } });

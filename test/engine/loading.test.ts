@@ -1,4 +1,4 @@
-/** After a restart, memory lacks the rows of message ids. Work on many tasks must not load them one after the other. */
+/** After a restart, the cache lacks the message rows. A command on many tasks must load these rows in batches. */
 import { afterEach, expect, test, vi } from 'vitest';
 import type { TaskInput } from '../../src/api/queue.ts';
 import { State } from '../../src/engine/state/state.ts';
@@ -71,14 +71,14 @@ test('a lease beside a purge goes on to another topic, long before the purge is 
   expect(queue.status().ready).toBeGreaterThan(0);
 });
 
-test('a waiting lease ends purged tasks in steps, and hears of a refused commit', async () => {
+test('a waiting lease ends purged tasks in steps, and fails if the commit is refused', async () => {
   const server = await filled();
   const { queue, store } = server;
   await queue.pause('a');
   const leased = queue.lease({ waitMs: 1_000 });
   await server.settle();
   const commit = vi.spyOn(store, 'commit');
-  store.hasTrouble(1);
+  store.failCommit(1);
   void Promise.allSettled([queue.purge('a'), queue.resume('a')]);
   await expect(leased).rejects.toMatchObject({ code: 'store-unavailable' });
   expect(commit.mock.calls[0]![0].filter(({ table }) => table === 'task')).toHaveLength(STEP);

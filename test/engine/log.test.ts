@@ -1,12 +1,11 @@
-/** What operators read about workers. */
+/** The log lines about failed attempts. */
 import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { Server } from './support/server.ts';
+import { started } from './support/server.ts';
 
-test('names the task of a lost worker, and one that a worker has failed, but never why', async () => {
-  const server = new Server();
-  await server.start();
+test('the log names the tasks of expired leases and of nacks, without reasons or message ids', async () => {
+  const server = await started();
   const lines: (readonly [object, string])[] = [];
   const log = { ...silentLogger, warn: (fields: object, message: string) => void lines.push([fields, message]) };
   const queue = await EngineQueue.start(server.store, { ...server.clock.environment, soon: queueMicrotask }, log);

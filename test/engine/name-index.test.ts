@@ -4,7 +4,7 @@ import { NameIndex } from '../../src/engine/state/name-index.ts';
 import type { Topic } from '../../src/engine/state/topic.ts';
 
 test('topics come in the order of their names, whatever was added and deleted', () => {
-  // Many names, so that they stand in several chunks.
+  // Enough names to fill several chunks.
   const number = fc.integer({ min: 0, max: 5_000 });
   const steps = fc.array(fc.record({ number, isDeleted: fc.boolean() }), { minLength: 1, maxLength: 500 });
   fc.assert(

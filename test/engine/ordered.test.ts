@@ -1,6 +1,7 @@
 /** Ordered topics: a task is handed out only when all before it are settled. */
 import { expect, test } from 'vitest';
 import type { LeaseRequest, SettingsPatch } from '../../src/api/queue.ts';
+import { leasesOf } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
 import { Server } from './support/server.ts';
 
@@ -23,21 +24,20 @@ const put = async (server: Server, ...payloads: number[]): Promise<readonly stri
 
 const lease = (server: Server, request: LeaseRequest = {}) => server.queue.lease(request);
 const payloads = (tasks: readonly { readonly payload: unknown }[]) => tasks.map(({ payload }) => payload);
-const ids = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
 const codes = async (server: Server) => (await server.queue.why('orders/1')).blockers.map(({ code }) => code);
 
-/** Works all off, one after the other. */
+/** Leases and acks until the topic is empty. Returns the payloads in the order of delivery. */
 async function drain(server: Server): Promise<readonly unknown[]> {
   const done: unknown[] = [];
   for (;;) {
     const tasks = await lease(server, { max: 10 });
     if (tasks.length === 0) return done;
     done.push(...payloads(tasks));
-    await server.queue.settle({ ack: ids(tasks) });
+    await server.queue.settle({ ack: leasesOf(tasks) });
   }
 }
 
-test('gives one task after the other, whatever their priorities, also to a call that waits', async () => {
+test('gives one task after the other, whatever their priorities, also to a long poll', async () => {
   const server = await started();
   for (const [index, priority] of [1, 9, 5].entries()) {
     await server.queue.enqueue('orders/1', { payload: index, priority });
@@ -51,7 +51,7 @@ test('gives one task after the other, whatever their priorities, also to a call 
   expect(await lease(server, { max: 10, order: 'priority' })).toEqual([]);
   expect(await codes(server)).toEqual(['in-order']);
   const next = lease(server, { topics: ['orders/1'], priorities: [5], waitMs: 10_000 });
-  await server.queue.settle({ ack: ids(first) });
+  await server.queue.settle({ ack: leasesOf(first) });
   expect(payloads(await next)).toEqual([1]);
   expect(payloads(await lease(server, { order: 'priority' }))).toEqual([1]);
 });
@@ -59,7 +59,7 @@ test('gives one task after the other, whatever their priorities, also to a call 
 test('one call cannot complete a task behind one that it fails', async () => {
   const server = await started();
   await put(server, 1, 2, 3);
-  const [first, second, third] = ids(await lease(server, SEVERAL));
+  const [first, second, third] = leasesOf(await lease(server, SEVERAL));
   const { ack } = await server.queue.settle({ ack: [third!, first!], nack: [{ ...second!, delayMs: 0 }] });
   expect(ack).toMatchObject([{ ok: false, code: 'lease-lost' }, { ok: true }]);
   expect(await drain(server)).toEqual([2, 3]);
@@ -80,7 +80,7 @@ test('a failed task keeps its place, also after a restart', async () => {
   await server.queue.reschedule('orders/1', id!, { delayMs: 0 });
   const [again] = await lease(server);
   expect(again).toMatchObject({ payload: 1, attempt: 2 });
-  // Its lease runs out.
+  // The lease expires.
   await server.pass(31_000);
   expect(await drain(server)).toEqual([1, 2]);
   expect(await auditStore(server.store)).toEqual([]);
@@ -89,12 +89,12 @@ test('a failed task keeps its place, also after a restart', async () => {
 test.each([
   ['nack', 2],
   ['release', 1],
-] as const)('the later tasks of a lease come back with one that does: %s', async (kind, attempt) => {
+] as const)('a %s also requeues the later tasks of the same lease call', async (kind, attempt) => {
   const server = await started({ backoffMs: 0 });
   await put(server, 1, 2, 3, 4, 5);
   const tasks = await lease(server, { max: 4, maxPerTopic: 4 });
   expect(payloads(tasks)).toEqual([1, 2, 3, 4]);
-  const [first, second, third, fourth] = ids(tasks);
+  const [first, second, third, fourth] = leasesOf(tasks);
   await server.queue.settle({ ack: [first!, third!] });
   expect((await server.queue.settle({ [kind]: [second!] }))[kind]).toMatchObject([{ ok: true }]);
   expect((await server.queue.settle({ ack: [fourth!] })).ack).toMatchObject([{ code: 'lease-lost' }]);
@@ -104,16 +104,16 @@ test.each([
     { payload: 4, attempt: 1 },
     { payload: 5, attempt: 1 },
   ]);
-  // All leases run out: only the first of the tasks was worked on.
+  // All leases expire. Only the first task uses up an attempt.
   await server.pass(31_000);
   expect(await lease(server, SEVERAL)).toMatchObject([{ attempt: attempt + 1 }, { attempt: 1 }, { attempt: 1 }]);
 });
 
-test('a dead letter stops the topic, if that is set, and comes first when it is sent back', async () => {
+test('with stopAtDead, a dead letter stops the topic, and comes first after a redrive', async () => {
   const server = await started({ stopAtDead: true, maxAttempts: 1 });
   const [, id] = await put(server, 1, 2, 3, 4);
   const tasks = await lease(server, { max: 3, maxPerTopic: 3 });
-  const [first, second, third] = ids(tasks);
+  const [first, second, third] = leasesOf(tasks);
   await server.queue.settle({ ack: [first!], nack: [second!] });
   expect((await server.queue.settle({ ack: [third!] })).ack).toMatchObject([{ code: 'lease-lost' }]);
   expect(await lease(server)).toEqual([]);
@@ -130,7 +130,7 @@ test('a topic goes on without its dead letters', async () => {
   const server = await started({ maxAttempts: 1 });
   await put(server, 1, 2, 3);
   const tasks = await lease(server, { max: 2, maxPerTopic: 2 });
-  const [first, second] = ids(tasks);
+  const [first, second] = leasesOf(tasks);
   await server.queue.settle({ nack: [first!] });
   expect((await server.queue.settle({ ack: [second!] })).ack).toMatchObject([{ ok: true }]);
   await server.queue.redrive('orders/1');

@@ -1,15 +1,7 @@
 /** Settings and counts of all topics below a prefix. */
 import { expect, test } from 'vitest';
 import { auditStore } from './support/audit.ts';
-import { Server } from './support/server.ts';
-
-const START = 1_700_000_000_000;
-
-async function started(): Promise<Server> {
-  const server = new Server(START);
-  await server.start();
-  return server;
-}
+import { type Server, started } from './support/server.ts';
 
 async function work(server: Server, topics: readonly string[], tasks = 100): Promise<number> {
   const leased = await server.queue.lease({ topics, max: tasks });
@@ -17,7 +9,7 @@ async function work(server: Server, topics: readonly string[], tasks = 100): Pro
   return leased.length;
 }
 
-test('settings of a prefix hold for topics that are there, for later ones, and after a restart', async () => {
+test('settings of a prefix apply to existing topics, to later ones, and after a restart', async () => {
   const server = await started();
   await server.queue.enqueue('crawl/a', [{ payload: 1 }, { payload: 2 }]);
   await server.queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }]);
@@ -34,7 +26,7 @@ test('settings of a prefix hold for topics that are there, for later ones, and a
   expect(blocker!.remedy).toContain("ebbmark set 'crawl/*' maxInFlight=2");
 });
 
-test('a limit that is lifted lets a worker go on that waits', async () => {
+test('resuming a prefix wakes a waiting worker', async () => {
   const server = await started();
   await server.queue.pause('crawl/*');
   await server.queue.enqueue('crawl/a', { payload: 1 });
@@ -62,7 +54,7 @@ test('the closest prefix wins, setting by setting, and a topic over all of them'
   expect((await queue.topic('crawl/slow/a')).settings.maxInFlight).toBe(null);
   const back = await queue.configure('crawl/slow/a', { unset: ['maxInFlight', 'weight'] });
   expect(back.settings).toMatchObject({ maxInFlight: 1, weight: 2 });
-  // A topic that was paused by itself, and resumed, stops with its prefix.
+  // A resumed topic stays paused while its prefix is paused.
   await queue.pause('crawl/slow/a');
   await queue.pause('crawl/*');
   expect((await queue.resume('crawl/slow/a')).settings.paused).toBe(true);
@@ -70,11 +62,11 @@ test('the closest prefix wins, setting by setting, and a topic over all of them'
   await expect(queue.enqueue('crawl/*', { payload: 1 })).rejects.toMatchObject({ code: 'topic-invalid' });
 });
 
-test('counts of a prefix are exact after refused commits, restarts, and when its topics were forgotten', async () => {
+test('counts of a prefix are exact after refused commits, restarts, and evictions', async () => {
   const server = await started();
   const names = Array.from({ length: 20 }, (_, index) => `crawl/${index % 2 === 0 ? 'even/' : ''}${index}`);
   for (const name of names) await server.queue.enqueue(name, [{ payload: 1 }, { payload: 2, delayMs: 60_000 }]);
-  server.store.hasTrouble(1);
+  server.store.failCommit(1);
   await expect(work(server, ['crawl/even/*'])).rejects.toMatchObject({ code: 'store-unavailable' });
   expect(await server.queue.topic('crawl/*')).toMatchObject({ counts: { ready: 20, delayed: 20, leased: 0 }, done: 0 });
   expect(await work(server, ['crawl/even/*'])).toBe(10);
@@ -86,7 +78,7 @@ test('counts of a prefix are exact after refused commits, restarts, and when its
   }
   await server.pass(60_100);
   expect(await work(server, ['*'])).toBe(30);
-  // All tasks are deleted, and memory knows nothing of their topics any more.
+  // The retention ends, so the engine deletes all tasks and evicts their topics.
   await server.pass(3 * 3_600_000);
   await server.queue.enqueue('mail', { payload: 1 });
   expect(server.queue.status().activeTopics).toBe(1);
@@ -109,7 +101,7 @@ test('waits until all topics below a prefix are drained', async () => {
   expect(await drained).toBe(true);
 });
 
-test('a purge that forgets lets a crawl begin anew, in topics that are at rest as well', async () => {
+test('a purge with `forget` lets a crawl begin anew, also in idle topics', async () => {
   const server = await started();
   await server.queue.configure('crawl/*', { dedupWindowMs: null, retentionMs: 300_000 });
   const page = { payload: 1, messageId: 'page' };
@@ -128,7 +120,7 @@ test('a purge that forgets lets a crawl begin anew, in topics that are at rest a
     await server.queue.stop();
     await server.start();
   }
-  // Who had the page before cannot settle the new task.
+  // The worker of the old task cannot settle the new task.
   const { ack } = await server.queue.settle({ ack: [{ leaseId: held!.leaseId }] });
   expect(ack).toMatchObject([{ ok: false }]);
   expect(await work(server, ['crawl/*'])).toBe(2);

@@ -129,7 +129,7 @@ class Comparison {
   }
 
   /** Reads all tasks by their ids, and some through a list. */
-  async look(): Promise<void> {
+  async compareTasks(): Promise<void> {
     const { random, reference, server } = this;
     for (const task of reference.tasks) {
       const found = await server.queue.task(TOPIC, task.id).then(shown, ({ code }: QueueError) => code);
@@ -159,12 +159,12 @@ class Comparison {
     expect(states.map((state) => counts[state])).toEqual(states.map((state) => this.reference.in(state).length));
   }
 
-  /** One of the latest tasks, if there is any. */
+  /** Picks one of the latest tasks. Returns an empty list if there is no task. */
   #some(): readonly Task[] {
     return this.reference.tasks.length === 0 ? [] : [this.random.pick(this.reference.tasks.slice(-8))];
   }
 
-  /** Some are so large that the store keeps them apart. */
+  /** Returns a unique payload. Some payloads are large enough for the content table. */
   #payload(): string {
     return `${'字'.repeat(this.random.pick([0, 0, 5_000]))}no. ${this.#payloads++}`;
   }
@@ -180,10 +180,10 @@ test.each(Array.from({ length: SEEDS }, (_, seed) => seed))('seed %i', async (se
   for (let index = 0; index < CALLS; index++) {
     const call = comparison.random.weighted({
       ...{ enqueue: 20, lease: 20, settle: 18, cancel: 4, reschedule: 7, redrive: 6 },
-      ...{ purge: 1, pass: 12, restart: 3, look: 3 },
+      ...{ purge: 1, pass: 12, restart: 3, compareTasks: 3 },
     });
     await comparison[call]();
     await comparison.compareCounts();
   }
-  await comparison.look();
+  await comparison.compareTasks();
 });

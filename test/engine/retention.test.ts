@@ -6,7 +6,7 @@ import { Server } from './support/server.ts';
 const RETENTION_MS = 320_000;
 const WINDOW_MS = RETENTION_MS / 16;
 
-/** A topic with two leased tasks, of which the first is completed. */
+/** Starts a server, leases two tasks, and acks the first. */
 async function start() {
   const server = new Server();
   let lagMs = 0;
@@ -40,7 +40,7 @@ test('a task that is settled while the timers are late is kept for the whole ret
 
 test('a task whose ack the store has refused is not deleted', async () => {
   const { server, ackSecond, storedIds } = await start();
-  server.store.hasTrouble(1);
+  server.store.failCommit(1);
   await expect(ackSecond()).rejects.toMatchObject({ code: 'store-unavailable' });
   await server.pass(RETENTION_MS + 2 * WINDOW_MS);
   expect(await storedIds()).toEqual([1]);

@@ -22,7 +22,7 @@ import type { Topic } from '../../src/engine/state/topic.ts';
 import { MemoryTables } from '../../src/storage/memory.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';
 import { auditStore } from './support/audit.ts';
-import { UnsteadyStore } from './support/server.ts';
+import { FaultyStore } from './support/server.ts';
 
 const TOPIC = 'p/a';
 const KEY = { id: '0123456789ab', limit: 1_000, share: 0.5 };
@@ -48,9 +48,9 @@ class AbortingEngine extends Engine {
   aborts = 0;
   /** The effects that have reached the listeners. */
   readonly events: unknown[];
-  readonly #store: UnsteadyStore;
+  readonly #store: FaultyStore;
 
-  constructor(store: UnsteadyStore, env: Engine['env']) {
+  constructor(store: FaultyStore, env: Engine['env']) {
     const events: unknown[] = [];
     const [record, ignore] = [(event: unknown) => void events.push(event), () => {}];
     super(store, env, {
@@ -129,7 +129,7 @@ test.each([
   ['ordered', { ordered: true }],
 ])('an aborted decision leaves nothing behind in a topic that is %s', async (_kind, settings) => {
   const clock = new VirtualClock(1_700_000_000_000, 1);
-  const store = new UnsteadyStore(new MemoryTables(), clock.environment.now);
+  const store = new FaultyStore(new MemoryTables(), clock.environment.now);
   const engine = new AbortingEngine(store, { ...clock.environment, soon: queueMicrotask });
   const pass = (ms: number) => clock.goTo(clock.now + ms, async () => {});
   const request = { ...checkLease({ max: 5, maxPerTopic: 5, worker: 'w', leaseMs: 1_000 }), key: KEY };

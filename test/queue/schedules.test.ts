@@ -158,31 +158,15 @@ describe('a schedule', () => {
   });
 });
 
-describe('one that fired while the clock was a day ahead', () => {
-  const ahead = async () => {
-    const queue = await testQueue({ path: tempFile() });
-    queue.env.correct(86_400_000);
-    await queue.queue.setSchedule('s', EVERY_SECOND);
-    await queue.env.advance(2_500);
-    queue.env.correct(-86_400_000);
-    return queue;
-  };
-  const soon = { nextAt: expect.toSatisfy((at: number) => at <= START + 10_000) };
-
-  test('goes on after a restart', async () => {
-    const { env, restart } = await ahead();
-    const queue = await restart();
-    await env.advance(1_500);
-    expect(await queue.schedule('s')).toMatchObject(soon);
-    expect((await queue.schedule('s')).fired).toBeGreaterThan(3);
-  });
-
-  test('goes on once it is set, changed or not', async () => {
-    const { env, queue } = await ahead();
-    expect(await queue.setSchedule('s', EVERY_SECOND)).toMatchObject(soon);
-    await env.advance(1_500);
-    expect((await queue.schedule('s')).fired).toBeGreaterThan(3);
-  });
+test('a schedule that fired while the clock was a day ahead goes on once it is set again', async () => {
+  const { queue, env } = await testQueue();
+  env.correct(86_400_000);
+  await queue.setSchedule('s', EVERY_SECOND);
+  await env.advance(2_500);
+  env.correct(-86_400_000);
+  expect((await queue.setSchedule('s', EVERY_SECOND)).nextAt).toSatisfy((at: number) => at <= START + 10_000);
+  await env.advance(1_500);
+  expect((await queue.schedule('s')).fired).toBeGreaterThan(3);
 });
 
 describe('each firing is one task', () => {

@@ -1,10 +1,7 @@
 /** Tests how leases are divided: among topics by weight, and among tiers by share. */
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask, Queue } from '../../src/api/queue.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
-
-const many = (count: number, priority?: number) =>
-  Array.from({ length: count }, (_, payload) => ({ payload, ...(priority === undefined ? {} : { priority }) }));
+import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
 
 async function drawn(queue: Queue, leases: number, max = 1): Promise<readonly LeasedTask[]> {
   const tasks: LeasedTask[] = [];
@@ -32,7 +29,7 @@ describe('weight', () => {
     const weights = { a: 1, b: 3, c: 2 };
     for (const [topic, weight] of Object.entries(weights)) {
       await queue.configure(topic, { weight, ...limits });
-      await queue.enqueue(topic, many(100));
+      await queue.enqueue(topic, tasksOf(100));
     }
     const counts = countsOf(await drawn(queue, 60 / max, max), ({ topic }) => topic);
     expect(Object.fromEntries(counts)).toEqual({ a: 10, b: 30, c: 20 });
@@ -41,15 +38,15 @@ describe('weight', () => {
   test('of an empty topic delays no other topic', async () => {
     const { queue } = await testQueue();
     await queue.configure('heavy', { weight: 1_000 });
-    await queue.enqueue('heavy', many(2));
-    await queue.enqueue('light', many(2));
+    await queue.enqueue('heavy', tasksOf(2));
+    await queue.enqueue('light', tasksOf(2));
     expect((await drawn(queue, 4)).map(({ topic }) => topic)).toEqual(['heavy', 'heavy', 'light', 'light']);
   });
 
   test('a named lease counts as a turn, too', async () => {
     const { queue } = await testQueue();
-    await queue.enqueue('a', many(3));
-    await queue.enqueue('b', many(3));
+    await queue.enqueue('a', tasksOf(3));
+    await queue.enqueue('b', tasksOf(3));
     await queue.lease({ topics: ['a'] });
     expect((await queue.lease())[0]!.topic).toBe('b');
   });
@@ -59,7 +56,7 @@ describe('tierShare', () => {
   test('lets no tier starve', async () => {
     const { queue } = await testQueue();
     await queue.configure('t', { tierShare: 20 });
-    for (const priority of [9, 5, 0]) await queue.enqueue('t', many(200, priority));
+    for (const priority of [9, 5, 0]) await queue.enqueue('t', tasksOf(200, { priority }));
     const counts = countsOf(await drawn(queue, 100), ({ priority }) => priority);
     expect(counts.get(9)).toBe(80);
     expect(counts.get(5)! + counts.get(0)!).toBe(20);
@@ -68,14 +65,14 @@ describe('tierShare', () => {
 
   test('is off by default', async () => {
     const { queue } = await testQueue();
-    for (const priority of [9, 0]) await queue.enqueue('t', many(50, priority));
+    for (const priority of [9, 0]) await queue.enqueue('t', tasksOf(50, { priority }));
     expect(new Set((await drawn(queue, 50)).map(({ priority }) => priority))).toEqual(new Set([9]));
   });
 
   test('keeps to the tiers that a lease asks for', async () => {
     const { queue } = await testQueue();
     await queue.configure('t', { tierShare: 50 });
-    for (const priority of [9, 5, 0]) await queue.enqueue('t', many(20, priority));
+    for (const priority of [9, 5, 0]) await queue.enqueue('t', tasksOf(20, { priority }));
     for (let index = 0; index < 10; index++) {
       const [task] = await queue.lease({ priorities: [9, 5] });
       expect([9, 5]).toContain(task!.priority);

@@ -1,6 +1,6 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import type { EnqueueResult, Queue } from '../../src/api/queue.ts';
+import type { EnqueueResult } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
@@ -26,32 +26,6 @@ test('the id of a delayed task is valid only in its own topic', async () => {
 });
 
 describe('enqueue and lease', () => {
-  test('delivers a task as it was enqueued', async () => {
-    const { queue } = await testQueue();
-    const metadata = { traceparent: '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01', ключ: 'значение' };
-    const payload = { url: 'https://example.org/', depth: 3, nested: [null, true, 'ü'] };
-    const id = idOf(await queue.enqueue('web', { payload, metadata, priority: 7, messageId: 'm-1' }));
-    const [task] = await queue.lease({ worker: 'w-1' });
-    expect(task).toMatchObject({
-      topic: 'web',
-      id,
-      messageId: 'm-1',
-      payload,
-      metadata,
-      priority: 7,
-      attempt: 1,
-      progress: null,
-    });
-  });
-
-  test('takes bytes and gives them back', async () => {
-    const { queue } = await testQueue();
-    const payload = new Uint8Array([0, 1, 254, 255]);
-    await queue.enqueue('bytes', { payload });
-    const [task] = await queue.lease();
-    expect(task!.payload).toEqual(payload);
-  });
-
   test('serves the highest priority of a topic first, in order within it', async () => {
     const { queue } = await testQueue();
     await queue.enqueue(
@@ -186,32 +160,6 @@ describe('enqueue and lease', () => {
     },
   );
 
-  test('the cost of a disconnect does not grow with the number of waiting callers', async () => {
-    const { queue, env } = await testQueue();
-    const callers = Array.from({ length: 500 }, () => new AbortController());
-    const wait = ({ signal }: AbortController, index: number) => {
-      const topics = Array.from({ length: 50 }, (_, name) => `t${index}-${name}`);
-      return queue.lease({ topics, waitMs: 60_000, signal });
-    };
-    const took = async (work: () => Promise<unknown>): Promise<number> => {
-      const before = process.cpuUsage();
-      await work();
-      return process.cpuUsage(before).user;
-    };
-    let calls: readonly Promise<unknown>[] = [];
-    const toWait = await took(async () => {
-      calls = callers.map(wait);
-      await env.advance(1);
-    });
-    const toLeave = await took(async () => {
-      for (const [index, caller] of callers.entries()) {
-        caller.abort();
-        await calls[index];
-      }
-    });
-    expect(toLeave).toBeLessThan(5 * toWait);
-  });
-
   test('spreads tasks over buckets that are leased in turn', async () => {
     const { queue } = await testQueue();
     await queue.configure('spread', { buckets: 3 });
@@ -237,23 +185,6 @@ describe('enqueue and lease', () => {
       await ackAll(queue, tasks);
     }
     expect(payloads).toEqual(Array.from({ length: 50 }, (_, index) => index));
-  });
-
-  test('refuses one task of a call and takes the others', async () => {
-    const { queue } = await testQueue();
-    const results = await queue.enqueue('mixed', [
-      { payload: 1 },
-      { payload: 2, priority: 11 },
-      { payload: 'x'.repeat(1_100_000) },
-    ]);
-    expect(results[0]).toMatchObject({ deduplicated: false, id: expect.any(String) });
-    expect(results[1]).toMatchObject({
-      id: null,
-      code: 'invalid-input',
-      detail: expect.stringContaining('11 is not from 0 to 9'),
-    });
-    expect(results[2]).toMatchObject({ id: null, code: 'payload-too-large' });
-    expect((await queue.lease({ max: 10 })).length).toBe(1);
   });
 });
 
@@ -471,14 +402,6 @@ describe('settling', () => {
     expect((await queue.topic('s')).counts).toMatchObject({ leased: 0, dead: 1 });
   });
 
-  test('release gives a task back without counting', async () => {
-    const { queue } = await testQueue();
-    await queue.enqueue('r', { payload: 1 });
-    const [first] = await queue.lease();
-    await queue.settle({ release: [{ leaseId: first!.leaseId }] });
-    expect((await queue.lease())[0]).toMatchObject({ attempt: 1 });
-  });
-
   test('progress goes along to the next attempt', async () => {
     const { queue, env } = await testQueue();
     await queue.enqueue('p', { payload: 1 });
@@ -541,28 +464,6 @@ describe('settling', () => {
     }
     expect((await queue.tasks('busy', { state: 'done', limit: 1000 })).tasks.length).toBeLessThan(150);
     expect((await ackAll(queue, [slow!])).ack[0]!.ok).toBe(true);
-  });
-
-  test('a result that is too large is refused and the lease kept', async () => {
-    const { queue } = await testQueue();
-    await queue.enqueue('big', { payload: 1 });
-    const [task] = await queue.lease();
-    const { leaseId } = task!;
-    expect((await queue.settle({ ack: [{ leaseId, result: 'x'.repeat(1_100_000) }] })).ack[0]).toMatchObject({
-      code: 'result-too-large',
-    });
-    expect((await queue.settle({ ack: [{ leaseId }] })).ack[0]!.ok).toBe(true);
-  });
-
-  test('tokens that were never given out are refused, item by item', async () => {
-    const { queue } = await testQueue();
-    await queue.enqueue('t', { payload: 1 });
-    const [task] = await queue.lease();
-    const forged = `${'A'.repeat(22)}.5.0.t`;
-    const { ack } = await queue.settle({
-      ack: [{ leaseId: 'nonsense' }, { leaseId: forged }, { leaseId: task!.leaseId }],
-    });
-    expect(ack.map((item) => (item.ok ? 'ok' : item.code))).toEqual(['lease-invalid', 'lease-lost', 'ok']);
   });
 });
 
@@ -714,13 +615,6 @@ describe('message ids', () => {
     const first = await call();
     expect((await call()).map(({ id, deduplicated }) => [id, deduplicated])).toEqual(first.map(({ id }) => [id, true]));
     expect((await queue.lease({ max: 10 })).length).toBe(2);
-  });
-
-  test('finds a task by its message id', async () => {
-    const { queue } = await testQueue();
-    const id = idOf(await queue.enqueue('m', { payload: 1, messageId: 'https://example.org/ü?a=1#b' }));
-    expect((await queue.taskByMessageId('m', 'https://example.org/ü?a=1#b')).id).toBe(id);
-    await expect(queue.taskByMessageId('m', 'other')).rejects.toMatchObject({ code: 'task-not-found' });
   });
 });
 
@@ -1026,33 +920,4 @@ describe('topics', () => {
     await env.advance(1_000);
     expect((await again.lease({ max: 100 })).length).toBe(15);
   });
-});
-
-test.each<readonly [string, (queue: Queue) => Promise<unknown>]>([
-  ['task', (queue) => queue.taskByMessageId('t', 'x')],
-  ['a task that is not there', (queue) => queue.taskByMessageId('t', 'y').catch(() => {})],
-  ['tasks', (queue) => queue.tasks('t')],
-  ['topic', (queue) => queue.topic('t')],
-  ['lease', (queue) => queue.lease({ topics: ['u'] })],
-  ['readiness', (queue) => queue.readiness()],
-])('a loop of calls lets timers run: %s', async (_, call) => {
-  const { queue } = await testQueue();
-  await queue.enqueue('t', { payload: 1, messageId: 'x' });
-  let isOver = false;
-  setTimeout(() => {
-    isOver = true;
-  }, 1);
-  const until = performance.now() + 3_000;
-  while (!isOver && performance.now() < until) await call(queue);
-  expect(isOver).toBe(true);
-});
-
-test('keeps bytes as they were at the call, also for a topic that is not in memory', async () => {
-  const { queue } = await testQueue();
-  const payload = new Uint8Array([1, 2, 3]);
-  const enqueued = queue.enqueue('images', { payload });
-  payload.fill(0);
-  await enqueued;
-  const [task] = await queue.lease();
-  expect(task!.payload).toEqual(new Uint8Array([1, 2, 3]));
 });

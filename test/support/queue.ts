@@ -1,6 +1,6 @@
 import { expect, onTestFinished } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import type { LeasedTask, LeaseRequest, Queue } from '../../src/api/queue.ts';
+import type { LeasedTask, LeaseRequest, Queue, TaskInput } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
@@ -50,5 +50,12 @@ export async function testQueue(
   };
 }
 
-export const ackAll = (queue: Queue, tasks: readonly LeasedTask[]) =>
-  queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+/** Returns the items that settle these tasks. */
+export const leasesOf = (tasks: readonly { readonly leaseId: string }[]) => tasks.map(({ leaseId }) => ({ leaseId }));
+
+export const ackAll = (queue: Pick<Queue, 'settle'>, tasks: readonly LeasedTask[]) =>
+  queue.settle({ ack: leasesOf(tasks) });
+
+/** Returns `count` tasks with the payloads 0, 1, 2, …, unless `fields` has a payload. */
+export const tasksOf = (count: number, fields: Partial<TaskInput> = {}): TaskInput[] =>
+  Array.from({ length: count }, (_, payload) => ({ payload, ...fields }));

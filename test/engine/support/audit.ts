@@ -1,4 +1,4 @@
-/** Looks a store over: its tables have to agree with each other. */
+/** Checks that the tables of a store agree with each other. It shares no code with the engine or with `ebbmark audit`. */
 import { TIERS } from '../../../src/core/bounds.ts';
 import type { MemoryStore } from '../../../src/storage/memory.ts';
 import type { Store } from '../../../src/storage/store.ts';
@@ -7,7 +7,7 @@ import { DELAYED_TIER, isActive } from '../../../src/storage/tables.ts';
 
 const MANY = 1_000_000;
 
-/** @returns what is wrong, in words; empty: nothing */
+/** Returns a description of each fault. */
 export async function auditStore(store: MemoryStore): Promise<readonly string[]> {
   const faults: string[] = [];
   const logs = (await store.scan('checkpoint', null, MANY)).filter(isActive);
@@ -16,7 +16,7 @@ export async function auditStore(store: MemoryStore): Promise<readonly string[]>
     if (log.tier === DELAYED_TIER) await auditDelayed(store, log, tell);
     else await auditLog(store, log, tell);
   }
-  // As long as none is deleted, the tasks that are done can be counted.
+  // The count of done tasks can be checked only until the first task is deleted.
   const rows = await store.scan('task', null, MANY);
   const ids = (await store.scan('checkpoint', null, MANY)).reduce((sum, { nextId }) => sum + nextId, 0);
   if (rows.length < ids) return faults;
@@ -33,7 +33,8 @@ async function auditDelayed(store: Store, log: CheckpointRow, tell: (fault: stri
   const rows = await store.readRange('delayed', { topic: log.topic, dueAt: 0, uid: '' }, MANY);
   if (log.delayed !== rows.length) tell(`${rows.length} tasks are delayed, and it says ${log.delayed}`);
   const [first] = rows;
-  if (first !== undefined && (log.wakeAt === null || log.wakeAt > first.dueAt)) tell('nobody wakes for the first task');
+  if (first !== undefined && (log.wakeAt === null || log.wakeAt > first.dueAt))
+    tell('no timer is set for the first task');
   for (const row of rows) await auditMessage(store, row, `d${row.dueAt}`, tell);
 }
 
@@ -46,7 +47,7 @@ async function auditLog(store: Store, log: CheckpointRow, tell: (fault: string) 
   const counts = { ready: 0, delayed: 0, leased: 0 };
   for (const row of rows) {
     const where = placeOf(row);
-    if (row.id >= nextId) tell(`task ${row.id} stands behind its end`);
+    if (row.id >= nextId) tell(`task ${row.id} is beyond the end of the log`);
     if (where === null) continue;
     counts[where]++;
     if (row.id < completionCursor)
@@ -61,7 +62,7 @@ async function auditLog(store: Store, log: CheckpointRow, tell: (fault: string) 
   }
 }
 
-/** Null: the task is settled, or has moved. */
+/** Returns the count that includes a task. Null: the task is settled, or has moved. */
 const placeOf = ({ status, dueAt }: TaskRow): 'ready' | 'delayed' | 'leased' | null => {
   if (status === 'leased') return 'leased';
   if (status !== 'ready') return null;
@@ -82,7 +83,7 @@ async function auditMessage(
   const isDead = 'tier' in task && task.tier === TIERS;
   // Another task may own the id of a dead letter by now.
   if (isDead && row?.uid !== uid) return;
-  // Or any id that was forgotten.
+  // Another task may also own an id that a purge has freed.
   if (row !== null && row!.uid !== uid && row!.generation > 0) return;
   if (row?.uid !== uid) tell(`task ${uid} does not own its id ${key}`);
   else if (row.place !== place) tell(`task ${uid} stands at ${place}, and its row says ${row.place}`);

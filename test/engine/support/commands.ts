@@ -1,5 +1,5 @@
 /** The sixteen commands of the exploration, and the steps that carry them out. */
-import type { Trouble } from './server.ts';
+import type { CommitFault } from './server.ts';
 import { LATER_MS, LEASE_MS, RETRY_MS, standingsOf, TOPICS, uidsOf, validLeases, type World } from './world.ts';
 
 interface Command {
@@ -25,7 +25,7 @@ function settle(name: string, kind: 'ack' | 'nack' | 'release', more: object = {
   return Object.fromEntries([1, 2, 3].map((index) => [`${name} ${index}`, forLease(index)]));
 }
 
-/** For the first task that is not settled. */
+/** Creates a command that acts on the first task in one of the given states. */
 const meddle = (
   states: readonly string[],
   run: (world: World, topic: string, id: string) => Promise<unknown>,
@@ -82,28 +82,28 @@ export const commandsIn = (world: World, mostTasks: number): readonly string[] =
 
 export interface Step {
   readonly command: string;
-  readonly trouble: { readonly index: number; readonly kind: Trouble } | null;
+  readonly fault: { readonly index: number; readonly kind: CommitFault } | null;
 }
 
-export const nameOf = ({ command, trouble }: Step): string =>
-  trouble === null ? command : `${command} (commit ${trouble.index}: ${trouble.kind})`;
+export const nameOf = ({ command, fault }: Step): string =>
+  fault === null ? command : `${command} (commit ${fault.index}: ${fault.kind})`;
 
 /** Carries a step out, and starts the server again if it has died. */
-export async function take(world: World, { command, trouble }: Step): Promise<void> {
+export async function take(world: World, { command, fault }: Step): Promise<void> {
   const { store } = world;
-  if (trouble !== null) store.hasTrouble(trouble.index, trouble.kind);
+  if (fault !== null) store.failCommit(fault.index, fault.kind);
   const done = COMMANDS[command]!.run(world).then(
     () => 'answered',
     (error: { readonly code?: string }) => {
-      if (trouble?.kind !== 'refused' || error.code !== 'store-unavailable') throw error;
+      if (fault?.kind !== 'refused' || error.code !== 'store-unavailable') throw error;
       return 'failed';
     },
   );
   const outcome = await Promise.race([done, store.died.then(() => 'died')]);
-  store.hasTrouble(0);
-  // Time passes without the server too. It must not run on into the next step.
+  store.failCommit(0);
+  // The clock keeps moving after a crash. Wait for it, so that it stands still in the next step.
   if (command === 'lapse') await done;
   if (outcome === 'died') await world.start();
-  // If no caller has heard of a refusal, the server repeats the work by itself.
-  await world.pass(trouble?.kind === 'refused' && outcome === 'answered' ? RETRY_MS : 1);
+  // If the store refused background work, the server retries it within RETRY_MS.
+  await world.pass(fault?.kind === 'refused' && outcome === 'answered' ? RETRY_MS : 1);
 }

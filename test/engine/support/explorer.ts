@@ -9,13 +9,13 @@ import { commandsIn, nameOf, type Step, take } from './commands.ts';
 import { signatureOf } from './signature.ts';
 import { drain, faultsOf, type Snapshot, type Standings, standingsOf, World } from './world.ts';
 
-/** The way to a state. */
+/** The sequence of steps that leads to a state. */
 interface Path {
-  /** What the last crash has left. */
+  /** The snapshot after the last crash. */
   readonly start: Snapshot;
-  /** The steps since then. */
+  /** The steps since the last crash. */
   readonly steps: readonly Step[];
-  /** The way to the last crash, in words. */
+  /** A description of the steps before the last crash. */
   readonly story: string;
 }
 
@@ -31,7 +31,7 @@ interface Refusal {
 }
 
 export interface Coverage {
-  /** All sequences of so many commands were tried. */
+  /** The length up to which all sequences were tried. */
   depth: number;
   states: number;
   commands: number;
@@ -47,19 +47,19 @@ export class Explorer {
   /** The states in which no command was tried yet. */
   #untried: State[] = [];
 
-  /** @param mostTasks so many tasks may be unsettled at a time */
+  /** @param mostTasks the maximum number of unsettled tasks */
   constructor(mostTasks: number) {
     this.#mostTasks = mostTasks;
   }
 
   /**
    * Reports after each depth. It ends early if no state is left to try.
-   * @throws Error that names the steps behind which something is wrong
+   * @throws Error that lists the steps that lead to a fault
    */
   async explore(mostDepth: number, onDepth = (_sofar: Coverage): void => {}): Promise<Coverage> {
     await this.#restart({ start: (await World.begin()).snapshot(), steps: [], story: 'start' });
     while (this.#coverage.depth < mostDepth && this.#untried.length > 0) {
-      // The first path to a state stands for all others. So the servers with the most in their memory go first.
+      // Only the first path to a state is explored. Long paths go first, because their servers have cached the most.
       const states = this.#untried.sort((a, b) => b.path.steps.length - a.path.steps.length);
       this.#untried = [];
       for (const state of states) await this.#tryState(state);
@@ -75,16 +75,16 @@ export class Explorer {
     await this.#tryRefusals(path, refusals);
   }
 
-  /** Tries a command without trouble, and with each crash. @returns a refusal for each of its commits */
+  /** Tries a command without fault, and with each crash. @returns a refusal for each of its commits */
   async #tryCommand(from: Path, command: string): Promise<readonly Refusal[]> {
     this.#coverage.commands++;
     const world = await replay(from);
-    const path = extended(from, { command, trouble: null });
+    const path = extended(from, { command, fault: null });
     const before = standingsOf(world);
     const crashes = await along(path, () => world.crashesDuring(() => take(world, path.steps.at(-1)!)));
     const after = standingsOf(world);
     await this.#arrive(world, path, before, null);
-    // Also in a known state, because the memory of this server may differ.
+    // Drain also in a known state, because the memory of this server may differ.
     await check(path, () => drain(world));
     for (const [commits, start] of crashes.entries()) {
       const crash = crashed(path, start, commits);
@@ -94,7 +94,7 @@ export class Explorer {
     }
     return crashes
       .slice(1)
-      .map((_, index) => ({ step: { command, trouble: { index: index + 1, kind: 'refused' } }, after }));
+      .map((_, index) => ({ step: { command, fault: { index: index + 1, kind: 'refused' } }, after }));
   }
 
   /** A refusal that leaves the tables unchanged leaves the state unchanged. So the same server gets the next refusal. */

@@ -9,7 +9,7 @@ export const SETTINGS = {
   deadRetentionMs: 400_000,
   dedupWindowMs: 60_000,
 };
-/** A lease really ends so much later. */
+/** The engine requeues a task this long after its lease has ended. */
 const GRACE_MS = 100;
 /** The positions of redriven tasks begin here, so they come before all others of an ordered topic. */
 const FRONT = -1e9;
@@ -84,7 +84,7 @@ export class Reference {
     return ['new', task];
   }
 
-  /** The tasks of which a lease of one task has to get one. */
+  /** Returns the tasks that the next lease may return. */
   leasable(): readonly Task[] {
     const ready = this.in('ready');
     if (!this.#order.ordered) return ready.filter(({ priority }) => ready.every((other) => other.priority <= priority));
@@ -151,7 +151,7 @@ export class Reference {
     if (forget) this.#owners.clear();
   }
 
-  /** Lets everything happen that is due up to a time, the earliest first. */
+  /** Advances the clock to `time`, and applies the due events in order. */
   goTo(time: number): void {
     const timeOf = ({ state, until, expiresAt }: Task): number => {
       const expiry = expiresAt ?? Number.POSITIVE_INFINITY;

@@ -1,4 +1,4 @@
-/** A queue whose time stands still, on a store in memory that fails when a test says so. */
+/** A test server: the engine with a virtual clock, on an in-memory store into which a test can inject faults. */
 
 import { silentLogger } from '../../../src/api/logger.ts';
 import type { EngineOptions } from '../../../src/engine/engine.ts';
@@ -9,20 +9,19 @@ import type { KeyOf, Rows, Table } from '../../../src/storage/tables.ts';
 import { VirtualClock } from '../../../src/testing/virtual-clock.ts';
 
 /**
- * What happens at a commit: the store refuses it, or the server dies, before the commit is durable or before its answer
- * has come.
+ * A fault at a commit. The store refuses the commit, or the server dies before or after the commit is durable.
  */
-export type Trouble = 'refused' | 'died before' | 'died after';
+export type CommitFault = 'refused' | 'died before' | 'died after';
 
-/** Refuses commits and keeps reads waiting, if it is told to. */
-export class UnsteadyStore extends MemoryStore {
-  /** Commits that changed something. */
+/** A store that can refuse commits, simulate a crash, and delay range reads. */
+export class FaultyStore extends MemoryStore {
+  /** The number of non-empty commits. */
   commits = 0;
-  /** Resolves when the server is dead: from then on, nothing is answered. */
+  /** Resolves at the simulated crash. The store answers no commit after it. */
   readonly died: Promise<void>;
   #die = (): void => {};
   #isDead = false;
-  #trouble: { readonly at: number; readonly kind: Trouble } | null = null;
+  #fault: { readonly at: number; readonly kind: CommitFault } | null = null;
   /** Refuses all commits and reads. */
   isFailing = false;
   #isRefusing = false;
@@ -35,12 +34,12 @@ export class UnsteadyStore extends MemoryStore {
     });
   }
 
-  /** Has trouble with one of the next commits that change something. @param nth 1: the next one; 0: none */
-  hasTrouble(index: number, kind: Trouble = 'refused'): void {
-    this.#trouble = index === 0 ? null : { at: this.commits + index, kind };
+  /** Injects a fault into a later non-empty commit. @param index 1: the next commit; 0: no commit */
+  failCommit(index: number, kind: CommitFault = 'refused'): void {
+    this.#fault = index === 0 ? null : { at: this.commits + index, kind };
   }
 
-  /** Ranges are read one by one, when `answerRange` says so, and hold what was there when the read began. */
+  /** Delays each range read until a call of `answerRange`. The answer has the rows from the start of the read. */
   holdRanges(): void {
     this.#held = [];
   }
@@ -68,15 +67,15 @@ export class UnsteadyStore extends MemoryStore {
 
   override commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
     if (changes.length > 0) this.commits++;
-    const trouble = changes.length > 0 && this.#trouble?.at === this.commits ? this.#trouble.kind : null;
-    if (trouble === 'died after') void super.commit(changes, trimmed);
-    if (trouble === 'died before' || trouble === 'died after') {
+    const fault = changes.length > 0 && this.#fault?.at === this.commits ? this.#fault.kind : null;
+    if (fault === 'died after') void super.commit(changes, trimmed);
+    if (fault === 'died before' || fault === 'died after') {
       this.#isDead = true;
       this.#die();
     }
     if (this.#isDead) return new Promise(() => {});
-    if (trouble === null && !this.isFailing && !this.#isRefusing) return super.commit(changes, trimmed);
-    // Until the engine has heard of it: a later commit may rest on this one.
+    if (fault === null && !this.isFailing && !this.#isRefusing) return super.commit(changes, trimmed);
+    // Later commits may depend on this one, so refuse them too until the engine has seen the error.
     this.#isRefusing = true;
     const refused = Promise.reject(new StoreUnavailableError('the disk is full'));
     void refused
@@ -91,7 +90,7 @@ export class UnsteadyStore extends MemoryStore {
 export class Server {
   readonly clock: VirtualClock;
   readonly tables: MemoryTables;
-  store!: UnsteadyStore;
+  store!: FaultyStore;
   queue!: EngineQueue;
 
   constructor(startsAt = 1_700_000_000_000, tables = new MemoryTables(), seed = 1) {
@@ -99,11 +98,11 @@ export class Server {
     this.clock = new VirtualClock(startsAt, seed);
   }
 
-  /** Starts the server, also after a crash: the one before is simply forgotten. */
+  /** Starts a new engine on the same tables. The old engine is not stopped, which simulates a crash. */
   async start(
     options: Pick<EngineOptions, 'cacheBytes' | 'idleTopics' | 'topicBytes' | 'scanner'> = {},
   ): Promise<EngineQueue> {
-    this.store = new UnsteadyStore(this.tables, this.clock.environment.now);
+    this.store = new FaultyStore(this.tables, this.clock.environment.now);
     const context = { ...this.clock.environment, soon: queueMicrotask, scanner: false as const, ...options };
     this.queue = await EngineQueue.start(this.store, context, silentLogger);
     return this.queue;
@@ -113,10 +112,16 @@ export class Server {
     await this.clock.goTo(this.clock.now + ms, () => this.settle());
   }
 
-  /** Lets everything happen that needs no time. */
+  /** Runs all pending work without moving the clock. */
   async settle(): Promise<void> {
     for (let turn = 0; turn < 60; turn++) await null;
-    // A timer of no time runs when the event loop turns.
+    // A timer of 0 ms needs a turn of the event loop.
     await this.clock.turn();
   }
+}
+
+export async function started(options?: Parameters<Server['start']>[0]): Promise<Server> {
+  const server = new Server();
+  await server.start(options);
+  return server;
 }

@@ -1,5 +1,5 @@
 /**
- * Says which states of the exploration count as the same. The signature leaves out these things, because no decision of the
+ * A signature identifies a state of the exploration: states with equal signatures count as one. The signature leaves out these things, because no decision of the
  * sixteen commands depends on them:
  *
  * - Uids, lease ids, versions, eras and generations: the engine only compares them, and the signature has the results.
@@ -43,7 +43,7 @@ const turnOf = (task: TaskRow, live: readonly TaskRow[]): number =>
   live.filter((other) => isSameLog(other, task) && other.status === task.status && other.changedAt < task.changedAt)
     .length;
 
-/** Whether the scan cursor has to pass settled rows right before this task. That takes other code, and other reads. */
+/** Whether the scan cursor has to pass settled rows right before this task. The engine has a separate path for that. */
 const isBehindGap = (task: TaskRow, live: readonly TaskRow[], logs: readonly CheckpointRow[]): boolean =>
   isUntouched(task) &&
   task.id > logs.find((log) => isSameLog(log, task))!.scanCursor &&

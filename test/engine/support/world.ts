@@ -9,7 +9,7 @@ import { Server } from './server.ts';
 
 export const LEASE_MS = 60_000;
 export const LATER_MS = 5_000;
-/** After so long, the server has repeated the work that the store has refused. */
+/** The time within which the server retries background work that the store has refused. */
 export const RETRY_MS = 600;
 export const TOPICS = ['a', 'b'];
 
@@ -23,13 +23,13 @@ export interface Snapshot {
   readonly leases: readonly string[];
 }
 
-/** Where each task stands, by its uid. */
+/** The state of each task, by its uid. */
 export type Standings = ReadonlyMap<string, string>;
 
 /** Tables that begin with the rows of a snapshot, and announce each commit that changes them. */
 class WatchedTables extends MemoryTables {
   beforeCommit = (): void => {};
-  /** Null: the tables have changed since the last look. */
+  /** Null: the tables have changed since the last read of `rows`. */
   #rows: Snapshot['rows'] | null;
 
   constructor(rows: Snapshot['rows']) {
@@ -95,7 +95,7 @@ export class World extends Server implements Snapshot {
   }
 
   /**
-   * Does some work without trouble. A crash leaves only the tables, so the work need not be repeated for each crash.
+   * Runs `work` without faults. A crash leaves only the tables, so the work need not be repeated for each crash.
    * @returns what a crash would have left after 0, 1, 2, … of its commits. An empty list: it made no commit
    */
   async crashesDuring(work: () => Promise<void>): Promise<readonly Snapshot[]> {
@@ -104,7 +104,7 @@ export class World extends Server implements Snapshot {
     await work();
     this.tables.beforeCommit = () => {};
     if (crashes.length > 0) crashes.push({ ...crashes.at(-1)!, rows: this.rows });
-    // Time passes without the server too.
+    // The clock keeps moving after a crash, so each snapshot gets the final time.
     return crashes.map((crash) => ({ ...crash, now: this.now }));
   }
 }
@@ -133,10 +133,10 @@ export const uidsOf = (standings: Standings, where: readonly string[]): readonly
   [...standings.keys()].filter((uid) => where.includes(standings.get(uid)!));
 
 /**
- * The tables must agree with each other. Each task must stand where it stood before a step, or where the step puts it
- * without trouble.
- * @param after null: the step had no trouble, or its result is not known
- * @returns what is wrong, in words
+ * The tables must agree with each other. Each task must have its state from before the step, or the state that
+ * the step gives it without a fault.
+ * @param after null: the step had no fault, or its result is not known
+ * @returns a description of each fault
  */
 export async function faultsOf(snapshot: Snapshot, before: Standings, after: Standings | null): Promise<string[]> {
   const store =
@@ -153,7 +153,7 @@ export async function faultsOf(snapshot: Snapshot, before: Standings, after: Sta
   return faults;
 }
 
-/** Workers report on all leases that are over. That must change nothing (Q3). @returns what is wrong */
+/** Settles all leases that have ended, which must change nothing (Q3). Returns the faults. */
 async function settleLate(world: World): Promise<readonly string[]> {
   const [{ rows }, valid] = [world, validLeases(world)];
   const late = world.leases.filter((leaseId) => !valid.includes(leaseId)).map((leaseId) => ({ leaseId }));
@@ -161,7 +161,7 @@ async function settleLate(world: World): Promise<readonly string[]> {
   return world.rows === rows ? [] : ['a lease that is over has changed a task'];
 }
 
-/** Leases run out, delayed tasks come up, and each task that is not settled is delivered once. @returns what is wrong */
+/** Lets all leases and delays end, and checks that each unsettled task is delivered once. Returns the faults. */
 export async function drain(world: World): Promise<readonly string[]> {
   const faults = [...(await settleLate(world))];
   await world.pass(LATER_MS + LEASE_MS + 200);
