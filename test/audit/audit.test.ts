@@ -1,3 +1,4 @@
+/** An audit finds the faults that a test has written into a SQLite file, and a repair removes them. */
 import Database from 'better-sqlite3';
 import { expect, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';

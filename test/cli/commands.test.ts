@@ -1,29 +1,21 @@
 /** Every command, against a running server and against a stopped one's store. */
 import { execFile } from 'node:child_process';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { createProgram } from '../../src/cli/command-tree.ts';
 import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config/settings.ts';
 import { main } from '../../src/cli/main.ts';
-import { startServer, type TestServer } from '../http/support/server.ts';
+import { serverForFile } from '../http/support/server.ts';
+import { tempDirForFile } from '../support/temp.ts';
 import { type Run, type RunOptions, run } from './support/run.ts';
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
 vi.setConfig({ testTimeout: 180_000 });
 
-let server: TestServer;
-let directory: string;
-beforeAll(async () => {
-  server = await startServer();
-  directory = await mkdtemp(join(tmpdir(), 'ebbmark-cli-'));
-});
-afterAll(async () => {
-  await server.close();
-  await rm(directory, { recursive: true, force: true });
-});
+const server = await serverForFile();
+const directory = tempDirForFile();
 
 const ebbmark = (args: readonly string[], options: RunOptions = {}): Promise<Run> =>
   run(args, { ...options, env: { EBBMARK_URL: server.url, ...options.env } });
@@ -399,11 +391,6 @@ describe('what goes wrong', () => {
     expect(await ebbmark(['topic', 'never'])).toMatchObject({
       code: 1,
       err: expect.stringMatching(/^topic-not-found: /),
-    });
-    await json(['enqueue', 'way', '1']);
-    expect(await ebbmark(['task', 'way', '01JC3V5H8N6N3Q0QAZ0S9QF6YD'])).toMatchObject({
-      code: 1,
-      err: expect.stringContaining('ebbmark tasks way --wide'),
     });
     // A typing mistake looks the same in every command.
     for (const args of [

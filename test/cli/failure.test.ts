@@ -1,12 +1,10 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { storeFailure } from '../../src/cli/failure.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { tempDirForFile } from '../support/temp.ts';
 
-const folder = mkdtempSync(join(tmpdir(), 'ebbmark-failure-'));
-afterAll(() => rmSync(folder, { recursive: true }));
+const folder = tempDirForFile();
 
 /** What a person reads when a store does not open for a reason that only its code tells. */
 function withHint(code: string, path = join(folder, 'queue.db')): string {

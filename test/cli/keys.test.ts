@@ -1,16 +1,18 @@
 /** API keys from the first one on: made on the store, asked for by the server, shown by commands. */
 import { existsSync } from 'node:fs';
 import { chmod, stat, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, vi } from 'vitest';
 import { main } from '../../src/cli/main.ts';
+import { tempDirForFile, tempStore } from '../support/temp.ts';
 import { run } from './support/run.ts';
-import { type Served, servers } from './support/servers.ts';
+import { type Served, serveWith } from './support/servers.ts';
+
+const directory = tempDirForFile();
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
 vi.setConfig({ testTimeout: 180_000 });
-
-const { beside, newStore, serve: serveWith } = servers('keys');
 
 const ASKING = ['--require-keys', 'on', '--log-level', 'trace', '--store'];
 const SERVE = ['serve', '--listen', '127.0.0.1:0', ...ASKING];
@@ -54,7 +56,7 @@ async function firstKey(store: string, ...args: readonly string[]): Promise<stri
 
 describe('a server that asks for keys', () => {
   it('does not start without one, suggests the next step, and creates nothing', async () => {
-    const store = newStore();
+    const store = tempStore();
     const refused = await run([...SERVE, store]);
     expect(refused).toMatchObject({ code: 1, out: '' });
     expect(refused.err).toContain(`ebbmark keys create me ${ALL.join(' ')} --store ${store}`);
@@ -71,7 +73,7 @@ describe('a server that asks for keys', () => {
   });
 
   it('does not start where the only one was revoked', async () => {
-    const store = newStore();
+    const store = tempStore();
     const key = await firstKey(store);
     const revoked = await ebbmark(['keys', 'revoke', key.split('_')[1]!, '--store', store]);
     expect(revoked).toMatchObject({ code: 0, out: expect.stringContaining('(first) is revoked.') });
@@ -83,7 +85,7 @@ describe('a server that asks for keys', () => {
   });
 
   it('ends, and lets go of the store, where its keys cannot be read', async () => {
-    const store = newStore();
+    const store = tempStore();
     await firstKey(store);
     const path = store.slice('sqlite:'.length);
     const db = new Database(path);
@@ -108,10 +110,10 @@ describe('a server that asks for keys', () => {
 
 describe('commands', () => {
   it('show the key of the environment, or of a file, and never tell it', async () => {
-    const store = newStore();
+    const store = tempStore();
     const key = await firstKey(store);
     const server = await serve(store);
-    const file = beside('key');
+    const file = join(directory, 'key');
     await writeFile(file, `${key}\n`);
     await chmod(file, 0o600);
     const ask = (args: readonly string[], env: Readonly<Record<string, string>> = {}): Promise<Told> =>
@@ -123,14 +125,14 @@ describe('commands', () => {
     expect(await ask(['enqueue', 'a', '1'], { EBBMARK_KEY: key })).toMatchObject({ code: 0, err: '' });
     expect(await ask(['lease', 'a', '--json'], { EBBMARK_KEY_FILE: file })).toMatchObject({ code: 0, err: '' });
     expect(await ask(['status'], { EBBMARK_KEY: ` ${key} ` })).toMatchObject({ code: 0 });
-    const copy = beside('copy.db');
+    const copy = join(directory, 'copy.db');
     expect((await ask(['backup', copy])).err).toMatch(/^unauthenticated: /);
     expect(await ask(['backup', copy], { EBBMARK_KEY: key })).toMatchObject({ code: 0, err: '' });
 
     for (const env of [
       { EBBMARK_KEY: key, EBBMARK_KEY_FILE: file },
       { EBBMARK_KEY: key.slice(0, -1) },
-      { EBBMARK_KEY_FILE: beside('none') },
+      { EBBMARK_KEY_FILE: join(directory, 'none') },
     ]) {
       const { code, out, err } = await ask(['topics'], env);
       expect({ code, out }).toEqual({ code: 2, out: '' });
@@ -143,7 +145,7 @@ describe('commands', () => {
   });
 
   it('create, list and revoke keys of a running server, given an admin key', async () => {
-    const store = newStore();
+    const store = tempStore();
     const admin = await firstKey(store);
     const server = await serve(store);
     const ask = (args: readonly string[], key = admin): Promise<Told> =>
@@ -232,13 +234,13 @@ describe('commands', () => {
     [['x', '--role', 'admin', '--burst', '5'], /--burst needs --rate/],
     [['', '--role', 'admin'], /\/name: "" is not a text of 1 to 128 bytes/],
   ])('refuse %j', async (args, message) => {
-    const { code, out, err } = await create(...args, '--store', newStore());
+    const { code, out, err } = await create(...args, '--store', tempStore());
     expect({ code, out }).toEqual({ code: 2, out: '' });
     expect(err).toMatch(message);
   });
 
   it('say how to begin where the server works without keys', async () => {
-    const store = newStore();
+    const store = tempStore();
     const server = await serveWith(['--store', store]);
     const { code, err } = await ebbmark(['keys', 'create', 'me', '--role', 'admin'], { EBBMARK_URL: server.url });
     expect(code).toBe(1);
@@ -247,7 +249,7 @@ describe('commands', () => {
   });
 
   it('list and revoke nothing where there is no store', async () => {
-    const { code, err } = await ebbmark(['keys', 'list', '--store', newStore()]);
+    const { code, err } = await ebbmark(['keys', 'list', '--store', tempStore()]);
     expect({ code, err }).toEqual({ code: 1, err: expect.stringContaining('There is no store at') });
   });
 });

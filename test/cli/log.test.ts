@@ -2,13 +2,11 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { LineBuffer } from '../../src/cli/logging/line-buffer.ts';
 import { freePort } from '../support/free-port.ts';
+import { tempStore } from '../support/temp.ts';
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
 vi.setConfig({ testTimeout: 180_000 });
@@ -77,10 +75,9 @@ describe('the stream of lines', () => {
 
 /** A server whose standard output nobody reads yet, or that writes it to a file. */
 async function unread(stdout: 'pipe' | number) {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-log-'));
   const port = await freePort();
   const url = `http://127.0.0.1:${port}`;
-  const args = ['serve', '--listen', `127.0.0.1:${port}`, '--store', `sqlite:${join(directory, 'q.db')}`];
+  const args = ['serve', '--listen', `127.0.0.1:${port}`, '--store', tempStore()];
   const child = spawn(process.execPath, ['dist/cli.js', ...args, '--log-level', 'debug'], {
     cwd: ROOT,
     env: { PATH: process.env.PATH ?? '' },
@@ -90,7 +87,6 @@ async function unread(stdout: 'pipe' | number) {
   onTestFinished(async () => {
     child.kill('SIGKILL');
     await ended;
-    await rm(directory, { recursive: true, force: true });
   });
   const isUp = () =>
     fetch(`${url}/healthz`).then(

@@ -3,22 +3,25 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { readFile, stat, writeFile } from 'node:fs/promises';
-import net from 'node:net';
+import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { connectRaw, rawPost } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { tempDirForFile, tempStore } from '../support/temp.ts';
 import { run } from './support/run.ts';
-import { type Served, servers } from './support/servers.ts';
+import { type Served, serveWith } from './support/servers.ts';
+
+const directory = tempDirForFile();
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
 vi.setConfig({ testTimeout: 180_000 });
-
-const { beside, newStore, serve: serveWith } = servers('serve');
 
 /** Gives a program a terminal. Its flags are those of Linux. */
 const SCRIPT = '/usr/bin/script';
 
 const serve = (args: readonly string[] = [], env: Readonly<Record<string, string>> = {}): Promise<Served> =>
-  serveWith([...(args.includes('--store') ? [] : ['--store', newStore()]), ...args], env);
+  serveWith([...(args.includes('--store') ? [] : ['--store', tempStore()]), ...args], { env });
 
 const post = (url: string, path: string, body: unknown) =>
   fetch(url + path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
@@ -29,6 +32,14 @@ async function untilWaiting(url: string, calls: number): Promise<void> {
     const metrics = await (await fetch(`${url}/metrics`)).text();
     if (metrics.includes(`\nebbmark_lease_calls_waiting ${calls}\n`)) return;
   }
+}
+
+/** Begins a request and never finishes it. Resolves once the server has received its first bytes. */
+async function sendHalfRequest(url: string): Promise<void> {
+  const { socket } = await connectRaw(Number(new URL(url).port));
+  onTestFinished(() => void socket.destroy());
+  socket.write(rawPost('/v1/topics/a/tasks', '{', 1_000));
+  await fetch(`${url}/healthz`);
 }
 
 describe('ebbmark serve', () => {
@@ -50,7 +61,7 @@ describe('ebbmark serve', () => {
   it.skipIf(process.platform !== 'linux' || !existsSync(SCRIPT))(
     'greets people at a terminal, and logs JSON elsewhere',
     async () => {
-      const command = `exec ${process.execPath} dist/cli.js serve --listen 127.0.0.1:0 --store ${newStore()}`;
+      const command = `exec ${process.execPath} dist/cli.js serve --listen 127.0.0.1:0 --store ${tempStore()}`;
       const shell = spawn(SCRIPT, ['-qefc', command, '/dev/null'], { env: { PATH: process.env.PATH ?? '' } });
       onTestFinished(() => void shell.kill('SIGKILL'));
       const out = await new Promise<string>((resolve) => {
@@ -74,7 +85,7 @@ describe('ebbmark serve', () => {
   );
 
   it('keeps what it acknowledged over a stop, and over a kill', async () => {
-    const store = newStore();
+    const store = tempStore();
     for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
       const server = await serve(['--store', store]);
       expect((await post(server.url, '/v1/topics/kept/tasks', { tasks: [{ payload: signal }] })).status).toBe(201);
@@ -109,7 +120,7 @@ describe('ebbmark serve', () => {
     const third = await run([
       'serve',
       '--store',
-      newStore(),
+      tempStore(),
       '--status-listen',
       `127.0.0.1:${port}`,
       '--listen',
@@ -125,7 +136,7 @@ describe('ebbmark serve', () => {
 
   it('takes nothing new into a store that is full', async () => {
     const server = await serve([], { EBBMARK_MAX_STORE_BYTES: '1m' });
-    const tasks = Array.from({ length: 10 }, () => ({ payload: 'x'.repeat(100_000) }));
+    const tasks = tasksOf(10, { payload: 'x'.repeat(100_000) });
     let answer = await post(server.url, '/v1/topics/t/tasks', { tasks });
     while (answer.status === 201) answer = await post(server.url, '/v1/topics/t/tasks', { tasks });
     expect(answer.status).toBe(507);
@@ -140,34 +151,22 @@ describe('ebbmark serve', () => {
 
   it('waits for a request that is on its way, but not for ever', async () => {
     const server = await serve();
-    const socket = net.connect(Number(new URL(server.url).port), '127.0.0.1');
-    socket.on('error', () => {});
-    socket.write(
-      'POST /v1/topics/a/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 1000\r\n\r\n{',
-    );
-    await fetch(`${server.url}/healthz`);
+    await sendHalfRequest(server.url);
     const at = performance.now();
     server.child.kill('SIGTERM');
     expect(await server.ended).toMatchObject({ code: 0 });
     expect(performance.now() - at).toBeLessThan(5000);
-    socket.destroy();
   });
 
   it('ends at once by a second signal', async () => {
     const server = await serve();
-    const socket = net.connect(Number(new URL(server.url).port), '127.0.0.1');
-    socket.on('error', () => {});
-    socket.write(
-      'POST /v1/topics/a/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 1000\r\n\r\n{',
-    );
-    await fetch(`${server.url}/healthz`);
+    await sendHalfRequest(server.url);
     const at = performance.now();
     server.child.kill('SIGTERM');
     await server.until(/"msg":"stopping"/);
     server.child.kill('SIGINT');
     expect((await server.ended).code).toBe(1);
     expect(performance.now() - at).toBeLessThan(2000);
-    socket.destroy();
   });
 
   it('logs no payload, result or metadata at any level, and requests at debug only', async () => {
@@ -192,16 +191,16 @@ describe('ebbmark serve', () => {
   });
 
   it('listens on other addresses only with keys, or with a word for it', async () => {
-    const refused = await run(['serve', '--listen', '0.0.0.0:0', '--store', newStore()]);
+    const refused = await run(['serve', '--listen', '0.0.0.0:0', '--store', tempStore()]);
     expect(refused).toMatchObject({ code: 1, out: '' });
     expect(refused.err).toMatch(/ebbmark keys create .*\n.*--allow-public/);
-    const open = await run(['serve', '--listen', '0.0.0.0:0', '--require-keys', 'off', '--store', newStore()]);
+    const open = await run(['serve', '--listen', '0.0.0.0:0', '--require-keys', 'off', '--store', tempStore()]);
     expect(open).toMatchObject({ code: 2, out: '', err: expect.stringContaining('--allow-public') });
     // 127.0.0.2 is loopback: nothing here may really be public.
     const server = await serve(['--listen', '127.0.0.2:0']);
     expect(server.url).toMatch(/^http:\/\/127\.0\.0\.2:\d+$/);
     // Nor is this one: it is nobody's (RFC 5737).
-    const page = ['--status-listen', '192.0.2.1:9001', '--allow-public', '--store', newStore()];
+    const page = ['--status-listen', '192.0.2.1:9001', '--allow-public', '--store', tempStore()];
     const apart = await run(['serve', '--listen', '127.0.0.1:0', ...page]);
     expect(apart).toMatchObject({ code: 1, err: expect.stringContaining('does not have the address 192.0.2.1') });
     expect(apart.out).toContain('ANYONE who reaches the address of the status page');
@@ -216,7 +215,7 @@ describe('ebbmark serve', () => {
       /"level":"warn".*"given":9007198180999168,"used":\d+,.*EBBMARK_MAX_MEMORY_BYTES .* is more than half of the machine's memory or of the heap of Node\.js \(--max-old-space-size\); the server uses half/,
     );
     const enqueue = async (count: number) => {
-      const tasks = Array.from({ length: count }, () => ({ payload: 1 }));
+      const tasks = tasksOf(count, { payload: 1 });
       return (await post(server.url, '/v1/topics/budget/tasks', { tasks })).status;
     };
     expect(await enqueue(2)).toBe(413);
@@ -247,7 +246,7 @@ describe('ebbmark serve', () => {
   });
 
   it('creates no store where it may not', async () => {
-    const store = newStore();
+    const store = tempStore();
     const { code, err } = await run(['serve', '--listen', '127.0.0.1:0', '--store', store, '--migrate', 'off']);
     expect(code).toBe(1);
     expect(err).toContain(`ebbmark migrate --store ${store}`);
@@ -257,7 +256,7 @@ describe('ebbmark serve', () => {
   });
 
   it('refuses a store with another schema version', async () => {
-    const store = newStore();
+    const store = tempStore();
     await run(['migrate', '--store', store]);
     const setVersion = (version: number): number => {
       const db = new Database(store.slice('sqlite:'.length));
@@ -295,7 +294,7 @@ describe('ebbmark serve', () => {
   });
 
   it('does not start on a store that is in use, and leaves the other server running', async () => {
-    const store = newStore();
+    const store = tempStore();
     const first = await serve(['--store', store]);
     const second = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);
     expect(second.code).toBe(1);
@@ -317,7 +316,7 @@ describe('ebbmark serve', () => {
   });
 
   it('starts where a server was killed, whatever that one has left', async () => {
-    const store = newStore();
+    const store = tempStore();
     const first = await serve(['--store', store]);
     first.child.kill('SIGKILL');
     await first.ended;
@@ -327,15 +326,15 @@ describe('ebbmark serve', () => {
   });
 
   it('does not start on a store in a folder that is not there', async () => {
-    const store = `sqlite:${beside('nope', 'x.db')}`;
+    const store = `sqlite:${join(directory, 'nope', 'x.db')}`;
     const { code, err } = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);
     expect(code).toBe(1);
-    expect(err).toContain(`the directory ${beside('nope')} does not exist`);
-    await expect(stat(beside('nope'))).rejects.toThrow('ENOENT');
+    expect(err).toContain(`the directory ${join(directory, 'nope')} does not exist`);
+    await expect(stat(join(directory, 'nope'))).rejects.toThrow('ENOENT');
   });
 
   it('does not start on a damaged store, and leaves it as it is', async () => {
-    const path = beside('damaged.db');
+    const path = join(directory, 'damaged.db');
     await writeFile(path, 'this is a letter to my aunt, not a database'.repeat(100));
     const before = await readFile(path);
     const { code, err } = await run(['serve', '--listen', '127.0.0.1:0', '--store', `sqlite:${path}`]);
@@ -347,7 +346,7 @@ describe('ebbmark serve', () => {
 
   it('says so when its address is taken, and creates no store', async () => {
     const first = await serve();
-    const store = newStore();
+    const store = tempStore();
     const { code, err } = await run(['serve', '--listen', first.url.slice('http://'.length), '--store', store]);
     expect(code).toBe(1);
     expect(err).toContain('is in use by another program.\nUse another port:      ebbmark serve --listen 127.0.0.1:');

@@ -2,15 +2,16 @@
 
 import type { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { chmod, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chmod, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
-import { beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { beforeAll, expect, it, vi } from 'vitest';
 import { Client } from '../../src/client/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { type Authority, makeAuthority, type Pair, writeFiles } from '../support/authority.ts';
-import { type Running, run, start } from './support/run.ts';
+import { tempDir } from '../support/temp.ts';
+import { run } from './support/run.ts';
+import { serveWith } from './support/servers.ts';
 
 // A test starts several processes, and on a busy machine a start can take ten seconds.
 vi.setConfig({ testTimeout: 180_000 });
@@ -40,19 +41,8 @@ const clientEnv = (files: Files) => ({
   EBBMARK_TLS_CLIENT_KEY: files.clientKey,
 });
 
-interface Served extends Running {
-  readonly url: string;
-}
-
-async function serve(env: Readonly<Record<string, string>>, args: readonly string[] = []): Promise<Served> {
-  const server = start(['serve', '--listen', '127.0.0.1:0', '--store', 'sqlite::memory:', ...args], { env });
-  onTestFinished(async () => {
-    server.child.kill('SIGKILL');
-    await server.ended;
-  });
-  const [, url] = await server.until(/"url":"([^"]+)"/);
-  return { ...server, url: url! };
-}
+const serve = (env: Readonly<Record<string, string>>, args: readonly string[] = []) =>
+  serveWith(['--store', 'sqlite::memory:', ...args], { env });
 
 /** Replaces a file as those do who renew certificates: at once, and never half. */
 async function replace(path: string, text: string): Promise<void> {
@@ -71,9 +61,9 @@ async function shownBy(url: string): Promise<string> {
 
 it('is spoken by the server and by every way to call it, with certificates on both sides', async () => {
   const files = await write();
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-tls-'));
+  const directory = tempDir();
   const server = await serve(serverEnv(files), ['--store', `sqlite:${join(directory, 'queue.db')}`]);
-  onTestFinished(() => rm(directory, { recursive: true }));
+
   expect(server.url).toMatch(/^https:/);
   const env = { ...clientEnv(files), EBBMARK_URL: server.url };
   expect(await run(['enqueue', 'mail', '1'], { env })).toMatchObject({ code: 0, err: '' });

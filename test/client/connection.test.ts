@@ -5,21 +5,16 @@ import type net from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
-import { openQueue } from '../../src/index.ts';
-import { eventually, startServer } from '../http/support/server.ts';
+import { eventually, serverForTest } from '../http/support/server.ts';
 import { startProxy } from './support/proxy.ts';
-import { gate, startWorld, tapped } from './support/queue.ts';
+import { gate, startTapped } from './support/queue.ts';
 
 async function startBreakable(options: ClientOptions = {}) {
-  const server = await startServer();
+  const server = await serverForTest();
   const proxy = await startProxy(server.url);
   const told: (ErrorContext & { readonly error: unknown })[] = [];
   const client = new Client(proxy.url, { onError: (error, trouble) => told.push({ ...trouble, error }), ...options });
-  onTestFinished(async () => {
-    client.close();
-
-    await server.close();
-  });
+  onTestFinished(() => client.close());
   return { server, proxy, client, told };
 }
 
@@ -114,8 +109,6 @@ it('a lease that ends while the server cannot be reached is lost by our own cloc
 it('pauses are 100–200 ms at first, double, and begin anew after a success', async () => {
   const triedAt: number[] = [];
   let answers = 5;
-  const queue = await openQueue({ store: 'sqlite::memory:' });
-  onTestFinished(() => queue.stop());
   const url = await startAnswering((request, response) => {
     triedAt.push(performance.now());
     if (answers-- > 0) {
@@ -235,10 +228,9 @@ it('with onDuplicate again, a publish that may have been carried out is not made
 });
 
 it('with onDuplicate again, a publish that was refused for the moment is made again', async () => {
-  const { queue } = await startWorld('in process');
   let refusals = 2;
-  const client = new Client(
-    tapped(queue, {
+  const { client } = await startTapped(
+    (queue) => ({
       enqueue: (topic, tasks, options) =>
         refusals-- > 0
           ? Promise.reject(new ConnectionError('test', 'is not there', { mayHaveArrived: false }))

@@ -9,7 +9,7 @@ import {
   type Task,
 } from '../../src/client/index.ts';
 import { eventually, startServer } from '../http/support/server.ts';
-import { gate, onBoth, stands, startWorld, tapped, untilState } from './support/queue.ts';
+import { gate, onBoth, stands, startTapped, startWorld, untilState } from './support/queue.ts';
 
 onBoth('startDraining', (start) => {
   it('refuses new publishes and leases at once and for good, of all that the client has', async () => {
@@ -286,19 +286,16 @@ onBoth('close', (start) => {
 
 /** A client whose lease answers are held back until `answer` is opened. */
 async function withHeldLeases() {
-  const { queue } = await startWorld('in process');
   const asked = gate();
   const answer = gate();
-  const client = new Client(
-    tapped(queue, {
-      lease: async ({ signal: _signal, ...request } = {}) => {
-        const tasks = await queue.lease(request);
-        asked.open();
-        await answer.opened;
-        return tasks;
-      },
-    }),
-  );
+  const { queue, client } = await startTapped((queue) => ({
+    lease: async ({ signal: _signal, ...request } = {}) => {
+      const tasks = await queue.lease(request);
+      asked.open();
+      await answer.opened;
+      return tasks;
+    },
+  }));
   return { queue, client, asked, answer };
 }
 

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
-import { startServer } from '../http/support/server.ts';
+import { serverForTest } from '../http/support/server.ts';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
@@ -69,8 +69,7 @@ it.each(EXAMPLES)('$name, in one process', async (example) => {
 });
 
 it.each(EXAMPLES)('$name, on a server', async (example) => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   expect(await run(example, [server.url])).toMatch(example.says);
   expect(server.queue.status()).toMatchObject({
     leased: 0,

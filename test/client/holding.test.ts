@@ -1,20 +1,12 @@
 /** The client keeps the order of publishes, and holds tasks exactly as long as it needs them. */
 import { setImmediate } from 'node:timers/promises';
-import { expect, it, onTestFinished } from 'vitest';
-import { Client } from '../../src/client/index.ts';
+import { expect, it } from 'vitest';
 import { eventually } from '../http/support/server.ts';
-import { gate, startWorld, tapped } from './support/queue.ts';
-
-async function start(calls: (queue: Parameters<typeof tapped>[0]) => Parameters<typeof tapped>[1]) {
-  const { queue } = await startWorld('in process');
-  const client = new Client(tapped(queue, calls(queue)));
-  onTestFinished(() => client.close());
-  return { queue, client };
-}
+import { gate, startTapped } from './support/queue.ts';
 
 it('publishes arrive in their order, also if a call is slow', async () => {
   const seen: unknown[] = [];
-  const { client } = await start((queue) => ({
+  const { client } = await startTapped((queue) => ({
     enqueue: async (topic, tasks) => {
       if (tasks[0]!.payload === 0) await setImmediate();
       seen.push(...tasks.map(({ payload }) => payload));
@@ -28,7 +20,7 @@ it('publishes arrive in their order, also if a call is slow', async () => {
 
 it('a worker stays present until the last task of its iteration is settled', async () => {
   const present = gate<AbortSignal>();
-  const { queue, client } = await start(() => ({
+  const { queue, client } = await startTapped(() => ({
     presence: (_worker, _ms, signal) => new Promise(() => present.open(signal)),
   }));
   await queue.enqueue('t', { payload: 1 });
@@ -44,7 +36,7 @@ it('a worker stays present until the last task of its iteration is settled', asy
 
 it('a worker that has become slow releases the tasks that it has leased ahead', async () => {
   const released = gate();
-  const { queue, client } = await start((queue) => ({
+  const { queue, client } = await startTapped((queue) => ({
     settle: (request) => {
       if (request.release?.length) released.open();
       return queue.settle(request);

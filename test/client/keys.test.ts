@@ -4,12 +4,11 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Client, type ClientOptions, keyFromEnvironment, QueueError } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
-import { eventually, startServer } from '../http/support/server.ts';
+import { eventually, serverForTest } from '../http/support/server.ts';
 import { tempDir } from '../support/temp.ts';
 
 async function startWithKeys() {
-  const server = await startServer({ needsKeys: true });
-  onTestFinished(() => server.close());
+  const server = await serverForTest({ needsKeys: true });
   const connect = (options: ClientOptions = {}): Client => {
     const client = new Client(server.url, { onError: () => {}, ...options });
     onTestFinished(() => client.close());

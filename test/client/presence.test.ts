@@ -3,17 +3,11 @@ import { expect, it, onTestFinished } from 'vitest';
 import { Client, type Task } from '../../src/client/index.ts';
 import { createServer } from '../../src/http/server.ts';
 import type { Queue } from '../../src/index.ts';
-import { eventually, startServer } from '../http/support/server.ts';
+import { eventually, serverForTest } from '../http/support/server.ts';
 import { startProxy } from './support/proxy.ts';
 import { gate, untilState } from './support/queue.ts';
 
 const HOUR_MS = 3_600_000;
-
-async function start() {
-  const server = await startServer();
-  onTestFinished(() => server.close());
-  return server;
-}
 
 /** Puts a task into a topic, and has a worker work on it for ever. */
 async function busyWorker(queue: Queue, url: string, topic: string, key?: string) {
@@ -31,7 +25,7 @@ async function busyWorker(queue: Queue, url: string, topic: string, key?: string
 }
 
 it('a worker that connects again keeps its tasks; one that does not loses them, and the attempt counts', async () => {
-  const { queue, server, url } = await start();
+  const { queue, server, url } = await serverForTest();
   const proxy = await startProxy(url);
   const back = await busyWorker(queue, proxy.url, 'back');
   const gone = await busyWorker(queue, url, 'gone');
@@ -47,7 +41,7 @@ it('a worker that connects again keeps its tasks; one that does not loses them, 
 });
 
 it('a server that stops takes back nothing', async () => {
-  const { queue, url } = await start();
+  const { queue, url } = await serverForTest();
   const stopping = await createServer(queue);
   const stays = await busyWorker(queue, await stopping.listen('127.0.0.1', 0), 'stays');
   const gone = await busyWorker(queue, url, 'gone');
@@ -58,7 +52,7 @@ it('a server that stops takes back nothing', async () => {
 });
 
 it('a key for some topics ends no leases of others', async () => {
-  const { queue } = await start();
+  const { queue } = await serverForTest();
   const server = await createServer(queue, { keys: queue.keys });
   onTestFinished(() => server.stop(0));
   const { key } = await queue.keys.createKey({ name: 'mail', roles: ['consume'], prefixes: ['mail/'] });

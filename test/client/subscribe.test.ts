@@ -3,7 +3,8 @@ import { expect, it } from 'vitest';
 import { Client, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
 import type { SettleRequest } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
-import { gate, onBoth, startWorld, tapped, untilState } from './support/queue.ts';
+import { tasksOf } from '../support/queue.ts';
+import { gate, onBoth, startTapped, startWorld, tapped, untilState } from './support/queue.ts';
 
 /** Short, so that extensions come soon. */
 const LEASE_MS = 400;
@@ -421,27 +422,24 @@ onBoth('a subscriber', (start) => {
 });
 
 it('no extension is sent, and none counts, once a task is being settled', async () => {
-  const { queue } = await startWorld('in process');
   const asked: string[] = [];
   const extension = gate();
   const held = gate();
   const settled = gate();
-  const client = new Client(
-    tapped(queue, {
-      settle: async (request: SettleRequest) => {
-        for (const kind of ['extend', 'ack'] as const) if (request[kind]?.length) asked.push(kind);
-        if (!request.extend?.length) {
-          const answer = await queue.settle(request);
-          settled.open();
-          return answer;
-        }
-        extension.open();
-        // Its answer comes behind that of the ack, and is a refusal.
-        await held.opened;
-        return queue.settle(request);
-      },
-    }),
-  );
+  const { client } = await startTapped((queue) => ({
+    settle: async (request: SettleRequest) => {
+      for (const kind of ['extend', 'ack'] as const) if (request[kind]?.length) asked.push(kind);
+      if (!request.extend?.length) {
+        const answer = await queue.settle(request);
+        settled.open();
+        return answer;
+      }
+      extension.open();
+      // Its answer comes behind that of the ack, and is a refusal.
+      await held.opened;
+      return queue.settle(request);
+    },
+  }));
   const seen = gate<AbortSignal>();
   const handle = await client.publisher().publish('mail', 1);
   void client.subscriber('mail', { leaseMs: LEASE_MS }).run(async (task) => {
@@ -459,10 +457,9 @@ it('no extension is sent, and none counts, once a task is being settled', async 
 });
 
 it('a lease is extended a request time-out and a second before its end', async () => {
-  const { queue } = await startWorld('in process');
   const extended = gate<number>();
-  const client = new Client(
-    tapped(queue, {
+  const { client } = await startTapped(
+    (queue) => ({
       settle: (request: SettleRequest) => {
         if (request.extend?.length) extended.open(performance.now());
         return queue.settle(request);
@@ -483,21 +480,18 @@ it('a lease is extended a request time-out and a second before its end', async (
 });
 
 it('a queue that answers before its time, and with nothing, is not asked without a pause', async () => {
-  const { queue } = await startWorld('in process');
   const asked = { lease: 0, task: 0 };
   const enough = gate();
-  const client = new Client(
-    tapped(queue, {
-      lease: async () => {
-        asked.lease++;
-        return [];
-      },
-      task: async (topic, id) => {
-        if (++asked.task === 4) enough.open();
-        return queue.task(topic, id);
-      },
-    }),
-  );
+  const { client } = await startTapped((queue) => ({
+    lease: async () => {
+      asked.lease++;
+      return [];
+    },
+    task: async (topic, id) => {
+      if (++asked.task === 4) enough.open();
+      return queue.task(topic, id);
+    },
+  }));
   const handle = await client.publisher().publish('mail', 1);
   void client.subscriber('mail').run(() => {});
   const askedAt = performance.now();
@@ -511,10 +505,7 @@ it('a queue that answers before its time, and with nothing, is not asked without
 
 it('fast handlers get prefetched tasks, which are released if the handlers become slow', async () => {
   const { queue } = await startWorld('in process');
-  await queue.enqueue(
-    'mail',
-    Array.from({ length: 200 }, (_, n) => ({ payload: n })),
-  );
+  await queue.enqueue('mail', tasksOf(200));
   const ahead: number[] = [];
   const client = new Client(
     tapped(queue, {

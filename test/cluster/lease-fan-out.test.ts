@@ -6,7 +6,7 @@ import { Leasing, type Source } from '../../src/cluster/lease-fan-out.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { testQueue } from '../support/queue.ts';
+import { tasksOf, testQueue } from '../support/queue.ts';
 
 /** @param arrival delays the answers of the peer */
 async function twoServers(arrival?: Promise<void>) {
@@ -101,7 +101,7 @@ test.each(['before', 'after'])(
 
 test('an answer from several servers stays within ANSWER_BYTES, and the other tasks keep their first attempt', async () => {
   const { here, peer, lease, released } = await twoServers();
-  const large = Array.from({ length: 4 }, () => ({ payload: 'x'.repeat(ANSWER_BYTES / 4 - 1_000) }));
+  const large = tasksOf(4, { payload: 'x'.repeat(ANSWER_BYTES / 4 - 1_000) });
   await here.enqueue('a', { payload: 'x'.repeat(100_000) });
   await peer.enqueue('b', large);
   const tasks = await lease({ max: 10 });

@@ -2,7 +2,8 @@
 import { createServer, request } from 'node:http';
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { startServer } from '../http/support/server.ts';
+import { serverForTest } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
 import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { startScene } from './support/scene.ts';
@@ -56,8 +57,7 @@ it.each(Object.entries(VIEWS))('%s is accessible, and fits a phone', async (_, [
 });
 
 it.each(Object.entries(EMPTY))('%s is accessible on an empty server', async (hash, text) => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   const page = await open(hash, {}, server.url);
   await page.getByText(text).first().waitFor();
   await expectAccessible(page);
@@ -93,7 +93,7 @@ describe('an operator', () => {
   });
 
   it('is told topic and count before a purge, and types the name if there are many tasks', async () => {
-    const tasks = Array.from({ length: 1_000 }, (_, index) => ({ payload: index }));
+    const tasks = tasksOf(1_000);
     await scene.queue.enqueue('old', tasks);
     await scene.queue.enqueue('old', { payload: 1 });
     const page = await open('#/topics/old');
@@ -129,10 +129,7 @@ describe('an operator', () => {
 
   it('redrives all dead letters below a prefix, and types the prefix if there are many', async () => {
     for (const topic of ['hooks/a', 'hooks/b']) {
-      await scene.queue.enqueue(
-        topic,
-        Array.from({ length: 501 }, (_, payload) => ({ payload })),
-      );
+      await scene.queue.enqueue(topic, tasksOf(501));
       while ((await scene.queue.topic(topic)).counts.ready > 0) {
         const leased = await scene.queue.lease({ topics: [topic], max: 501 });
         await scene.queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true })) });
@@ -275,8 +272,7 @@ describe('an operator', () => {
 
 describe('with keys', () => {
   it('makes a key, shows it once, and revokes it', async () => {
-    const server = await startServer({ needsKeys: true });
-    onTestFinished(() => server.close());
+    const server = await serverForTest({ needsKeys: true });
     const { key } = await server.newKey({ name: 'operator' });
     const { page } = await openPage(browser, `${server.url}/ui/#/keys`);
     onTestFinished(() => page.context().close());
@@ -296,8 +292,7 @@ describe('with keys', () => {
   });
 
   it('asks for one, and a key that can only look sees nothing to press', async () => {
-    const server = await startServer({ needsKeys: true });
-    onTestFinished(() => server.close());
+    const server = await serverForTest({ needsKeys: true });
     await server.queue.enqueue('mail', { payload: 'hello' });
     const { key } = await server.newKey({ name: 'looker', roles: ['observe'] });
     const { page } = await openPage(browser, `${server.url}/ui/#/topics/mail`);
@@ -315,8 +310,7 @@ describe('with keys', () => {
 it.each([['observe'], ['produce'], ['consume', 'admin']] as const)(
   'shows a key for some topics (%s) nothing that the server refuses',
   async (...roles) => {
-    const server = await startServer({ needsKeys: true });
-    onTestFinished(() => server.close());
+    const server = await serverForTest({ needsKeys: true });
     await server.queue.enqueue('mine/a', { payload: 'hello' });
     await server.queue.enqueue('other/a', { payload: 'secret' });
     const { key } = await server.newKey({ name: 'somebody', roles, prefixes: ['mine/'] });

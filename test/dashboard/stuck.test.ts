@@ -3,7 +3,7 @@ import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
-import { startServer, type TestServer } from '../http/support/server.ts';
+import { serverForTest, startServer, type TestServer } from '../http/support/server.ts';
 import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 
@@ -151,8 +151,7 @@ describe('a topic is stuck', () => {
 });
 
 it('a paused topic is not stuck, and stands in a list of its own', async () => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   await server.queue.enqueue('mail/a', { payload: 1 });
   await server.queue.pause('mail/*');
   const page = await open(`${server.url}/ui/`);
@@ -165,8 +164,7 @@ it('a paused topic is not stuck, and stands in a list of its own', async () => {
 });
 
 it('a topic that has just reached its limit is not stuck', async () => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   await server.queue.enqueue('polite', [{ payload: 1 }, { payload: 2 }]);
   await server.queue.configure('polite', { maxInFlight: 1 });
   await leaseOne(server.queue, 'polite');
@@ -175,8 +173,7 @@ it('a topic that has just reached its limit is not stuck', async () => {
 });
 
 it('the key of the workers has ended: the topic says so, and another key takes its place', async () => {
-  const server = await startServer({ needsKeys: true });
-  onTestFinished(() => server.close());
+  const server = await serverForTest({ needsKeys: true });
   await server.queue.enqueue('billing/a', { payload: 1 });
   const { key } = await server.newKey({ name: 'operator' });
   const old = await server.newKey({ name: 'billing-workers', roles: ['consume'], prefixes: ['billing/'] });

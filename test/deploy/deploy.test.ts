@@ -8,15 +8,11 @@ import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
 import { SERVER_SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
+import { tempDir } from '../support/temp.ts';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 const read = (path: string): Promise<string> => readFile(join(root, path), 'utf8');
-
-async function tempDir(): Promise<string> {
-  const path = tempDir();
-  return path;
-}
 
 test('the build context has exactly the files that the Dockerfile copies', async () => {
   const copies = [...(await read('deploy/Dockerfile')).matchAll(/^COPY (?!--from)(.+) \S+$/gm)];
@@ -46,7 +42,7 @@ test('the compose file starts the server on Cassandra, with valid settings', asy
 test('systemd accepts the units', async ({ skip }) => {
   const hasSystemd = await run('systemd-analyze', ['--version']).catch(() => null);
   if (hasSystemd === null) return skip('there is no systemd-analyze');
-  const directory = await tempDir();
+  const directory = tempDir();
   for (const name of await readdir(join(root, 'deploy/systemd'))) {
     const unit = (await read(`deploy/systemd/${name}`)).replace(/^ExecStart=\w+/m, `ExecStart=${process.execPath}`);
     await writeFile(join(directory, name), unit);
@@ -59,7 +55,7 @@ test('systemd accepts the units', async ({ skip }) => {
 test('the server of the StatefulSet starts with its first key, and answers its probes', async () => {
   const [set] = parseAllDocuments(await read('deploy/kubernetes/server.yaml')).map((document) => document.toJS());
   const { initContainers, containers } = set.spec.template.spec;
-  const data = await tempDir();
+  const data = tempDir();
   const env = { ...process.env, EBBMARK_STORE: `sqlite:${data}/ebbmark.db` };
   const [shell, ...options] = initContainers[0].command;
   const script = initContainers[0].args[0].replaceAll('/data', data);

@@ -3,6 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { tasksOf } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
 import { Server, started } from './support/server.ts';
 
@@ -181,10 +182,7 @@ test('a lease by priority that has to load rows still takes the highest first', 
 
 test('a worker gets its first task long before a large redrive is over', async () => {
   const { queue } = await started();
-  await queue.enqueue(
-    'a',
-    Array.from({ length: 1_000 }, (_, payload) => ({ payload })),
-  );
+  await queue.enqueue('a', tasksOf(1_000));
   const tasks = await queue.lease({ max: 1_000 });
   await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
   const leased = queue.lease({ max: 1_000, waitMs: 1_000 });

@@ -1,3 +1,4 @@
+/** Large payloads, and binary results and progress. */
 import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
@@ -5,7 +6,7 @@ import { Client } from '../../src/client/index.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
-import { startServer } from '../http/support/server.ts';
+import { serverForTest } from '../http/support/server.ts';
 import { opened } from '../storage/sqlite/support.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
@@ -102,8 +103,7 @@ test('a client waits for a result of bytes', async () => {
 });
 
 test('bytes travel over HTTP as they are', async () => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   const queue = new HttpQueue(server.url);
   onTestFinished(() => queue.close());
   const image = bytes(MIB, 200);

@@ -4,6 +4,7 @@ import { LIST_ORDERS, TASK_STATES, type TaskInfo, type TaskInput } from '../../s
 import { auditStore } from '../../src/audit/audit.ts';
 import type { QueueError } from '../../src/core/errors.ts';
 import { Random } from '../simulation/random.ts';
+import { allPages } from '../support/pages.ts';
 import { Reference, SETTINGS, type Task } from './support/reference.ts';
 import { Server } from './support/server.ts';
 
@@ -137,12 +138,8 @@ class Comparison {
     }
     const filter = { ...this.#maybe(0.6, 'state', TASK_STATES), ...this.#maybe(0.3, 'contains', ['no. 1']) };
     const request = { ...filter, order: random.pick(LIST_ORDERS), limit: random.pick([2, 100]) };
-    const listed: TaskInfo[] = [];
-    for (let page = await server.queue.tasks(TOPIC, request); ; ) {
-      listed.push(...page.tasks);
-      if (page.after === undefined) break;
-      page = await server.queue.tasks(TOPIC, { ...request, after: page.after });
-    }
+    const pages = await allPages((from) => server.queue.tasks(TOPIC, { ...request, ...from }));
+    const listed = pages.flatMap((page) => page.tasks);
     const isAsked = ({ state, payload }: Task): boolean =>
       state === (filter.state ?? state) && String(payload).includes(filter.contains ?? '');
     const asked = reference.tasks.filter((task) => reference.isKept(task) && isAsked(task));

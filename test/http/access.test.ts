@@ -1,19 +1,20 @@
 /** Calls every route with every kind of key. The table below must list exactly the routes of the OpenAPI document. */
 import { randomBytes } from 'node:crypto';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import type { NewKey } from '../../src/api/keys.ts';
 import { formatKey, ROLES, type Role } from '../../src/core/api-key.ts';
 import type { PeerAnswers } from '../../src/core/wire.ts';
 import { createServer } from '../../src/http/server.ts';
+import { leasesOf } from '../support/queue.ts';
 import {
   type Answer,
   connectRaw,
   eventually,
   expectProblem,
-  startServer,
-  type TestServer,
+  rawPost,
+  serverForFile,
+  serverForTest,
   tasksPath,
-  topicPath,
 } from './support/server.ts';
 
 interface Call {
@@ -21,281 +22,110 @@ interface Call {
   readonly body?: object;
 }
 
-/** The expected behaviour of a route that needs a key. */
-interface Keyed {
-  readonly roles: readonly Role[];
-  /** Only for keys that are for all topics. */
-  readonly allTopics?: true;
-  /** The status of a valid call. */
-  readonly right: number;
-  /** Prepares a valid call on this topic, whose name begins with `mine/`. */
-  readonly call: (topic: string) => Promise<Call>;
-  /** The status and the body that a key for other topics gets. */
-  readonly outside: readonly [status: number, body: object];
-}
+/** The status and the body of an answer. */
+type Expected = readonly [status: number, body: object];
 
-const ADMIN = { roles: ['admin'] } as const;
-const OBSERVE = { roles: ['observe', 'admin'] } as const;
-const PRODUCE_OR_ADMIN = { roles: ['produce', 'admin'] } as const;
+/**
+ * A route that needs a key: the roles that may call it, the status of a valid call, the answer to a key for other topics,
+ * and the body of a valid call.
+ */
+type Keyed = readonly [
+  route: string,
+  roles: readonly Role[],
+  right: number,
+  outside: Expected,
+  body?: object | ((topic: string) => object | Promise<object>),
+];
+
+const ADMIN = ['admin'] as const;
+const OBSERVE = ['observe', 'admin'] as const;
+const PRODUCE_OR_ADMIN = ['produce', 'admin'] as const;
+const NOT_CONSUME = ['produce', 'observe', 'admin'] as const;
 const FORBIDDEN = [
   403,
   { code: 'forbidden', detail: expect.stringContaining('whose names begin with "other/"') },
 ] as const;
 const NO_TOPIC = [404, { code: 'topic-not-found' }] as const;
 const NO_TASK = [404, { code: 'task-not-found' }] as const;
+const NO_LEASE = [200, { ack: [{ ok: false, code: 'lease-invalid' }] }] as const;
+/** The answer of the routes that need a key for all topics. */
 const NOT_FOR_SOME = [403, { code: 'forbidden', detail: expect.stringContaining('for all topics') }] as const;
 
-let server: TestServer;
+const server = await serverForFile({ needsKeys: true });
 const keys = new Map<string, NewKey>();
 let made = 0;
 
-const withTask = async (topic: string): Promise<string> => {
-  const [task] = await server.queue.enqueue(topic, [{ payload: 1 }]);
-  return task!.id!;
-};
-const taskPath = async (topic: string): Promise<string> =>
-  `${tasksPath(topic)}/${encodeURIComponent(await withTask(topic))}`;
-const withSchedule = async (topic: string): Promise<string> => {
-  await server.queue.setSchedule(topic, { topic, pattern: '0 0 1 1 *', payload: 1 });
-  return `/v1/schedules/${encodeURIComponent(topic)}`;
-};
-const about = (path: string, body?: object) => async (topic: string) => {
-  await withTask(topic);
-  return { path: `/v1/admin/topics/${encodeURIComponent(topic)}/${path}`, ...(body && { body }) };
-};
+const PATTERN = '0 0 1 1 *';
+const scheduleFor = (topic: string) => ({ topic, pattern: PATTERN, payload: 2 });
+const ackFor = async (topic: string) => ({ ack: leasesOf(await server.queue.lease({ topics: [topic] })) });
 
 const KEYED: Readonly<Record<string, Keyed>> = {
-  enqueue: {
-    roles: ['produce'],
-    right: 201,
-    call: async (topic) => ({ path: tasksPath(topic), body: { tasks: [{ payload: 1 }] } }),
-    outside: FORBIDDEN,
-  },
-  tasks: {
-    roles: ROLES,
-    right: 200,
-    call: async (topic) => {
-      await withTask(topic);
-      return { path: tasksPath(topic) };
-    },
-    outside: NO_TOPIC,
-  },
-  task: {
-    roles: ROLES,
-    right: 200,
-    call: async (topic) => ({ path: await taskPath(topic) }),
-    outside: NO_TASK,
-  },
-  cancel: {
-    ...PRODUCE_OR_ADMIN,
-    right: 200,
-    call: async (topic) => ({ path: await taskPath(topic) }),
-    outside: FORBIDDEN,
-  },
-  reschedule: {
-    ...PRODUCE_OR_ADMIN,
-    right: 200,
-    call: async (topic) => ({ path: await taskPath(topic), body: { priority: 9 } }),
-    outside: FORBIDDEN,
-  },
-  lease: {
-    roles: ['consume'],
-    right: 200,
-    call: async (topic) => {
-      await withTask(topic);
-      return { path: '/v1/leases', body: { topics: [topic] } };
-    },
-    outside: FORBIDDEN,
-  },
-  settle: {
-    roles: ['consume'],
-    right: 200,
-    call: async (topic) => {
-      await withTask(topic);
-      const [task] = await server.queue.lease({ topics: [topic] });
-      return { path: '/v1/leases/settle', body: { ack: [{ leaseId: task!.leaseId }] } };
-    },
-    outside: [200, { ack: [{ ok: false, code: 'lease-invalid' }] }],
-  },
-  // A valid call ends only when the server stops. test/client/presence.test.ts covers valid calls.
-  presence: {
-    roles: ['consume'],
-    right: 400,
-    call: async () => ({ path: '/v1/leases/presence', body: {} }),
-    outside: [400, { code: 'invalid-input' }],
-  },
-  topics: {
-    roles: ROLES,
-    right: 200,
-    call: async (topic) => {
-      await withTask(topic);
-      return { path: '/v1/topics' };
-    },
-    outside: [200, { topics: [] }],
-  },
-  topic: {
-    roles: ROLES,
-    right: 200,
-    call: async (topic) => {
-      await withTask(topic);
-      return { path: topicPath(topic) };
-    },
-    outside: NO_TOPIC,
-  },
-  configure: {
-    ...ADMIN,
-    right: 200,
-    call: async (topic) => ({ path: topicPath(topic), body: { maxAttempts: 3 } }),
-    outside: FORBIDDEN,
-  },
-  purge: {
-    ...ADMIN,
-    right: 204,
-    call: async (topic) => {
-      await withTask(topic);
-      return { path: topicPath(topic) };
-    },
-    outside: FORBIDDEN,
-  },
-  schedules: {
-    roles: ['produce', 'observe', 'admin'],
-    right: 200,
-    call: async (topic) => {
-      await withSchedule(topic);
-      return { path: '/v1/schedules' };
-    },
-    outside: [200, { schedules: [] }],
-  },
-  schedule: {
-    roles: ['produce', 'observe', 'admin'],
-    right: 200,
-    call: async (topic) => ({ path: await withSchedule(topic) }),
-    outside: [404, { code: 'schedule-not-found' }],
-  },
-  setSchedule: {
-    roles: ['produce'],
-    right: 200,
-    call: async (topic) => ({
-      path: `/v1/schedules/${encodeURIComponent(topic)}`,
-      body: { topic, pattern: '0 0 1 1 *', payload: 1 },
-    }),
-    outside: FORBIDDEN,
-  },
-  deleteSchedule: {
-    ...PRODUCE_OR_ADMIN,
-    right: 204,
-    call: async (topic) => ({ path: await withSchedule(topic) }),
-    outside: FORBIDDEN,
-  },
-  cursors: { ...OBSERVE, right: 200, call: about('cursors'), outside: NO_TOPIC },
-  why: { ...OBSERVE, right: 200, call: about('why'), outside: NO_TOPIC },
-  pause: { ...ADMIN, right: 200, call: about('pause', {}), outside: FORBIDDEN },
-  resume: { ...ADMIN, right: 200, call: about('resume', {}), outside: FORBIDDEN },
-  cancelTasks: { ...ADMIN, right: 200, call: about('cancel', { ids: ['x'] }), outside: FORBIDDEN },
-  redrive: { ...ADMIN, right: 200, call: about('redrive', {}), outside: FORBIDDEN },
-  topTopics: {
-    ...OBSERVE,
-    right: 200,
-    call: async (topic) => {
-      await withTask(topic);
-      return { path: '/v1/admin/topics' };
-    },
-    outside: [200, { count: 0, topics: [], prefixes: [] }],
-  },
-  deadLetterSummary: {
-    ...OBSERVE,
-    right: 200,
-    call: async () => ({ path: '/v1/admin/dead-letters' }),
-    outside: [200, { dead: 0, read: 0, groups: [] }],
-  },
-  workers: {
-    ...OBSERVE,
-    allTopics: true,
-    right: 200,
-    call: async () => ({ path: '/v1/admin/workers' }),
-    outside: NOT_FOR_SOME,
-  },
-  servers: {
-    ...OBSERVE,
-    allTopics: true,
-    right: 200,
-    call: async () => ({ path: '/v1/admin/servers' }),
-    outside: NOT_FOR_SOME,
-  },
-  history: {
-    ...OBSERVE,
-    allTopics: true,
-    right: 200,
-    call: async () => ({ path: '/v1/admin/history' }),
-    outside: NOT_FOR_SOME,
-  },
-  me: {
-    roles: ROLES,
-    right: 200,
-    call: async () => ({ path: '/v1/me' }),
-    outside: [200, { requiresKeys: true, name: 'test', prefixes: ['other/'] }],
-  },
-  createKey: {
-    ...ADMIN,
-    allTopics: true,
-    right: 201,
-    call: async () => ({ path: '/v1/admin/keys', body: { name: 'made', roles: ['consume'] } }),
-    outside: NOT_FOR_SOME,
-  },
-  listKeys: {
-    ...ADMIN,
-    allTopics: true,
-    right: 200,
-    call: async () => ({ path: '/v1/admin/keys' }),
-    outside: NOT_FOR_SOME,
-  },
-  revokeKey: {
-    ...ADMIN,
-    allTopics: true,
-    right: 200,
-    call: async () => ({ path: `/v1/admin/keys/${(await server.newKey()).id}` }),
-    outside: NOT_FOR_SOME,
-  },
-  backup: {
-    ...ADMIN,
-    allTopics: true,
-    right: 200,
-    call: async () => ({ path: '/v1/admin/backup' }),
-    outside: NOT_FOR_SOME,
-  },
-  metrics: { ...OBSERVE, allTopics: true, right: 200, call: async () => ({ path: '/metrics' }), outside: NOT_FOR_SOME },
-  status: { ...OBSERVE, allTopics: true, right: 200, call: async () => ({ path: '/status' }), outside: NOT_FOR_SOME },
+  enqueue: ['POST /v1/topics/{topic}/tasks', ['produce'], 201, FORBIDDEN, { tasks: [{ payload: 1 }] }],
+  tasks: ['GET /v1/topics/{topic}/tasks', ROLES, 200, NO_TOPIC],
+  task: ['GET /v1/topics/{topic}/tasks/{id}', ROLES, 200, NO_TASK],
+  cancel: ['DELETE /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN],
+  reschedule: ['PATCH /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN, { priority: 9 }],
+  lease: ['POST /v1/leases', ['consume'], 200, FORBIDDEN, (topic) => ({ topics: [topic] })],
+  settle: ['POST /v1/leases/settle', ['consume'], 200, NO_LEASE, ackFor],
+  // A valid call is answered only when the server stops. test/client/presence.test.ts makes such calls.
+  presence: ['POST /v1/leases/presence', ['consume'], 400, [400, { code: 'invalid-input' }], {}],
+  topics: ['GET /v1/topics', ROLES, 200, [200, { topics: [] }]],
+  topic: ['GET /v1/topics/{topic}', ROLES, 200, NO_TOPIC],
+  configure: ['PUT /v1/topics/{topic}', ADMIN, 200, FORBIDDEN, { maxAttempts: 3 }],
+  purge: ['DELETE /v1/topics/{topic}', ADMIN, 204, FORBIDDEN],
+  schedules: ['GET /v1/schedules', NOT_CONSUME, 200, [200, { schedules: [] }]],
+  schedule: ['GET /v1/schedules/{name}', NOT_CONSUME, 200, [404, { code: 'schedule-not-found' }]],
+  setSchedule: ['PUT /v1/schedules/{name}', ['produce'], 200, FORBIDDEN, scheduleFor],
+  deleteSchedule: ['DELETE /v1/schedules/{name}', PRODUCE_OR_ADMIN, 204, FORBIDDEN],
+  cursors: ['GET /v1/admin/topics/{topic}/cursors', OBSERVE, 200, NO_TOPIC],
+  why: ['GET /v1/admin/topics/{topic}/why', OBSERVE, 200, NO_TOPIC],
+  pause: ['POST /v1/admin/topics/{topic}/pause', ADMIN, 200, FORBIDDEN, {}],
+  resume: ['POST /v1/admin/topics/{topic}/resume', ADMIN, 200, FORBIDDEN, {}],
+  cancelTasks: ['POST /v1/admin/topics/{topic}/cancel', ADMIN, 200, FORBIDDEN, { ids: ['x'] }],
+  redrive: ['POST /v1/admin/topics/{topic}/redrive', ADMIN, 200, FORBIDDEN, {}],
+  topTopics: ['GET /v1/admin/topics', OBSERVE, 200, [200, { count: 0, topics: [], prefixes: [] }]],
+  deadLetterSummary: ['GET /v1/admin/dead-letters', OBSERVE, 200, [200, { dead: 0, read: 0, groups: [] }]],
+  workers: ['GET /v1/admin/workers', OBSERVE, 200, NOT_FOR_SOME],
+  servers: ['GET /v1/admin/servers', OBSERVE, 200, NOT_FOR_SOME],
+  history: ['GET /v1/admin/history', OBSERVE, 200, NOT_FOR_SOME],
+  me: ['GET /v1/me', ROLES, 200, [200, { requiresKeys: true, name: 'test', prefixes: ['other/'] }]],
+  createKey: ['POST /v1/admin/keys', ADMIN, 201, NOT_FOR_SOME, { name: 'made', roles: ['consume'] }],
+  listKeys: ['GET /v1/admin/keys', ADMIN, 200, NOT_FOR_SOME],
+  revokeKey: ['DELETE /v1/admin/keys/{id}', ADMIN, 200, NOT_FOR_SOME],
+  backup: ['GET /v1/admin/backup', ADMIN, 200, NOT_FOR_SOME],
+  metrics: ['GET /metrics', OBSERVE, 200, NOT_FOR_SOME],
+  status: ['GET /status', OBSERVE, 200, NOT_FOR_SOME],
 };
 
 const OPEN: Readonly<Record<string, string>> = { health: '/healthz', ready: '/readyz', errors: '/docs/errors' };
 
+/** Creates a topic below `mine/` with a task, and the schedule or the key that the route needs. Returns a valid call. */
+async function prepareCall([route, , , , body]: Keyed): Promise<Call> {
+  const topic = `mine/${made++}`;
+  const task = await server.queue.enqueue(topic, { payload: 1 });
+  if (route.includes('/schedules')) await server.queue.setSchedule(topic, { topic, pattern: PATTERN, payload: 1 });
+  const { id } = route.includes('/keys/') ? await server.newKey() : task;
+  const path = route.split(' ')[1]!.replace(/\{\w+\}/g, (name) => encodeURIComponent(name === '{id}' ? id! : topic));
+  return { path, body: typeof body === 'function' ? await body(topic) : body };
+}
+
 interface Operation {
   readonly method: string;
+  readonly path: string;
   readonly operationId: string;
   readonly security?: readonly object[];
   readonly responses: Readonly<Record<string, unknown>>;
 }
 
-/** The operations of the OpenAPI document. Vitest collects the tests before any server listens. */
-const operations = await (async (): Promise<readonly Operation[]> => {
-  const probe = await startServer({ needsKeys: true });
-  try {
-    const { paths } = (await probe.get('/docs/json')).json as { paths: Record<string, Record<string, Operation>> };
-    return Object.values(paths).flatMap((path) =>
-      Object.entries(path).map(([method, operation]) => ({ ...operation, method: method.toUpperCase() })),
-    );
-  } finally {
-    await probe.close();
-  }
-})();
+const { paths } = (await server.get('/docs/json')).json as { paths: Record<string, Record<string, Operation>> };
+const operations = Object.entries(paths).flatMap(([path, methods]) =>
+  Object.entries(methods).map(([method, operation]) => ({ ...operation, path, method: method.toUpperCase() })),
+);
 
 const send = (method: string, { path, body }: Call, key: string | null): Promise<Answer> =>
   server.call(method, path, { body, ...(key !== null && { headers: { authorization: `Bearer ${key}` } }) });
 
-const newTopic = (): string => `mine/${made++}`;
-
 beforeAll(async () => {
-  server = await startServer({ needsKeys: true });
   for (const role of ROLES) {
     keys.set(`${role} for all`, await server.newKey({ roles: [role] }));
     keys.set(`${role} inside`, await server.newKey({ roles: [role], prefixes: ['mine/', 'also/'] }));
@@ -306,7 +136,6 @@ beforeAll(async () => {
   keys.set('expired', await server.newKey({ ttlMs: 1 }));
   await eventually(() => Date.now() > keys.get('expired')!.expiresAt!);
 });
-afterAll(() => server.close());
 
 const keyOf = (name: string): string => keys.get(name)!.key;
 
@@ -325,12 +154,15 @@ const notGood = (): Readonly<Record<string, string | null>> => {
   };
 };
 
-describe('the table', () => {
-  it('has every operation of the OpenAPI document, and no other', () => {
-    expect(operations.map(({ operationId }) => operationId).sort()).toEqual(
-      [...Object.keys(KEYED), ...Object.keys(OPEN)].sort(),
-    );
-  });
+it('the tables list exactly the operations of the OpenAPI document, with their methods and paths', () => {
+  expect(
+    Object.fromEntries(operations.map(({ operationId, method, path }) => [operationId, `${method} ${path}`])),
+  ).toEqual(
+    Object.fromEntries([
+      ...Object.entries(KEYED).map(([name, [route]]) => [name, route]),
+      ...Object.entries(OPEN).map(([name, path]) => [name, `GET ${path}`]),
+    ]),
+  );
 });
 
 describe.each(operations)('$operationId', ({ method, operationId, security, responses }) => {
@@ -344,7 +176,9 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
     });
     return;
   }
-  const { roles, allTopics, right, call, outside } = KEYED[operationId]!;
+  const [, roles, right, outside] = KEYED[operationId]!;
+  const allTopics = outside === NOT_FOR_SOME;
+  const call = () => prepareCall(KEYED[operationId]!);
 
   it('says in the document that it needs a key', () => {
     expect(security).toEqual([{ key: [] }]);
@@ -352,7 +186,7 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
   });
 
   it('refuses each invalid key with the same answer, and changes nothing', async () => {
-    const request = await call(newTopic());
+    const request = await call();
     const before = await snapshot();
     const answers = await Promise.all(
       Object.entries(notGood()).map(async ([kind, key]) => [kind, await send(method, request, key)] as const),
@@ -368,7 +202,7 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
   });
 
   it.each(ROLES.filter((role) => !roles.includes(role)))('refuses a key with the role %s', async (role) => {
-    const request = await call(newTopic());
+    const request = await call();
     for (const kind of ['for all', 'inside', 'outside']) {
       const answer = await send(method, request, keyOf(`${role} ${kind}`));
       expectProblem(answer, 403, 'forbidden');
@@ -379,7 +213,7 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
   it.each([...roles])(
     'answers a key with the role %s for other topics as if the topic were not there',
     async (role) => {
-      const answer = await send(method, await call(newTopic()), keyOf(`${role} outside`));
+      const answer = await send(method, await call(), keyOf(`${role} outside`));
       expect({ status: answer.status, body: answer.json }).toMatchObject({ status: outside[0], body: outside[1] });
     },
   );
@@ -387,16 +221,16 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
   it.each([...roles])('answers a key with the role %s for its topic', async (role) => {
     const kinds = allTopics ? ['for all'] : ['for all', 'inside'];
     for (const kind of kinds) {
-      const answer = await send(method, await call(newTopic()), keyOf(`${role} ${kind}`));
+      const answer = await send(method, await call(), keyOf(`${role} ${kind}`));
       expect(answer.status, answer.text).toBe(right);
     }
-    if (allTopics) expectProblem(await send(method, await call(newTopic()), keyOf(`${role} inside`)), 403, 'forbidden');
+    if (allTopics) expectProblem(await send(method, await call(), keyOf(`${role} inside`)), 403, 'forbidden');
   });
 });
 
 /** A snapshot of the state that a call could change. */
 const snapshot = async () => ({
-  counts: { ...server.queue.status(), waiting: 0, oldestReadyMs: 0, space: null },
+  counts: { ...server.queue.status(), waiting: 0, oldestReadyMs: 0, space: null, scannedRows: 0 },
   keys: await server.queue.keys.listKeys({ limit: 1000 }),
   schedules: await server.queue.schedules({ limit: 1000 }),
 });
@@ -414,25 +248,21 @@ describe('access control', () => {
   });
 
   it('the peer route needs the server secret, and accepts no API key', async () => {
-    const peers = await startServer({ needsKeys: true });
+    const peers = await serverForTest({ needsKeys: true });
     const second = await createServer(peers.queue, { keys: peers.queue.keys, peers: PEERS });
+    onTestFinished(() => second.stop(0));
     const url = await second.listen('127.0.0.1', 0);
-    try {
-      const { key } = await peers.newKey();
-      for (const authorization of ['', `Bearer ${key}`]) {
-        const answer = await fetch(`${url}/internal/peers/look`, { method: 'POST', headers: { authorization } });
-        expect(answer.status).toBe(403);
-      }
-      // The server also refuses before it reads the body.
-      const raw = await connectRaw(Number(new URL(url).port));
-      onTestFinished(() => void raw.socket.destroy());
-      const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n';
-      raw.socket.write(`${head}Content-Length: 1000\r\n\r\n`);
-      await raw.until(/^HTTP\/1\.1 403 /);
-    } finally {
-      await second.stop(0);
-      await peers.close();
+    const { key } = await peers.newKey();
+    for (const authorization of ['', `Bearer ${key}`]) {
+      const answer = await fetch(`${url}/internal/peers/look`, { method: 'POST', headers: { authorization } });
+      expect(answer.status).toBe(403);
     }
+    // The server also refuses before it reads the body.
+    const raw = await connectRaw(Number(new URL(url).port));
+    onTestFinished(() => void raw.socket.destroy());
+    const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n';
+    raw.socket.write(`${head}Content-Length: 1000\r\n\r\n`);
+    await raw.until(/^HTTP\/1\.1 403 /);
   });
 
   it('a route that does not declare who can call it keeps the server from starting', async () => {
@@ -459,29 +289,23 @@ describe('access control', () => {
   });
 
   it('a caller without a key cannot reserve memory by announcing a body', async () => {
-    const guarded = await startServer({ needsKeys: true });
+    const guarded = await serverForTest({ needsKeys: true });
     const second = await createServer(guarded.queue, { keys: guarded.queue.keys, peers: PEERS });
+    onTestFinished(() => second.stop(0));
     const port = Number(new URL(await second.listen('127.0.0.1', 0)).port);
-    try {
-      for (const [path, status] of [
-        ['/nothing', 404],
-        ['/healthz', 405],
-        ['/v1/topics/mine', 405],
-        ['/docs', 405],
-        ['/v1/leases', 401],
-        ['/internal/peers/look', 403],
-      ] as const) {
-        const raw = await connectRaw(port);
-        raw.socket.write(
-          `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 8000000\r\n\r\n[`,
-        );
-        expect(await raw.until(/"code":"[^"]+"/)).toMatch(new RegExp(`^HTTP/1\\.1 ${status} `));
-        await eventually(() => second.budgets.usage().memory.rest.now === 0);
-        raw.socket.destroy();
-      }
-    } finally {
-      await second.stop(0);
-      await guarded.close();
+    for (const [path, status] of [
+      ['/nothing', 404],
+      ['/healthz', 405],
+      ['/v1/topics/mine', 405],
+      ['/docs', 405],
+      ['/v1/leases', 401],
+      ['/internal/peers/look', 403],
+    ] as const) {
+      const raw = await connectRaw(port);
+      raw.socket.write(rawPost(path, '[', 8_000_000));
+      expect(await raw.until(/"code":"[^"]+"/)).toMatch(new RegExp(`^HTTP/1\\.1 ${status} `));
+      await eventually(() => second.budgets.usage().memory.rest.now === 0);
+      raw.socket.destroy();
     }
   });
 
@@ -495,14 +319,10 @@ describe('access control', () => {
   });
 
   it('a server that requires no keys creates none', async () => {
-    const open = await startServer();
-    try {
-      expectProblem(await open.post('/v1/admin/keys', { name: 'x', roles: ['admin'] }), 403, 'forbidden');
-      expect((await open.get('/v1/topics')).status).toBe(200);
-      const { paths } = (await open.get('/docs/json')).json;
-      expect(paths['/v1/topics'].get.security).toEqual([{ key: [] }, {}]);
-    } finally {
-      await open.close();
-    }
+    const open = await serverForTest();
+    expectProblem(await open.post('/v1/admin/keys', { name: 'x', roles: ['admin'] }), 403, 'forbidden');
+    expect((await open.get('/v1/topics')).status).toBe(200);
+    const { paths } = (await open.get('/docs/json')).json;
+    expect(paths['/v1/topics'].get.security).toEqual([{ key: [] }, {}]);
   });
 });

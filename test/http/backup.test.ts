@@ -1,20 +1,17 @@
 import { once } from 'node:events';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import type { Backup } from '../../src/api/queue.ts';
 import { backupStream } from '../../src/http/delivery/backup-stream.ts';
-import { connectRaw, eventually, expectProblem, startServer } from './support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { connectRaw, eventually, expectProblem, serverForTest } from './support/server.ts';
 
 const GET = 'GET /v1/admin/backup HTTP/1.1\r\nHost: localhost\r\n\r\n';
 
 async function filledServer() {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   // The backup is larger than the socket buffers.
   for (let n = 0; n < 24; n++) {
-    await server.queue.enqueue(
-      't',
-      Array.from({ length: 1_000 }, () => ({ payload: 'x'.repeat(1_000) })),
-    );
+    await server.queue.enqueue('t', tasksOf(1_000, { payload: 'x'.repeat(1_000) }));
   }
   return server;
 }

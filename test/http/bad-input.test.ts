@@ -1,13 +1,9 @@
 /** Each call refuses wrong types, unknown fields, numbers out of range and invalid paths. */
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { expectProblem, startServer, type TestServer, tasksPath } from './support/server.ts';
+import { afterEach, describe, expect, it } from 'vitest';
+import { expectProblem, serverForFile, startServer, tasksPath } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
+const server = await serverForFile();
 afterEach(() => server.expectAlive());
-afterAll(() => server.close());
 
 const PATH = tasksPath('bad');
 

@@ -2,128 +2,111 @@
 import { randomBytes } from 'node:crypto';
 import { brotliCompressSync, constants, deflateSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it } from 'vitest';
 import { structureFault } from '../../src/http/parsing/json-checks.ts';
 import {
   type CallOptions,
   connectRaw,
   expectProblem,
-  startServer,
-  type TestServer,
+  serverForFile,
+  serverForTest,
   tasksPath,
 } from './support/server.ts';
 
 const LIMIT = 1024 * 1024;
 const PATH = tasksPath('bodies');
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer({ maxBodyBytes: LIMIT });
-});
+const server = await serverForFile({ maxBodyBytes: LIMIT });
 afterEach(() => server.expectAlive());
-afterAll(() => server.close());
 
 const task = (payload: string) => `{"tasks":[{"payload":${payload}}]}`;
 const bytes = (...parts: readonly (string | readonly number[])[]) =>
   Buffer.concat(parts.map((part) => Buffer.from(part as string)));
 const zeros = Buffer.alloc(200 * 1024 * 1024);
 
-const REFUSED: Readonly<Record<string, readonly [number, string, CallOptions]>> = {
-  'no body': [400, 'invalid-input', {}],
-  'an empty body': [400, 'invalid-input', { raw: '' }],
-  'broken JSON': [400, 'invalid-input', { raw: '{"tasks":[' }],
-  'JSON and more': [400, 'invalid-input', { raw: `${task('1')}x` }],
-  'two JSON texts': [400, 'invalid-input', { raw: `${task('1')}\n${task('2')}` }],
-  'a comment': [400, 'invalid-input', { raw: '/* */{}' }],
-  'single quotes': [400, 'invalid-input', { raw: "{'tasks':[]}" }],
-  NaN: [400, 'invalid-input', { raw: task('NaN') }],
-  null: [400, 'invalid-input', { raw: 'null' }],
-  'a text': [400, 'invalid-input', { raw: '"tasks"' }],
-  'a list': [400, 'invalid-input', { raw: '[]' }],
-  'a control character in a text': [400, 'invalid-input', { raw: task('"\u0001"') }],
-  'invalid UTF-8: a lone continuation byte': [
+/** The bodies that the server refuses, by the status and the code of its answer. */
+const REFUSED: readonly (readonly [number, string, Readonly<Record<string, CallOptions>>])[] = [
+  [
     400,
     'invalid-input',
-    { raw: bytes('{"tasks":[{"payload":"', [0x80], '"}]}') },
+    {
+      'no body': {},
+      'an empty body': { raw: '' },
+      'broken JSON': { raw: '{"tasks":[' },
+      'JSON and more': { raw: `${task('1')}x` },
+      'two JSON texts': { raw: `${task('1')}\n${task('2')}` },
+      'a comment': { raw: '/* */{}' },
+      'single quotes': { raw: "{'tasks':[]}" },
+      NaN: { raw: task('NaN') },
+      null: { raw: 'null' },
+      'a text': { raw: '"tasks"' },
+      'a list': { raw: '[]' },
+      'a control character in a text': { raw: task('"\u0001"') },
+      'invalid UTF-8: a lone continuation byte': { raw: bytes('{"tasks":[{"payload":"', [0x80], '"}]}') },
+      'invalid UTF-8: overlong': { raw: bytes('{"tasks":[{"payload":"', [0xc0, 0xaf], '"}]}') },
+      'invalid UTF-8: a surrogate': { raw: bytes('{"tasks":[{"payload":"', [0xed, 0xa0, 0x80], '"}]}') },
+      'invalid UTF-8: cut off': { raw: bytes('{"tasks":[{"payload":"', [0xf0, 0x9f], '"}]}') },
+      'invalid UTF-8: beyond Unicode': { raw: bytes('{"tasks":[{"payload":"', [0xf5, 0x80, 0x80, 0x80], '"}]}') },
+      'UTF-16': { raw: Buffer.from(task('1'), 'utf16le') },
+      '129 levels of lists': { raw: task('['.repeat(126) + ']'.repeat(126)) },
+      '100,000 levels of lists': { raw: task('['.repeat(100_000) + ']'.repeat(100_000)) },
+      '100,000 open lists': { raw: '['.repeat(100_000) },
+      '50,000 levels of objects': { raw: task(`${'{"a":'.repeat(50_000)}1${'}'.repeat(50_000)}`) },
+      '__proto__ in a payload': { raw: task('{"__proto__":{"admin":true}}') },
+      '__proto__ by escapes': { raw: task('{"\\u005f_proto__":{"admin":true}}') },
+      '__proto__ beside tasks': { raw: '{"__proto__":{"tasks":[]},"tasks":[{"payload":1}]}' },
+      '__proto__ in metadata': { raw: '{"tasks":[{"payload":1,"metadata":{"__proto__":"x"}}]}' },
+      'constructor.prototype': { raw: task('{"constructor":{"prototype":{"admin":true}}}') },
+      'a number beyond a float': { raw: task('[{"n":-1e999}]') },
+      'an integer that another program wrote exactly, but that would come back rounded': {
+        raw: task('1152921504606846976'),
+      },
+      'a number of 400 digits': { raw: task('9'.repeat(400)) },
+      'an integer that would lose digits': { raw: task('{"id":9007199254740993}') },
+      'a negative one': { raw: task('[-12345678901234567890]') },
+      'gzip that is none': { raw: task('1'), headers: { 'content-encoding': 'gzip' } },
+      'gzip that is cut off': { raw: gzipSync(task('1')).subarray(0, 20), headers: { 'content-encoding': 'gzip' } },
+      'gzip of gzip': { raw: gzipSync(gzipSync(task('1'))), headers: { 'content-encoding': 'gzip' } },
+    },
   ],
-  'invalid UTF-8: overlong': [400, 'invalid-input', { raw: bytes('{"tasks":[{"payload":"', [0xc0, 0xaf], '"}]}') }],
-  'invalid UTF-8: a surrogate': [
-    400,
-    'invalid-input',
-    { raw: bytes('{"tasks":[{"payload":"', [0xed, 0xa0, 0x80], '"}]}') },
-  ],
-  'invalid UTF-8: cut off': [400, 'invalid-input', { raw: bytes('{"tasks":[{"payload":"', [0xf0, 0x9f], '"}]}') }],
-  'invalid UTF-8: beyond Unicode': [
-    400,
-    'invalid-input',
-    { raw: bytes('{"tasks":[{"payload":"', [0xf5, 0x80, 0x80, 0x80], '"}]}') },
-  ],
-  'UTF-16': [400, 'invalid-input', { raw: Buffer.from(task('1'), 'utf16le') }],
-  '129 levels of lists': [400, 'invalid-input', { raw: task('['.repeat(126) + ']'.repeat(126)) }],
-  '100,000 levels of lists': [400, 'invalid-input', { raw: task('['.repeat(100_000) + ']'.repeat(100_000)) }],
-  '100,000 open lists': [400, 'invalid-input', { raw: '['.repeat(100_000) }],
-  '50,000 levels of objects': [400, 'invalid-input', { raw: task(`${'{"a":'.repeat(50_000)}1${'}'.repeat(50_000)}`) }],
-  '__proto__ in a payload': [400, 'invalid-input', { raw: task('{"__proto__":{"admin":true}}') }],
-  '__proto__ by escapes': [400, 'invalid-input', { raw: task('{"\\u005f_proto__":{"admin":true}}') }],
-  '__proto__ beside tasks': [400, 'invalid-input', { raw: '{"__proto__":{"tasks":[]},"tasks":[{"payload":1}]}' }],
-  '__proto__ in metadata': [400, 'invalid-input', { raw: '{"tasks":[{"payload":1,"metadata":{"__proto__":"x"}}]}' }],
-  'constructor.prototype': [400, 'invalid-input', { raw: task('{"constructor":{"prototype":{"admin":true}}}') }],
-  'a number beyond a float': [400, 'invalid-input', { raw: task('[{"n":-1e999}]') }],
-  'an integer that another program wrote exactly, but that would come back rounded': [
-    400,
-    'invalid-input',
-    { raw: task('1152921504606846976') },
-  ],
-  'a number of 400 digits': [400, 'invalid-input', { raw: task('9'.repeat(400)) }],
-  'an integer that would lose digits': [400, 'invalid-input', { raw: task('{"id":9007199254740993}') }],
-  'a negative one': [400, 'invalid-input', { raw: task('[-12345678901234567890]') }],
-  'more arrays than one parse should take': [413, 'body-too-large', { raw: task(`[${'[],'.repeat(150_000)}1]`) }],
-  'a body over the limit': [413, 'body-too-large', { raw: task(`"${'x'.repeat(LIMIT)}"`) }],
-  'a body far over the limit': [413, 'body-too-large', { raw: task(`"${'x'.repeat(20 * LIMIT)}"`) }],
-  'a gzip bomb': [413, 'body-too-large', { raw: gzipSync(zeros), headers: { 'content-encoding': 'gzip' } }],
-  'a deflate bomb': [413, 'body-too-large', { raw: deflateSync(zeros), headers: { 'content-encoding': 'deflate' } }],
-  'a brotli bomb': [
+  [
     413,
     'body-too-large',
     {
-      raw: brotliCompressSync(zeros, { params: { [constants.BROTLI_PARAM_QUALITY]: 1 } }),
-      headers: { 'content-encoding': 'br' },
+      'more arrays than one parse should take': { raw: task(`[${'[],'.repeat(150_000)}1]`) },
+      'a body over the limit': { raw: task(`"${'x'.repeat(LIMIT)}"`) },
+      'a body far over the limit': { raw: task(`"${'x'.repeat(20 * LIMIT)}"`) },
+      'a gzip bomb': { raw: gzipSync(zeros), headers: { 'content-encoding': 'gzip' } },
+      'a deflate bomb': { raw: deflateSync(zeros), headers: { 'content-encoding': 'deflate' } },
+      'a brotli bomb': {
+        raw: brotliCompressSync(zeros, { params: { [constants.BROTLI_PARAM_QUALITY]: 1 } }),
+        headers: { 'content-encoding': 'br' },
+      },
     },
   ],
-  'gzip that is none': [400, 'invalid-input', { raw: task('1'), headers: { 'content-encoding': 'gzip' } }],
-  'gzip that is cut off': [
-    400,
-    'invalid-input',
-    { raw: gzipSync(task('1')).subarray(0, 20), headers: { 'content-encoding': 'gzip' } },
-  ],
-  'gzip of gzip': [
-    400,
-    'invalid-input',
-    { raw: gzipSync(gzipSync(task('1'))), headers: { 'content-encoding': 'gzip' } },
-  ],
-  'an unknown encoding': [415, 'unsupported-encoding', { raw: task('1'), headers: { 'content-encoding': 'zstd' } }],
-  'two encodings': [415, 'unsupported-encoding', { raw: task('1'), headers: { 'content-encoding': 'gzip, gzip' } }],
-  'an encoding named like an object property': [
+  [
     415,
     'unsupported-encoding',
-    { raw: task('1'), headers: { 'content-encoding': 'constructor' } },
+    {
+      'an unknown encoding': { raw: task('1'), headers: { 'content-encoding': 'zstd' } },
+      'two encodings': { raw: task('1'), headers: { 'content-encoding': 'gzip, gzip' } },
+      'an encoding named like an object property': { raw: task('1'), headers: { 'content-encoding': 'constructor' } },
+    },
   ],
-  'a form': [
+  [
     415,
     'unsupported-media-type',
-    { raw: 'a=1', headers: { 'content-type': 'application/x-www-form-urlencoded' } },
+    {
+      'a form': { raw: 'a=1', headers: { 'content-type': 'application/x-www-form-urlencoded' } },
+      'plain text': { raw: task('1'), headers: { 'content-type': 'text/plain' } },
+      'a media type that is none': { raw: task('1'), headers: { 'content-type': ';' } },
+      'another charset': { raw: task('1'), headers: { 'content-type': 'application/json; charset=utf-16' } },
+    },
   ],
-  'plain text': [415, 'unsupported-media-type', { raw: task('1'), headers: { 'content-type': 'text/plain' } }],
-  'a media type that is none': [415, 'unsupported-media-type', { raw: task('1'), headers: { 'content-type': ';' } }],
-  'another charset': [
-    415,
-    'unsupported-media-type',
-    { raw: task('1'), headers: { 'content-type': 'application/json; charset=utf-16' } },
-  ],
-};
+];
 
-describe('refused bodies', () => {
-  it.each(Object.entries(REFUSED))('%s', async (_name, [status, code, options]) => {
+describe.each(REFUSED)('bodies that get %i %s', (status, code, bodies) => {
+  it.each(Object.entries(bodies))('%s', async (_name, options) => {
     const before = server.queue.status().enqueued;
     expectProblem(await server.call('POST', PATH, options), status, code);
     expect(server.queue.status().enqueued).toBe(before);
@@ -161,32 +144,24 @@ describe('accepted bodies', () => {
 });
 
 it('a compressed body may grow a hundredfold beyond 1 MiB, and no more', async () => {
-  const large = await startServer();
+  const large = await serverForTest();
   const send = (text: string) =>
     large.call('POST', PATH, { raw: gzipSync(text), headers: { 'content-encoding': 'gzip' } });
   const tasks = (payload: (index: number) => unknown) =>
     JSON.stringify({ tasks: Array.from({ length: 20 }, (_, index) => ({ payload: payload(index) })) });
-  try {
-    const refused = await send(tasks(() => 'x'.repeat(100_000)));
-    expectProblem(refused, 413, 'body-too-large');
-    expect(refused.json.detail).toMatch(/more than 100 times as large/);
-    const ordinary = await send(tasks(() => randomBytes(3_000).toString('hex').repeat(16)));
-    expect(ordinary.status, ordinary.text).toBe(201);
-  } finally {
-    await large.close();
-  }
+  const refused = await send(tasks(() => 'x'.repeat(100_000)));
+  expectProblem(refused, 413, 'body-too-large');
+  expect(refused.json.detail).toMatch(/more than 100 times as large/);
+  const ordinary = await send(tasks(() => randomBytes(3_000).toString('hex').repeat(16)));
+  expect(ordinary.status, ordinary.text).toBe(201);
 });
 
 it('long numbers take no longer to check than other bytes', async () => {
-  const large = await startServer();
-  try {
-    const raw = task(`[${new Array(26_000).fill('9'.repeat(300)).join()}]`);
-    const before = process.cpuUsage();
-    expectProblem(await large.call('POST', PATH, { raw }), 400, 'invalid-input');
-    expect(process.cpuUsage(before).user / 1000).toBeLessThan(1_500);
-  } finally {
-    await large.close();
-  }
+  const large = await serverForTest();
+  const raw = task(`[${new Array(26_000).fill('9'.repeat(300)).join()}]`);
+  const before = process.cpuUsage();
+  expectProblem(await large.call('POST', PATH, { raw }), 400, 'invalid-input');
+  expect(process.cpuUsage(before).user / 1000).toBeLessThan(1_500);
 });
 
 describe('bodies that never end', () => {

@@ -9,6 +9,7 @@ import type { BudgetUsage } from '../../src/http/overload/budgets.ts';
 import { type BudgetLimits, halfOfMemory, limitsFrom } from '../../src/http/overload/sizing.ts';
 import { SlowReaders } from '../../src/http/overload/slow-readers.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
+import { tasksOf } from '../support/queue.ts';
 import {
   connectRaw,
   eventually,
@@ -190,7 +191,7 @@ describe('memory for answers', () => {
   /** Tasks of 200 KiB each. Together they exceed the socket buffers. */
   const fill = async (tasks: number): Promise<void> => {
     for (let n = 0; n < tasks; n += 20) {
-      const some = Array.from({ length: Math.min(20, tasks - n) }, () => ({ payload: 'x'.repeat(200 * KIB) }));
+      const some = tasksOf(Math.min(20, tasks - n), { payload: 'x'.repeat(200 * KIB) });
       await server.queue.enqueue(FULL, some);
     }
   };
@@ -278,7 +279,7 @@ describe('memory for answers', () => {
     await start({}, { timeouts: { answerMs: 300 } });
     // The answer is larger than the socket buffers.
     for (let n = 0; n < 16; n++) {
-      const tasks = Array.from({ length: 1_000 }, () => ({ payload: 'x'.repeat(1_000) }));
+      const tasks = tasksOf(1_000, { payload: 'x'.repeat(1_000) });
       await server.queue.enqueue('large', tasks);
     }
     const response = await fetch(`${server.url}/v1/admin/backup`);
@@ -371,17 +372,14 @@ describe('the task budget', () => {
     raw.socket.write(withLength(PATH, 100));
     expect(await raw.until(/"busy"/)).toMatch(BUSY);
     // Workers make room.
-    await server.queue.enqueue(
-      'left',
-      Array.from({ length: 100 }, () => ({ payload: 1 })),
-    );
+    await server.queue.enqueue('left', tasksOf(100, { payload: 1 }));
     expect(await server.lease('left', { max: 100 })).toHaveLength(60);
     expect(usage().tasks.now).toBe(80);
   });
 
   it('throttles enqueues while lease calls lack capacity', async () => {
     await start({ tasks: 80 });
-    const tasks = (count: number) => ({ tasks: Array.from({ length: count }, () => ({ payload: 1 })) });
+    const tasks = (count: number) => ({ tasks: tasksOf(count, { payload: 1 }) });
     await server.queue.enqueue('short', tasks(100).tasks);
     const held = await server.lease('short', { max: 90 });
     expect(held).toHaveLength(80);
@@ -395,7 +393,7 @@ describe('the task budget', () => {
 
   it('counts the tasks of a call once its body is parsed', async () => {
     await start({ tasks: 4 });
-    const tasks = (count: number) => ({ tasks: Array.from({ length: count }, () => ({ payload: 1 })) });
+    const tasks = (count: number) => ({ tasks: tasksOf(count, { payload: 1 }) });
     expectProblem(await server.post(PATH, tasks(5)), 413, 'body-too-large');
     expect((await server.post(PATH, tasks(4))).status).toBe(201);
     await server.lease('budgets', { max: 2 });
@@ -407,10 +405,7 @@ describe('the task budget', () => {
 
   it('releases the excess tasks of long polls, and delivers them later', async () => {
     await start({ tasks: 4 });
-    await server.queue.enqueue(
-      'burst',
-      Array.from({ length: 12 }, (_, n) => ({ payload: n })),
-    );
+    await server.queue.enqueue('burst', tasksOf(12));
     await server.queue.pause('burst');
     const polls = Array.from({ length: 4 }, () =>
       server.call('POST', '/v1/leases', { body: { topics: ['burst'], max: 3, waitMs: 20_000 } }),

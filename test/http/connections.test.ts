@@ -1,13 +1,9 @@
 /** Connection reuse, pipelining, disconnects, and bytes that are not HTTP. */
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { connectRaw, eventually, startServer, type TestServer, tasksPath } from './support/server.ts';
+import { afterEach, describe, expect, it } from 'vitest';
+import { connectRaw, eventually, serverForFile, tasksPath } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
+const server = await serverForFile();
 afterEach(() => server.expectAlive());
-afterAll(() => server.close());
 
 const PATH = tasksPath('connections');
 const request = (method: string, path: string, body = '', headers = '') =>

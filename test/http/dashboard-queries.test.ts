@@ -1,11 +1,12 @@
 /** The dashboard's queries: top topics, dead letters, workers, history, and the caller's identity. */
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { expectProblem, startServer, type TestServer } from './support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { expectProblem, serverForTest, startServer, type TestServer } from './support/server.ts';
 
 let server: TestServer;
 beforeAll(async () => {
   server = await startServer();
-  const tasks = (count: number) => Array.from({ length: count }, (_, payload) => ({ payload }));
+  const tasks = (count: number) => tasksOf(count);
   await server.queue.enqueue('crawl/a', tasks(3));
   await server.queue.enqueue('crawl/b', tasks(5));
   await server.queue.enqueue('mail', tasks(1));
@@ -52,16 +53,12 @@ it('tells which topics are stuck, and why', async () => {
 });
 
 it('shows a key with a prefix nothing of other topics', async () => {
-  const closed = await startServer({ needsKeys: true });
-  try {
-    await closed.queue.enqueue('mine/a', { payload: 1 });
-    await closed.queue.enqueue('other/a', { payload: 1 });
-    const { key } = await closed.newKey({ roles: ['observe'], prefixes: ['mine/'] });
-    const { json } = await closed.call('GET', '/v1/admin/topics', { headers: { authorization: `Bearer ${key}` } });
-    expect(json).toMatchObject({ count: 1, topics: [{ topic: 'mine/a' }], prefixes: [{ prefix: 'mine/' }] });
-  } finally {
-    await closed.close();
-  }
+  const closed = await serverForTest({ needsKeys: true });
+  await closed.queue.enqueue('mine/a', { payload: 1 });
+  await closed.queue.enqueue('other/a', { payload: 1 });
+  const { key } = await closed.newKey({ roles: ['observe'], prefixes: ['mine/'] });
+  const { json } = await closed.call('GET', '/v1/admin/topics', { headers: { authorization: `Bearer ${key}` } });
+  expect(json).toMatchObject({ count: 1, topics: [{ topic: 'mine/a' }], prefixes: [{ prefix: 'mine/' }] });
 });
 
 it('groups dead letters by reason, and redrives those of one reason', async () => {

@@ -1,9 +1,9 @@
 /** The HTTP answer for each error code. No answer may reveal internals. */
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { ERROR_CODES, type ErrorCode, QueueError } from '../../src/core/errors.ts';
 import type { HttpLogger } from '../../src/http/app.ts';
 import { STATUS_OF } from '../../src/http/errors/status-codes.ts';
-import { expectProblem, startServer, type TestServer } from './support/server.ts';
+import { expectProblem, serverForFile } from './support/server.ts';
 
 const CODES = Object.keys(ERROR_CODES) as ErrorCode[];
 const logged: object[] = [];
@@ -14,24 +14,20 @@ const log: HttpLogger = {
   error: (fields) => logged.push(fields),
 };
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer({ log }, (app) => {
-    for (const code of CODES) {
-      app.get(`/test/${code}`, { config: { access: 'open' } }, async () => {
-        throw new QueueError(code, 'what happened', [{ path: '/a', message: 'why' }], new Error('secret cause'));
-      });
-    }
-    app.get('/test/thrown', { config: { access: 'open' } }, async () => {
-      throw new Error('secret message');
+const server = await serverForFile({ log }, (app) => {
+  for (const code of CODES) {
+    app.get(`/test/${code}`, { config: { access: 'open' } }, async () => {
+      throw new QueueError(code, 'what happened', [{ path: '/a', message: 'why' }], new Error('secret cause'));
     });
-    app.get('/test/text', { config: { access: 'open' } }, () => Promise.reject('secret text'));
-    app.get('/test/status', { config: { access: 'open' } }, () =>
-      Promise.reject(Object.assign(new Error('secret status'), { statusCode: 502 })),
-    );
+  }
+  app.get('/test/thrown', { config: { access: 'open' } }, async () => {
+    throw new Error('secret message');
   });
+  app.get('/test/text', { config: { access: 'open' } }, () => Promise.reject('secret text'));
+  app.get('/test/status', { config: { access: 'open' } }, () =>
+    Promise.reject(Object.assign(new Error('secret status'), { statusCode: 502 })),
+  );
 });
-afterAll(() => server.close());
 
 describe('every code', () => {
   it.each(CODES)('%s', async (code) => {

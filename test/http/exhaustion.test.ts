@@ -1,25 +1,22 @@
 /** A server survives floods and a full disk (Q10). Most tests run the built server in its own process, with a small heap. */
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished } from 'vitest';
 import { parseQuery } from '../../src/http/parsing/query.ts';
-import { connectRaw, eventually, startServer } from './support/server.ts';
+import { tempStore } from '../support/temp.ts';
+import { connectRaw, eventually, serverForTest } from './support/server.ts';
 
 const CLI = join(import.meta.dirname, '../../dist/cli.js');
 
 async function spawnServer() {
-  const directory = await mkdtemp(join(tmpdir(), 'ebbmark-exhaustion-'));
-  const options = ['--store', `sqlite:${join(directory, 'queue.db')}`, '--listen', '127.0.0.1:0'];
+  const options = ['--store', tempStore(), '--listen', '127.0.0.1:0'];
   const child = spawn(process.execPath, ['--max-old-space-size=128', CLI, 'serve', ...options]);
   const exited = once(child, 'exit');
   onTestFinished(async () => {
     child.kill('SIGKILL');
     await exited;
-    await rm(directory, { recursive: true });
   });
   const lines: string[] = [];
   const url = await new Promise<string>((resolve) => {
@@ -55,8 +52,7 @@ it.each([
   ['without a key', 'GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n'],
   ['with a malformed URL', 'GET /% HTTP/1.1\r\nHost: localhost\r\n\r\n'],
 ])('stops parsing a flood of pipelined requests %s', async (_title, request) => {
-  const { server, port, close } = await startServer({ needsKeys: true });
-  onTestFinished(close);
+  const { server, port } = await serverForTest({ needsKeys: true });
   let parsed = 0;
   server.app.server.on('request', () => parsed++);
   const raw = await connectRaw(port);

@@ -1,15 +1,10 @@
 /** API keys over HTTP: their creation and revocation, their rates, and their prefixes. */
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { RateLimits } from '../../src/http/overload/rate-limits.ts';
-import { type Answer, eventually, expectProblem, startServer, type TestServer, tasksPath } from './support/server.ts';
+import { type Answer, eventually, expectProblem, serverForFile, tasksPath } from './support/server.ts';
 
-let server: TestServer;
-let admin: string;
-beforeAll(async () => {
-  server = await startServer({ needsKeys: true });
-  admin = (await server.newKey()).key;
-});
-afterAll(() => server.close());
+const server = await serverForFile({ needsKeys: true });
+const admin = (await server.newKey()).key;
 
 const send = (method: string, path: string, key: string, body?: object): Promise<Answer> =>
   server.call(method, path, { body, headers: { authorization: `Bearer ${key}` } });

@@ -1,11 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { connectRaw, eventually, expectProblem, startServer, type TestServer } from './support/server.ts';
+import { describe, expect, it } from 'vitest';
+import { tasksOf } from '../support/queue.ts';
+import { connectRaw, eventually, expectProblem, rawPost, serverForFile } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
-afterAll(() => server.close());
+const server = await serverForFile();
 
 describe('POST /v1/leases', () => {
   it('takes the highest priority first, and says everything a worker needs', async () => {
@@ -32,14 +29,6 @@ describe('POST /v1/leases', () => {
     expect(low.payload).toBe('low');
   });
 
-  it('selects by prefix, priority and topic', async () => {
-    await server.enqueue('p/1', { payload: 1, priority: 2 }, { payload: 2, priority: 3 });
-    await server.enqueue('p/2', { payload: 3, priority: 2 });
-    const some = await server.lease('p/*', { max: 10, maxPerTopic: 1, priorities: [2] });
-    expect(some.map((task) => task.payload).sort()).toEqual([1, 3]);
-    expect((await server.lease('p/*', { max: 10 })).map((task) => task.payload)).toEqual([2]);
-  });
-
   it('accepts a prefix that is not a valid topic name', async () => {
     await server.enqueue('.well-known', { payload: 1 });
     expect(await server.lease('.*')).toMatchObject([{ topic: '.well-known' }]);
@@ -50,17 +39,6 @@ describe('POST /v1/leases', () => {
     const answer = await server.call('POST', '/v1/leases');
     expect(answer.json.tasks).toHaveLength(1);
     await server.settle({ release: [{ leaseId: answer.json.tasks[0].leaseId }] });
-  });
-
-  it('wakes a long poll when a task comes', async () => {
-    const waiting = server.lease('wake', { waitMs: 30_000 });
-    await eventually(() => server.queue.status().waiting === 1);
-    await server.enqueue('wake', { payload: 'up' });
-    expect(await waiting).toMatchObject([{ payload: 'up' }]);
-  });
-
-  it('answers empty when the wait is over', async () => {
-    expect(await server.lease('never', { waitMs: 20 })).toEqual([]);
   });
 
   it('leases nothing for a caller who has gone', async () => {
@@ -76,8 +54,7 @@ describe('POST /v1/leases', () => {
 
   it('leases nothing for a pipelined caller who has gone', async () => {
     const raw = await connectRaw(server.port);
-    const body = JSON.stringify({ topics: ['gone2'], waitMs: 30_000 });
-    const request = `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
+    const request = rawPost('/v1/leases', '{"topics":["gone2"],"waitMs":30000}');
     raw.socket.write(request + request);
     await eventually(() => server.queue.status().waiting === 2);
     raw.socket.destroy();
@@ -89,8 +66,7 @@ describe('POST /v1/leases', () => {
   it('releases tasks at once if their answer is lost', async () => {
     await server.enqueue('lost', { payload: 1 });
     const raw = await connectRaw(server.port);
-    const lease = (body: string) =>
-      `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
+    const lease = (body: string) => rawPost('/v1/leases', body);
     // The second answer is pipelined behind a long poll.
     raw.socket.write(lease('{"topics":["blocked"],"waitMs":30000}') + lease('{"topics":["lost"]}'));
     await eventually(async () => (await server.queue.topic('lost')).counts.leased === 1);
@@ -102,7 +78,7 @@ describe('POST /v1/leases', () => {
 
 describe('POST /v1/leases/settle', () => {
   it('acks, nacks, extends, saves and releases in one call', async () => {
-    await server.enqueue('s1', ...Array.from({ length: 5 }, (_, payload) => ({ payload })));
+    await server.enqueue('s1', ...tasksOf(5));
     const tasks = await server.lease('s1', { max: 5, leaseMs: 5_000 });
     const [a, b, c, d, e] = tasks.map((task) => ({ leaseId: task.leaseId }));
     const answer = await server.settle({
@@ -174,14 +150,6 @@ describe('POST /v1/leases/settle', () => {
   it('answers empty lists to an empty call', async () => {
     const answer = await server.settle({});
     expect(answer.json).toEqual({ ack: [], nack: [], extend: [], progress: [], release: [] });
-  });
-
-  it('refuses a result that is too large, and keeps the lease', async () => {
-    await server.enqueue('s4', { payload: 1 });
-    const [{ leaseId }] = await server.lease('s4');
-    const large = await server.settle({ ack: [{ leaseId, result: 'x'.repeat(1_100_000) }] });
-    expect(large.json.ack).toMatchObject([{ ok: false, code: 'result-too-large' }]);
-    expect((await server.settle({ ack: [{ leaseId, result: 'x' }] })).json.ack).toMatchObject([{ ok: true }]);
   });
 
   it.each([

@@ -1,5 +1,5 @@
 /** /metrics follows the Prometheus conventions, counts correctly, and names no topic. */
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { Distribution } from '../../src/api/measures.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { Budgets } from '../../src/http/overload/budgets.ts';
@@ -7,13 +7,7 @@ import { limitsFrom } from '../../src/http/overload/sizing.ts';
 import { VERSION } from '../../src/http/version.ts';
 import { testQueue } from '../support/queue.ts';
 import { type Family, lint, parseMetrics, type Sample, sampleOf } from './support/prometheus.ts';
-import { startServer, type TestServer, tasksPath } from './support/server.ts';
-
-async function start(options = {}): Promise<TestServer> {
-  const server = await startServer(options);
-  onTestFinished(() => server.close());
-  return server;
-}
+import { serverForTest, type TestServer, tasksPath } from './support/server.ts';
 
 const scrape = async (server: TestServer) => parseMetrics((await server.get('/metrics')).text);
 const ours = (families: ReadonlyMap<string, Family>) =>
@@ -21,7 +15,7 @@ const ours = (families: ReadonlyMap<string, Family>) =>
 
 describe('the Prometheus conventions', () => {
   test('all names, help texts, types and labels follow them', async () => {
-    const server = await start({ processMetrics: true });
+    const server = await serverForTest({ processMetrics: true });
     await server.expectAlive();
     const families = await scrape(server);
     expect(ours(families).length).toBeGreaterThan(40);
@@ -45,7 +39,7 @@ describe('the Prometheus conventions', () => {
   });
 
   test('buckets of a histogram are cumulative, and the last one is its count', async () => {
-    const server = await start();
+    const server = await serverForTest();
     await server.expectAlive();
     const histograms = ours(await scrape(server)).filter(({ type }) => type === 'histogram');
     expect(histograms.length).toBeGreaterThan(8);
@@ -73,7 +67,7 @@ describe('the Prometheus conventions', () => {
   });
 
   test('no metric names a topic, a task, a message id or a worker', async () => {
-    const server = await start();
+    const server = await serverForTest();
     const [id] = await server.enqueue('canary-topic', { payload: 'canary-payload', messageId: 'canary-message' });
     await server.get(`${tasksPath('canary-topic')}/${encodeURIComponent(id!)}`);
     await server.get('/v1/topics/canary-never');
@@ -87,7 +81,7 @@ describe('the Prometheus conventions', () => {
 
 describe('requests', () => {
   test('are counted by route and status class; unknown paths share one route', async () => {
-    const server = await start();
+    const server = await serverForTest();
     for (const topic of ['a', 'b', 'c']) await server.enqueue(topic, { payload: 1 });
     await server.post('/v1/topics/a/tasks', { tasks: [{}] });
     for (const path of ['/x', '/y', '/v1/z']) await server.get(path);

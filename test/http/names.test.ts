@@ -1,14 +1,10 @@
 /** Topic names with every odd character, through every way a name travels: path, body, query, lease token. */
 import fc from 'fast-check';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { topicNameFault } from '../../src/core/names.ts';
-import { expectProblem, startServer, type TestServer, tasksPath, topicPath } from './support/server.ts';
+import { expectProblem, serverForFile, tasksPath, topicPath } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
-afterAll(() => server.close());
+const server = await serverForFile();
 
 /** A task goes through a topic of this name. */
 async function roundTrip(topic: string): Promise<void> {

@@ -1,11 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { expectProblem, startServer, type TestServer } from './support/server.ts';
+import { describe, expect, it } from 'vitest';
+import { allPages } from '../support/pages.ts';
+import { expectProblem, serverForFile } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
-afterAll(() => server.close());
+const server = await serverForFile();
 
 const path = (name: string): string => `/v1/schedules/${encodeURIComponent(name)}`;
 const put = (name: string, body: unknown) => server.call('PUT', path(name), { body });
@@ -104,19 +101,12 @@ describe('GET /v1/schedules', () => {
   it('lists them page by page, without their payloads', async () => {
     const names = Array.from({ length: 5 }, (_, index) => `listed ${index} ü`);
     for (const name of names) await put(name, DAILY);
-    const found: string[] = [];
-    for (let after = ''; ; ) {
-      const { status, json } = await server.get(`/v1/schedules?limit=2${after}`);
-      expect(status).toBe(200);
-      for (const one of json.schedules) {
-        expect(one).toMatchObject({ topic: 'reports', nextAt: expect.any(Number) });
-        expect(one).not.toHaveProperty('payload');
-        found.push(one.name);
-      }
-      if (json.after === undefined) break;
-      after = `&after=${encodeURIComponent(json.after)}`;
-    }
-    expect(found).toEqual(names);
+    const pages = await allPages(
+      async (from) => (await server.get(`/v1/schedules?limit=2&${new URLSearchParams(from)}`)).json,
+    );
+    const found = pages.flatMap(({ schedules }) => schedules);
+    expect(found).toMatchObject(names.map((name) => ({ name, topic: 'reports', nextAt: expect.any(Number) })));
+    for (const schedule of found) expect(schedule).not.toHaveProperty('payload');
     for (const bad of ['limit=0', 'limit=1001', 'limit=x', 'prefix=a']) {
       expectProblem(await server.get(`/v1/schedules?${bad}`), 400, 'invalid-input');
     }

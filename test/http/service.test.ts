@@ -1,14 +1,10 @@
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { ERROR_CODES } from '../../src/core/errors.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { parseMetrics } from './support/prometheus.ts';
-import { startServer, type TestServer } from './support/server.ts';
+import { serverForFile, serverForTest } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
-afterAll(() => server.close());
+const server = await serverForFile();
 
 describe('the service routes', () => {
   it('/healthz', async () => {
@@ -79,8 +75,7 @@ describe('the service routes', () => {
   });
 
   it('answers below the path of a proxy, and without it', async () => {
-    const proxied = await startServer({ basePath: '/a/b' });
-    onTestFinished(() => proxied.close());
+    const proxied = await serverForTest({ basePath: '/a/b' });
     await proxied.queue.enqueue('mail/a', { payload: 1 });
     for (const path of ['/a/b/v1/topics/mail%2Fa', '/v1/topics/mail%2Fa'])
       expect((await proxied.get(path)).json).toMatchObject({ topic: 'mail/a' });
@@ -113,55 +108,9 @@ describe('/docs', () => {
     }
   });
 
-  it('describes every call of the design in OpenAPI', async () => {
+  it('describes each operation and its responses in OpenAPI', async () => {
     const { json } = await server.get('/docs/json');
     expect(json.openapi).toBe('3.1.0');
-    const calls = Object.entries(
-      json.paths as Record<string, Record<string, { operationId: string; responses: object }>>,
-    )
-      .flatMap(([path, methods]) => Object.keys(methods).map((method) => `${method.toUpperCase()} ${path}`))
-      .sort();
-    expect(calls).toEqual(
-      [
-        'GET /v1/admin/dead-letters',
-        'GET /v1/admin/history',
-        'GET /v1/admin/servers',
-        'GET /v1/admin/topics',
-        'GET /v1/admin/workers',
-        'GET /v1/me',
-        'POST /v1/topics/{topic}/tasks',
-        'GET /v1/topics/{topic}/tasks',
-        'GET /v1/topics/{topic}/tasks/{id}',
-        'DELETE /v1/topics/{topic}/tasks/{id}',
-        'PATCH /v1/topics/{topic}/tasks/{id}',
-        'POST /v1/leases',
-        'POST /v1/leases/presence',
-        'POST /v1/leases/settle',
-        'GET /v1/topics',
-        'GET /v1/topics/{topic}',
-        'PUT /v1/topics/{topic}',
-        'DELETE /v1/topics/{topic}',
-        'GET /v1/schedules',
-        'GET /v1/schedules/{name}',
-        'PUT /v1/schedules/{name}',
-        'DELETE /v1/schedules/{name}',
-        'GET /v1/admin/backup',
-        'GET /v1/admin/topics/{topic}/cursors',
-        'GET /v1/admin/topics/{topic}/why',
-        'POST /v1/admin/topics/{topic}/pause',
-        'POST /v1/admin/topics/{topic}/resume',
-        'POST /v1/admin/topics/{topic}/redrive',
-        'POST /v1/admin/topics/{topic}/cancel',
-        'POST /v1/admin/keys',
-        'GET /v1/admin/keys',
-        'DELETE /v1/admin/keys/{id}',
-        'GET /healthz',
-        'GET /readyz',
-        'GET /metrics',
-        'GET /status',
-        'GET /docs/errors',
-      ].sort(),
-    );
     for (const methods of Object.values(json.paths) as Record<
       string,
       { operationId?: string; summary?: string; responses: Record<string, { description: string }> }

@@ -1,10 +1,9 @@
 /** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
-import { expect, it, onTestFinished } from 'vitest';
-import { connectRaw, eventually, startServer, type TestServerOptions } from './support/server.ts';
+import { expect, it } from 'vitest';
+import { connectRaw, eventually, serverForTest, type TestServerOptions } from './support/server.ts';
 
 async function start(options: TestServerOptions) {
-  const server = await startServer({ needsKeys: true, ...options });
-  onTestFinished(() => server.close());
+  const server = await serverForTest({ needsKeys: true, ...options });
   const tenant = async (prefix: string) => {
     const { id, key } = await server.newKey({ prefixes: [prefix] });
     const call = (path: string, body: object) => server.post(path, body, { authorization: `Bearer ${key}` });

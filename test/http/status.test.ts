@@ -12,6 +12,7 @@ import {
   connectRaw,
   eventually,
   expectProblem,
+  serverForTest,
   startServer,
   type TestServer,
   tasksPath,
@@ -27,13 +28,8 @@ const BUDGETS: BudgetUsage = {
 };
 
 describe('the page', () => {
-  let server: TestServer;
-  beforeAll(async () => {
-    server = await startServer({ budgets: { tasks: 100_000, connections: 1_024 }, logLinesDropped: () => 7 });
-  });
-  afterAll(() => server.close());
-
   it('shows the budgets, and the workers of the busiest topics', async () => {
+    const server = await serverForTest({ budgets: { tasks: 100_000, connections: 1_024 }, logLinesDropped: () => 7 });
     await server.enqueue('mail', { payload: 'x'.repeat(880) }, { payload: 1, delayMs: 60_000 }, { payload: 2 });
     await server.enqueue('news', { payload: 1 });
     await server.queue.lease({ topics: ['mail'], worker: 'w1' });

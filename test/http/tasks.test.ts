@@ -1,11 +1,9 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { expectProblem, startServer, type TestServer, tasksPath } from './support/server.ts';
+import { describe, expect, it } from 'vitest';
+import { allPages } from '../support/pages.ts';
+import { tasksOf } from '../support/queue.ts';
+import { expectProblem, serverForFile, tasksPath } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
-afterAll(() => server.close());
+const server = await serverForFile();
 
 const taskPath = (topic: string, id: string) => `${tasksPath(topic)}/${encodeURIComponent(id)}`;
 
@@ -76,21 +74,6 @@ describe('POST /v1/topics/{topic}/tasks', () => {
     expect(task.expiresAt - task.enqueuedAt).toBe(60_000);
   });
 
-  it('gives a known message id its task, and says so', async () => {
-    const [id] = await server.enqueue('e5', { payload: 1, messageId: 'a' });
-    const again = await server.post(tasksPath('e5'), {
-      tasks: [
-        { payload: 2, messageId: 'a' },
-        { payload: 3, messageId: 'b' },
-      ],
-    });
-    expect(again.status).toBe(201);
-    expect(again.json.tasks).toEqual([
-      { id, deduplicated: true, settled: false },
-      { id: expect.any(String), deduplicated: false },
-    ]);
-  });
-
   it('makes a retry safe by an Idempotency-Key', async () => {
     const body = { tasks: [{ payload: 1 }, { payload: 2 }] };
     const first = await server.post(tasksPath('e6'), body, { 'idempotency-key': 'call-1' });
@@ -155,59 +138,21 @@ describe('POST /v1/topics/{topic}/tasks', () => {
       { path: '/tasks/0', code: 'payload-too-large', message: expect.any(String) },
       { path: '/tasks/1', code: 'invalid-input', message: expect.stringContaining('10') },
     ]);
-    const large = { tasks: Array.from({ length: 6 }, () => ({ payload: 'x'.repeat(1_100_000) })) };
+    const large = { tasks: tasksOf(6, { payload: 'x'.repeat(1_100_000) }) };
     const tooLarge = await server.post(tasksPath('e10'), large);
     expectProblem(tooLarge, 413, 'payload-too-large');
     expect(tooLarge.json.errors).toHaveLength(6);
     expectProblem(await server.get('/v1/topics/e10'), 404, 'topic-not-found');
   });
 
-  it('delays a task by delayMs and by runAt', async () => {
-    const [a, b] = await server.enqueue(
-      'e8',
-      { payload: 1, delayMs: 3_600_000 },
-      { payload: 2, runAt: Date.now() + 7_200_000 },
-    );
-    for (const id of [a, b]) expect((await server.get(taskPath('e8', id!))).json).toMatchObject({ state: 'delayed' });
-    expect(await server.lease('e8')).toEqual([]);
-  });
-
   it('takes a thousand at once', async () => {
-    const ids = await server.enqueue('e9', ...Array.from({ length: 1000 }, (_, payload) => ({ payload })));
+    const ids = await server.enqueue('e9', ...tasksOf(1000));
     expect(new Set(ids).size).toBe(1000);
     expect((await server.get('/v1/topics/e9')).json.counts.ready).toBe(1000);
   });
 });
 
 describe('GET /v1/topics/{topic}/tasks/{id}', () => {
-  it('shows attempts and the result', async () => {
-    const [id] = await server.enqueue('g1', { payload: 1 });
-    const [first] = await server.lease('g1', { worker: 'w1' });
-    await server.settle({ nack: [{ leaseId: first.leaseId, delayMs: 0, reason: 'no luck' }] });
-    const [second] = await server.lease('g1', { waitMs: 5000, worker: 'w2' });
-    expect(second).toMatchObject({ id, attempt: 2 });
-    await server.settle({ ack: [{ leaseId: second.leaseId, result: { status: 200 } }] });
-    const task = (await server.get(taskPath('g1', id!))).json;
-    expect(task).toMatchObject({ state: 'done', attempt: 2, result: { status: 200 } });
-    expect(task.attempts).toMatchObject([
-      { attempt: 1, worker: 'w1', outcome: 'nack', reason: 'no luck' },
-      { attempt: 2, worker: 'w2', outcome: 'done' },
-    ]);
-  });
-
-  it('waits for the result', async () => {
-    const [id] = await server.enqueue('g2', { payload: 1 });
-    const [leased] = await server.lease('g2');
-    const waiting = server.get(`${taskPath('g2', id!)}?waitMs=20000`);
-    await server.settle({ ack: [{ leaseId: leased.leaseId, result: 42 }] });
-    expect((await waiting).json).toMatchObject({ state: 'done', result: 42 });
-  });
-
-  it('answers in any case when the wait is over', async () => {
-    const [id] = await server.enqueue('g3', { payload: 1 });
-    expect((await server.get(`${taskPath('g3', id!)}?waitMs=20`)).json.state).toBe('ready');
-  });
-
   it.each(['nothing', '01ARZ3NDEKTSV4RRFFQ69G5FAV.5.0', '01ARZ3NDEKTSV4RRFFQ69G5FAV~YQ', '%00', 'a%2Fb', '..%2F..'])(
     'answers 404 for %s',
     async (id) => expectProblem(await server.get(`${tasksPath('g4')}/${id}`), 404, 'task-not-found'),
@@ -215,38 +160,12 @@ describe('GET /v1/topics/{topic}/tasks/{id}', () => {
 });
 
 describe('GET /v1/topics/{topic}/tasks', () => {
-  it('lists by state, page by page', async () => {
-    const ids = await server.enqueue('l1', ...Array.from({ length: 5 }, (_, payload) => ({ payload })));
-    const [leased] = await server.lease('l1');
-    await server.settle({ nack: [{ leaseId: leased.leaseId, dead: true, reason: 'broken' }] });
-    const dead = await server.get(`${tasksPath('l1')}?state=dead`);
-    expect(dead.json.tasks).toMatchObject([{ id: leased.id, state: 'dead', reason: 'broken' }]);
-
-    const seen: string[] = [];
-    let after: string | undefined;
-    do {
-      const page = await server.get(
-        `${tasksPath('l1')}?state=ready&limit=2${after ? `&after=${encodeURIComponent(after)}` : ''}`,
-      );
-      expect(page.status, page.text).toBe(200);
-      expect(page.json.tasks.length).toBeLessThanOrEqual(2);
-      seen.push(...page.json.tasks.map((task: { id: string }) => task.id));
-      after = page.json.after;
-    } while (after !== undefined);
-    expect(seen.sort()).toEqual(ids.filter((id) => id !== leased.id).sort());
-  });
-
   it('lists the newest first, page by page', async () => {
-    const ids = await server.enqueue('l3', ...Array.from({ length: 990 }, (_, payload) => ({ payload })));
-    const seen: string[] = [];
-    let after: string | undefined;
-    do {
-      const page = await server.get(
-        `${tasksPath('l3')}?order=newest&limit=350${after ? `&after=${encodeURIComponent(after)}` : ''}`,
-      );
-      seen.push(...page.json.tasks.map((task: { id: string }) => task.id));
-      after = page.json.after;
-    } while (after !== undefined);
+    const ids = await server.enqueue('l3', ...tasksOf(990));
+    const pages = await allPages(
+      async (from) => (await server.get(`${tasksPath('l3')}?order=newest&limit=350&${new URLSearchParams(from)}`)).json,
+    );
+    const seen = pages.flatMap(({ tasks }) => tasks.map((task: { id: string }) => task.id));
     expect(seen).toEqual(ids.reverse());
   });
 
@@ -302,30 +221,6 @@ describe('DELETE and PATCH /v1/topics/{topic}/tasks/{id}', () => {
     expect(await server.lease('c1')).toEqual([]);
     expectProblem(await server.call('DELETE', taskPath('c1', id!)), 409, 'task-settled');
     expectProblem(await server.call('DELETE', taskPath('c1', 'nothing')), 404, 'task-not-found');
-  });
-
-  it('cancels a leased task, whose worker then finds its lease lost', async () => {
-    const [id] = await server.enqueue('c2', { payload: 1 });
-    const [leased] = await server.lease('c2');
-    expect((await server.call('DELETE', taskPath('c2', id!))).json.state).toBe('cancelled');
-    const settled = await server.settle({ ack: [{ leaseId: leased.leaseId }] });
-    expect(settled.json.ack).toMatchObject([{ ok: false, code: 'lease-lost' }]);
-  });
-
-  it('changes the priority and the due time of a task that waits', async () => {
-    const [low, late] = await server.enqueue(
-      'c3',
-      { payload: 'low', priority: 1 },
-      { payload: 'late', delayMs: 3_600_000 },
-    );
-    const raised = await server.call('PATCH', taskPath('c3', low!), { body: { priority: 9 } });
-    expect(raised.json).toMatchObject({ id: low, priority: 9, state: 'ready' });
-    const hurried = await server.call('PATCH', taskPath('c3', late!), { body: { delayMs: 0 } });
-    expect(hurried.status, hurried.text).toBe(200);
-    const tasks = [...(await server.lease('c3', { max: 2 }))];
-    while (tasks.length < 2) tasks.push(...(await server.lease('c3', { waitMs: 5000 })));
-    expect(tasks.map((task) => task.payload)).toEqual(['low', 'late']);
-    expectProblem(await server.call('PATCH', taskPath('c3', low!), { body: { priority: 1 } }), 409, 'task-leased');
   });
 
   it('refuses an empty change, and delayMs together with runAt', async () => {

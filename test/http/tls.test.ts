@@ -9,7 +9,7 @@ import type { TlsCredentials, TlsSource } from '../../src/core/tls.ts';
 import type { HttpLogger } from '../../src/http/app.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
 import { type Authority, makeAuthority, type Pair } from '../support/authority.ts';
-import { connectRaw, eventually, startServer, type TestServer } from './support/server.ts';
+import { connectRaw, eventually, serverForTest, type TestServer } from './support/server.ts';
 
 let authority: Authority;
 let stranger: Authority;
@@ -34,8 +34,7 @@ async function serve(options: ServerOptions = {}): Promise<TestServer & { readon
   const keep = (level: string) => (fields: object, message: string) => void logged.push({ level, fields, message });
   const log: HttpLogger = { debug: keep('debug'), info: keep('info'), warn: keep('warn'), error: keep('error') };
   const clients = { ca: authority.ca, ...client };
-  const server = await startServer({ tls: own, log, ...options }, () => {}, clients);
-  onTestFinished(() => server.close());
+  const server = await serverForTest({ tls: own, log, ...options }, () => {}, clients);
   return { ...server, logged };
 }
 

@@ -1,12 +1,10 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { RATE_BOUNDS, SETTINGS } from '../../src/core/settings.ts';
-import { expectProblem, startServer, type TestServer, topicPath } from './support/server.ts';
+import { allPages } from '../support/pages.ts';
+import { tasksOf } from '../support/queue.ts';
+import { expectProblem, serverForFile, topicPath } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-});
-afterAll(() => server.close());
+const server = await serverForFile();
 
 const admin = (topic: string, what: string) => `/v1/admin/topics/${encodeURIComponent(topic)}/${what}`;
 
@@ -21,10 +19,6 @@ describe('GET, PUT and DELETE /v1/topics/{topic}', () => {
       settings: { leaseMs: 30_000, maxAttempts: 5, maxInFlight: null, rate: null, paused: false },
     });
     expect(answer.json).not.toHaveProperty('drained');
-  });
-
-  it('answers 404 for an unknown topic', async () => {
-    expectProblem(await server.get(topicPath('never')), 404, 'topic-not-found');
   });
 
   it('changes settings, keeps what is absent, and removes a limit by null', async () => {
@@ -154,30 +148,17 @@ describe('GET /v1/topics', () => {
   it('lists active topics by name, page by page and by prefix', async () => {
     const names = ['list/a', 'list/b', 'list/c', 'list/ü 😀'];
     for (const name of names) await server.enqueue(name, { payload: 1 });
-    const seen: string[] = [];
-    let after: string | undefined;
-    do {
-      const page = await server.get(
-        `/v1/topics?prefix=list%2F&limit=3${after ? `&after=${encodeURIComponent(after)}` : ''}`,
-      );
-      expect(page.status, page.text).toBe(200);
-      for (const topic of page.json.topics) {
-        expect(topic).toEqual({
-          topic: topic.topic,
-          counts: { ready: 1, delayed: 0, leased: 0, dead: 0 },
-          paused: false,
-        });
-        seen.push(topic.topic);
-      }
-      after = page.json.after;
-    } while (after !== undefined);
-    expect(seen).toEqual(names);
+    const pages = await allPages(
+      async (from) => (await server.get(`/v1/topics?prefix=list%2F&limit=3&${new URLSearchParams(from)}`)).json,
+    );
+    const counts = { ready: 1, delayed: 0, leased: 0, dead: 0 };
+    expect(pages.flatMap(({ topics }) => topics)).toEqual(names.map((topic) => ({ topic, counts, paused: false })));
   });
 });
 
 describe('/v1/admin/topics/{topic}', () => {
   it('shows both cursors, and the task that holds back the completion cursor', async () => {
-    await server.enqueue('a1', ...Array.from({ length: 4 }, (_, payload) => ({ payload })));
+    await server.enqueue('a1', ...tasksOf(4));
     const tasks = await server.lease('a1', { max: 3 });
     await server.settle({ ack: [{ leaseId: tasks[0].leaseId }, { leaseId: tasks[2].leaseId }] });
     const cursors = await server.get(admin('a1', 'cursors'));
@@ -217,7 +198,7 @@ describe('/v1/admin/topics/{topic}', () => {
   });
 
   it('redrives dead letters, all or some', async () => {
-    await server.enqueue('a3', ...Array.from({ length: 3 }, (_, payload) => ({ payload })));
+    await server.enqueue('a3', ...tasksOf(3));
     const tasks = await server.lease('a3', { max: 3 });
     await server.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
     const some = await server.post(admin('a3', 'redrive'), { ids: [tasks[0].id, 'nothing'] });

@@ -13,14 +13,13 @@ import {
 } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { KINDS, type Kind } from '../client/support/queue.ts';
-import { eventually, startServer } from '../http/support/server.ts';
+import { eventually, serverForTest } from '../http/support/server.ts';
 
 type Options<Q> = Partial<PipelineOptions<unknown, Database.Database, Q>>;
 
 /** A queue, a database with a table of texts, and pipelines from one into the other. */
 async function startWorld(kind: Kind = 'in process') {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   const { queue } = server;
   const database = new Database(':memory:');
   database.exec('CREATE TABLE texts (text TEXT)');

@@ -1,8 +1,7 @@
 /** Tests the formats and the file reader: plain and compressed, resumed from each position. */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { gzipSync } from 'node:zlib';
@@ -16,14 +15,10 @@ import type { Reader, Step } from '../../src/ingest/ports.ts';
 import { Content } from '../../src/ingest/readers/content.ts';
 import { files } from '../../src/ingest/readers/files.ts';
 import { http } from '../../src/ingest/readers/http.ts';
+import { tempDirForFile } from '../support/temp.ts';
 import { stepsOf } from './support/steps.ts';
 
-let directory: string;
-beforeAll(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'ebbmark-files-'));
-});
-afterAll(() => rm(directory, { recursive: true }));
-
+const directory = tempDirForFile();
 const path = (): string => join(directory, 'data');
 const read = async <R>(reader: Reader<R>, uri: string, from: string | null = null): Promise<readonly Step<R>[]> =>
   stepsOf(reader, rawUri({ payload: uri }).inputs[0]!, from);

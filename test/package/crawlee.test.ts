@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { blocksOf, readPage } from '../docs/support/markdown.ts';
-import { startServer } from '../http/support/server.ts';
+import { serverForTest } from '../http/support/server.ts';
 import { install, type Project, root, run, TSC } from './project.ts';
 
 const EXAMPLE = blocksOf(readPage('docs/crawlee.md')).find(({ file }) => file === 'books.mjs')!.text;
@@ -42,8 +42,7 @@ async function startSite(pages: number) {
 }
 
 async function crawl(name: string, site: string, options: string): Promise<() => ChildProcess> {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   const program = EXAMPLE.replace('https://books.toscrape.com/', site).replace('delayMs: 500', options);
   await project.write(
     `${name}.mjs`,
@@ -96,8 +95,7 @@ test('a killed crawler loses no request', async () => {
 });
 
 test('a crawler that has stopped gives back the requests that it leased ahead', async () => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   const program = await project.write(
     'stopped.mjs',
     `import { EbbmarkRequestManager } from 'ebbmark-crawlee';
@@ -130,8 +128,7 @@ test('a call is repeated if its answer breaks off', async () => {
 });
 
 test('a queue from first to last, with the names of Crawlee 3 and 4', async () => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   const program = await project.write(
     'queue.mjs',
     `import { EbbmarkRequestManager } from 'ebbmark-crawlee';

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { startServer } from '../http/support/server.ts';
+import { serverForTest } from '../http/support/server.ts';
 import { freePort } from '../support/free-port.ts';
 import { install, type Project, root, run, TSC } from './project.ts';
 
@@ -43,8 +43,7 @@ test.each([
   { name: 'Nest', web: ['nest/dist/web.js'], worker: 'nest/dist/worker.js', ends: 'SIGTERM' },
   { name: 'Next.js', web: [...NEXT, 'start', 'nextjs', '-H', '127.0.0.1'], worker: 'worker.js', ends: 143 },
 ])('$name', async ({ name, web, worker, ends }) => {
-  const server = await startServer();
-  onTestFinished(() => server.close());
+  const server = await serverForTest();
   if (name === 'Next.js') {
     // A queue without a server, too: its schema has to come along.
     await project.write(

@@ -7,6 +7,7 @@ import { KEY_KEPT_MS, KEYS } from '../../src/core/bounds.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
+import { allPages } from '../support/pages.ts';
 
 const REVOKED_BY_MS = 5_000;
 const OUTAGE_MS = 300_000;
@@ -145,14 +146,8 @@ describe('lists', () => {
       ids.push((await keys.createKey(INPUT)).id);
       await env.advance(1);
     }
-    const listed: string[] = [];
-    for (let after: string | undefined; ; ) {
-      const page = await keys.listKeys({ limit: 2, ...(after && { after }) });
-      listed.push(...page.keys.map(({ id }) => id));
-      after = page.after;
-      if (after === undefined) break;
-    }
-    expect(listed).toEqual(ids);
+    const pages = await allPages((from) => keys.listKeys({ limit: 2, ...from }));
+    expect(pages.flatMap((page) => page.keys.map(({ id }) => id))).toEqual(ids);
     await expect(keys.listKeys({ after: 'nobody' })).rejects.toMatchObject({ code: 'key-not-found' });
     await expect(keys.listKeys({ limit: 0 })).rejects.toMatchObject({ code: 'invalid-input' });
   });

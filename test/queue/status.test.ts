@@ -1,3 +1,4 @@
+/** Tests the figures on waiting tasks and leases in a server's status. */
 import { expect, test } from 'vitest';
 import { ackAll, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';

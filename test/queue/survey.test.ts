@@ -2,6 +2,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { openQueue } from '../../src/open.ts';
+import { allPages } from '../support/pages.ts';
+import { tasksOf } from '../support/queue.ts';
 
 const TOPICS = 11_000;
 const nameOf = (index: number): string => `t${(index * 7_919) % TOPICS}`;
@@ -18,13 +20,8 @@ beforeAll(async () => {
 afterAll(() => queue.stop());
 
 test('pages go through all names in their order, each once', async () => {
-  const names: string[] = [];
-  for (let after: string | undefined; ; ) {
-    const page = await queue.topics({ limit: 1_000, ...(after === undefined ? {} : { after }) });
-    names.push(...page.topics.map(({ topic }) => topic));
-    if (page.after === undefined) break;
-    after = page.after;
-  }
+  const pages = await allPages((from) => queue.topics({ limit: 1_000, ...from }));
+  const names = pages.flatMap((page) => page.topics.map(({ topic }) => topic));
   expect(names).toEqual(Array.from({ length: TOPICS }, (_, index) => `t${index}`).sort());
   const some = await queue.topics({ prefix: 't109', limit: 5 });
   expect(some.topics.map(({ topic }) => topic)).toEqual(['t109', 't1090', 't10900', 't10901', 't10902']);
@@ -33,10 +30,7 @@ test('pages go through all names in their order, each once', async () => {
 
 test('the busiest topics come first, and the scan does not block other calls', async () => {
   for (const [index, count] of [300, 5, 40].entries()) {
-    await queue.enqueue(
-      `t${index}`,
-      Array.from({ length: count }, (_, payload) => ({ payload })),
-    );
+    await queue.enqueue(`t${index}`, tasksOf(count));
   }
   let turns = 0;
   let isLooking = true;

@@ -4,7 +4,8 @@ import type { EnqueueResult } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { allPages } from '../support/pages.ts';
+import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 
 const idOf = (result: EnqueueResult): string => {
@@ -51,11 +52,7 @@ describe('enqueue and lease', () => {
 
   test('goes round the topics', async () => {
     const { queue } = await testQueue();
-    for (const topic of ['a', 'b', 'c'])
-      await queue.enqueue(
-        topic,
-        Array.from({ length: 5 }, () => ({ payload: topic })),
-      );
+    for (const topic of ['a', 'b', 'c']) await queue.enqueue(topic, tasksOf(5, { payload: topic }));
     const seen: string[] = [];
     for (let index = 0; index < 6; index++) seen.push((await queue.lease())[0]!.topic);
     expect(new Set(seen.slice(0, 3))).toEqual(new Set(['a', 'b', 'c']));
@@ -163,10 +160,7 @@ describe('enqueue and lease', () => {
   test('spreads tasks over buckets that are leased in turn', async () => {
     const { queue } = await testQueue();
     await queue.configure('spread', { buckets: 3 });
-    await queue.enqueue(
-      'spread',
-      Array.from({ length: 6 }, (_, index) => ({ payload: index })),
-    );
+    await queue.enqueue('spread', tasksOf(6));
     const cursors = await queue.cursors('spread');
     expect(cursors.priorities.map(({ ready }) => ready)).toEqual([2, 2, 2]);
     expect((await queue.lease({ max: 6 })).length).toBe(6);
@@ -204,11 +198,7 @@ describe('answers and turns', () => {
   test('an answer is bounded in bytes, of a lease and of a listing', async () => {
     const { queue } = await testQueue();
     for (const topic of ['a', 'b', 'c']) {
-      for (let index = 0; index < 10; index++)
-        await queue.enqueue(
-          topic,
-          Array.from({ length: 3 }, () => ({ payload: 'x'.repeat(250_000) })),
-        );
+      for (let index = 0; index < 10; index++) await queue.enqueue(topic, tasksOf(3, { payload: 'x'.repeat(250_000) }));
     }
     const leased = await queue.lease({ max: 1000 });
     expect(leased.length).toBeGreaterThan(5);
@@ -439,10 +429,7 @@ describe('settling', () => {
     const { queue, env } = await testQueue({ segmentSize: 50 });
     await queue.enqueue('busy', { payload: 'slow' });
     const [slow] = await queue.lease({ leaseMs: 10_000 });
-    await queue.enqueue(
-      'busy',
-      Array.from({ length: 500 }, (_, index) => ({ payload: index })),
-    );
+    await queue.enqueue('busy', tasksOf(500));
     const dead = await queue.lease({ max: 100, leaseMs: 3_000 });
     const done = await queue.lease({ max: 400 });
     await ackAll(queue, done);
@@ -690,13 +677,8 @@ describe('admin calls', () => {
     await queue.lease({ max: 5 });
     await queue.enqueue('l', { payload: 'later', delayMs: 9_000 });
     const count = async (state: 'ready' | 'leased' | 'done' | 'delayed') => {
-      const ids: string[] = [];
-      for (let after: string | undefined; ; ) {
-        const page = await queue.tasks('l', { state, limit: 4, ...(after === undefined ? {} : { after }) });
-        ids.push(...page.tasks.map((task) => task.id));
-        if (page.after === undefined) break;
-        after = page.after;
-      }
+      const pages = await allPages((from) => queue.tasks('l', { state, limit: 4, ...from }));
+      const ids = pages.flatMap((page) => page.tasks.map((task) => task.id));
       expect(new Set(ids).size).toBe(ids.length);
       return ids.length;
     };
@@ -778,11 +760,7 @@ describe('topics', () => {
 
   test('a purge of more than is counted at a start is seen after one', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
-    for (let index = 0; index < 13; index++)
-      await queue.enqueue(
-        't',
-        Array.from({ length: 1_000 }, () => ({ payload: 1 })),
-      );
+    for (let index = 0; index < 13; index++) await queue.enqueue('t', tasksOf(1_000, { payload: 1 }));
     const purge = queue.purge('t');
     await Promise.resolve();
     await env.advance(1);
@@ -821,12 +799,7 @@ describe('topics', () => {
   test('retention trims settled tasks', async () => {
     const { queue, env } = await testQueue({ segmentSize: 10 });
     await queue.configure('t', { retentionMs: 300_000 });
-    const ids = (
-      await queue.enqueue(
-        't',
-        Array.from({ length: 25 }, (_, index) => ({ payload: index })),
-      )
-    ).map(idOf);
+    const ids = (await queue.enqueue('t', tasksOf(25))).map(idOf);
     await ackAll(queue, await queue.lease({ max: 25 }));
     await env.advance(290_000);
     expect((await queue.task('t', ids[0]!)).state).toBe('done');
@@ -841,10 +814,7 @@ describe('topics', () => {
   test('retention trims settled tasks around a task that takes long, which the cursors name', async () => {
     const { queue, env } = await testQueue({ segmentSize: 10 });
     await queue.configure('t', { retentionMs: 300_000 });
-    await queue.enqueue(
-      't',
-      Array.from({ length: 45 }, (_, index) => ({ payload: index })),
-    );
+    await queue.enqueue('t', tasksOf(45));
     const [slow, ...others] = await queue.lease({ max: 45, leaseMs: 3_600_000 });
     await ackAll(queue, others);
     await env.advance(1_000);
@@ -859,11 +829,7 @@ describe('topics', () => {
 
   test('limits: in flight, interval, cooldown, rate, block', async () => {
     const { queue, env } = await testQueue();
-    const fill = (topic: string) =>
-      queue.enqueue(
-        topic,
-        Array.from({ length: 10 }, (_, index) => ({ payload: index })),
-      );
+    const fill = (topic: string) => queue.enqueue(topic, tasksOf(10));
     for (const topic of ['flight', 'interval', 'cooldown', 'rate', 'block']) await fill(topic);
     const leased = async (topic: string) => (await queue.lease({ topics: [topic], max: 10 })).length;
 

@@ -1,3 +1,7 @@
+/**
+ * Kills a real server right after a firing is delivered, before the schedule has recorded that firing. The schedule
+ * must still create exactly one task for each second.
+ */
 import { expect, it } from 'vitest';
 import { firedFor, seconds } from '../support/firings.ts';
 import { serve, serveAgain } from '../support/serve.ts';

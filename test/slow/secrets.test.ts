@@ -9,7 +9,8 @@ import { Pool } from 'undici';
 import { expect, onTestFinished, test } from 'vitest';
 import { createProgram } from '../../src/cli/command-tree.ts';
 import { formatKey } from '../../src/core/api-key.ts';
-import { type Running, run, start } from '../cli/support/run.ts';
+import { run } from '../cli/support/run.ts';
+import { type Served, serveWith } from '../cli/support/servers.ts';
 import { connectRaw, eventually } from '../http/support/server.ts';
 import { makeAuthority, writeFiles } from '../support/authority.ts';
 import { tempDir } from '../support/temp.ts';
@@ -195,12 +196,8 @@ class Driver {
   }
 }
 
-interface Served extends Running {
-  readonly url: string;
-}
-
-async function serve(args: readonly string[], env: Readonly<Record<string, string>>): Promise<Served> {
-  const server = start(['serve', '--listen', '127.0.0.1:0', '--log-level', 'trace', ...args], {
+function serve(args: readonly string[], env: Readonly<Record<string, string>>): Promise<Served> {
+  return serveWith(['--log-level', 'trace', ...args], {
     env: {
       EBBMARK_CASSANDRA_PASSWORD: secrets.cassandraPassword,
       EBBMARK_URL: `https://me:${secrets.url}@127.0.0.1:1/?token=${secrets.url}`,
@@ -209,12 +206,6 @@ async function serve(args: readonly string[], env: Readonly<Record<string, strin
     },
     preload: FAILING,
   });
-  onTestFinished(async () => {
-    server.child.kill('SIGKILL');
-    await server.ended;
-  });
-  const [, url] = await server.until(/"url":"([^"]+)"/);
-  return { ...server, url: url! };
 }
 
 async function withTls() {
@@ -265,14 +256,9 @@ function expectAnswers({ answers }: Driver): void {
   }
 }
 
-async function newDirectory(): Promise<string> {
-  const directory = tempDir();
-  return directory;
-}
-
 test('no secret is leaked by a server with TLS and API keys that works, fails and crashes', async () => {
   const { serverEnv, clientTls, keys } = await withTls();
-  const store = `sqlite:${join(await newDirectory(), 'queue.db')}`;
+  const store = `sqlite:${join(tempDir(), 'queue.db')}`;
   const roles = ['admin', 'produce', 'consume'].flatMap((role) => ['--role', role]);
   const key = (await run(['keys', 'create', 'first', ...roles, '--store', store])).out.trim();
   expect(key).toMatch(ANY_KEY);
@@ -361,7 +347,7 @@ test('no secret is leaked by a server whose cluster cannot be reached, up to its
 test('no secret is leaked on standard error by any command', async () => {
   const { serverEnv, clientEnv, keys } = await withTls();
   const server = await serve(['--store', 'sqlite::memory:'], serverEnv);
-  const directory = await newDirectory();
+  const directory = tempDir();
   const key = formatKey(randomBytes(6).toString('hex'), randomBytes(32).toString('hex'));
   const env = {
     ...clientEnv,

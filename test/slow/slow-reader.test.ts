@@ -1,14 +1,13 @@
 import { once } from 'node:events';
 import net from 'node:net';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { eventually, startServer, tasksPath } from '../http/support/server.ts';
+import { eventually, serverForTest, tasksPath } from '../http/support/server.ts';
 
 describe('a reader that takes a byte a second', () => {
   it('is disconnected after a time-out that grows with the response, and its tasks are released', async () => {
     // A tenth of the default time-out.
     const answerMs = 3_000;
-    const slow = await startServer({ timeouts: { answerMs } });
-    onTestFinished(() => slow.close());
+    const slow = await serverForTest({ timeouts: { answerMs } });
     // The response must exceed the socket buffers, so that the server has to wait for the reader.
     for (let n = 0; n < 20; n++) await slow.enqueue('slow', { payload: 'x'.repeat(250_000) });
     await slow.enqueue('small', { payload: 'x'.repeat(100_000) }, { payload: 'x'.repeat(100_000) });

@@ -2,7 +2,7 @@
 import { statSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { eventually } from '../http/support/server.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 
 const TASKS = 200_000;
@@ -18,7 +18,7 @@ it('shrinks to its original size without blocking calls', async () => {
   const { queue, env } = await testQueue({ path });
   for (let n = 0; n < TOPICS; n++) await queue.configure(`t${n}`, { retentionMs: 300_000 });
   const before = bytes();
-  const tasks = Array.from({ length: 1_000 }, () => ({ payload: 'x'.repeat(1_024) }));
+  const tasks = tasksOf(1_000, { payload: 'x'.repeat(1_024) });
   for (let n = 0; n < TASKS; n += tasks.length) await queue.enqueue(`t${(n / tasks.length) % TOPICS}`, tasks);
   for (let some = await queue.lease({ max: 1_000 }); some.length > 0; some = await queue.lease({ max: 1_000 }))
     await ackAll(queue, some);

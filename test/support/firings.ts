@@ -1,15 +1,12 @@
 /** Helpers that read the firings of a schedule from its topic. */
 import type { Queue } from '../../src/api/queue.ts';
+import { allPages } from './pages.ts';
 
 /** Returns the firing times of all tasks in a topic, in ascending order. */
 export async function firedFor(queue: Pick<Queue, 'tasks'>, topic: string): Promise<readonly number[]> {
-  const times: number[] = [];
-  for (let after: string | undefined; ; ) {
-    const page = await queue.tasks(topic, { limit: 1_000, ...(after === undefined ? {} : { after }) });
-    times.push(...page.tasks.map(({ metadata }) => Date.parse(metadata['ebbmark-fired-for']!)));
-    if (page.after === undefined) return times.sort((a, b) => a - b);
-    after = page.after;
-  }
+  const pages = await allPages((from) => queue.tasks(topic, { limit: 1_000, ...from }));
+  const tasks = pages.flatMap((page) => page.tasks);
+  return tasks.map(({ metadata }) => Date.parse(metadata['ebbmark-fired-for']!)).sort((a, b) => a - b);
 }
 
 /** Returns each full second after `from`, up to `to`. */

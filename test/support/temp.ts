@@ -2,11 +2,11 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { onTestFinished } from 'vitest';
+import { afterAll, onTestFinished } from 'vitest';
 
-export function tempDir(): string {
+export function tempDir(whenDone: (remove: () => void) => void = onTestFinished): string {
   const directory = mkdtempSync(join(tmpdir(), 'ebbmark-test-'));
-  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
+  whenDone(() => rmSync(directory, { recursive: true, force: true }));
   return directory;
 }
 
@@ -15,3 +15,6 @@ export const tempFile = (): string => join(tempDir(), 'queue.db');
 
 /** Returns the address of a SQLite store that does not exist yet. */
 export const tempStore = (): string => `sqlite:${tempFile()}`;
+
+/** Returns a directory that lasts until the last test of the file has ended. Call it at the top level. */
+export const tempDirForFile = (): string => tempDir(afterAll);

@@ -3,13 +3,13 @@ import { context, ROOT_CONTEXT, trace } from '@opentelemetry/api';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { UnrecoverableError } from '../../src/client/index.ts';
 import { onBoth, startWorld, untilState } from '../client/support/queue.ts';
-import { startServer, tasksPath } from '../http/support/server.ts';
-import { testQueue } from '../support/queue.ts';
+import { serverForTest, startServer, tasksPath } from '../http/support/server.ts';
+import { tasksOf, testQueue } from '../support/queue.ts';
 import { brief, idOf, inSpan, parentOf, startSdk, traceOf } from './support.ts';
 
 const TRACEPARENT = /^00-([\da-f]{32})-([\da-f]{16})-01$/;
 const FOREIGN = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
-const tasks = (count: number) => Array.from({ length: count }, (_, index) => ({ payload: index }));
+const tasks = (count: number) => tasksOf(count);
 
 onBoth('a client', (start) => {
   test('one trace: from the publisher to the handler, to what it publishes itself, and to the reply', async () => {
@@ -229,8 +229,7 @@ describe('over HTTP', () => {
   });
 
   test('the header of a request goes into its tasks, but into none that have a context', async () => {
-    const server = await startServer();
-    onTestFinished(() => server.close());
+    const server = await serverForTest();
     const own = { traceparent: FOREIGN.replace('b7', 'c8') };
     const body = {
       tasks: [
@@ -254,8 +253,7 @@ describe('over HTTP', () => {
     `${FOREIGN}-1`,
     FOREIGN.replace(/[\da-f]{32}/, '0'.repeat(32)),
   ])('a header that breaks the rules is ignored: %j', async (traceparent) => {
-    const server = await startServer();
-    onTestFinished(() => server.close());
+    const server = await serverForTest();
     const answer = await server.call('POST', tasksPath('t'), {
       body: { tasks: [{ payload: 1 }] },
       headers: { traceparent },

@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { TestTimeoutError } from '../../src/testing/index.ts';
+import { tasksOf } from '../support/queue.ts';
 import { payloads, started, worker } from './support/testing.ts';
 
 const BEGINNING = Date.UTC(2024, 0, 1);
@@ -80,10 +81,7 @@ describe('with a handler', () => {
   test('one at a time, or as many as it is told', async () => {
     const queue = await started();
     const most = async (concurrency?: number) => {
-      await queue.enqueue(
-        't',
-        Array.from({ length: 10 }, (_, payload) => ({ payload })),
-      );
+      await queue.enqueue('t', tasksOf(10));
       let running = 0;
       let peak = 0;
       const handler = async () => {
@@ -248,10 +246,7 @@ test('is quick: thousands of tasks a second', async () => {
   const queue = await started();
   const began = process.cpuUsage();
   for (let index = 0; index < 10; index++) {
-    await queue.enqueue(
-      't',
-      Array.from({ length: 1_000 }, (_, payload) => ({ payload })),
-    );
+    await queue.enqueue('t', tasksOf(1_000));
   }
   const { succeeded } = await queue.drain(({ payload }) => payload);
   expect(succeeded).toBe(10_000);

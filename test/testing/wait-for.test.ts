@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { TestTimeoutError } from '../../src/testing/index.ts';
 import { Pace, Patience } from '../../src/testing/pace.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';
+import { tasksOf } from '../support/queue.ts';
 import { started, worker } from './support/testing.ts';
 
 const BEGINNING = Date.UTC(2024, 0, 1);
@@ -52,10 +53,7 @@ describe('a task', () => {
   test('is looked for in all pages', async () => {
     const queue = await started();
     for (let index = 0; index < 3; index++) {
-      await queue.enqueue(
-        't',
-        Array.from({ length: 1_000 }, (_, at) => ({ payload: at })),
-      );
+      await queue.enqueue('t', tasksOf(1_000));
     }
     expect(await queue.pending('t')).toHaveLength(3_000);
     const [task] = await queue.lease();
@@ -213,10 +211,7 @@ describe('in vain', () => {
 
   test('names no more than twenty tasks', async () => {
     const queue = await started();
-    await queue.enqueue(
-      't',
-      Array.from({ length: 25 }, (_, payload) => ({ payload })),
-    );
+    await queue.enqueue('t', tasksOf(25));
     const wait = queue.waitFor({ topic: 'u' }, { withinMs: 1, realMs: 10 });
     await expect(wait).rejects.toThrow(
       /25 tasks are not settled:(\n {2}t \S+: ready, 0 of 5 attempts){20}\n {2}… and 5 more/,

@@ -16,8 +16,6 @@ export interface RunOptions {
   readonly input?: string | Uint8Array;
   /** A module that is loaded before the program. */
   readonly preload?: string;
-  /** Where the program is; here when absent. */
-  readonly root?: string;
 }
 
 export interface Running {
@@ -29,12 +27,10 @@ export interface Running {
 }
 
 /** Starts `ebbmark` with nothing in its environment but what is given and the path. */
-export function start(args: readonly string[], { env = {}, input, preload, root = ROOT }: RunOptions = {}): Running {
+export function start(args: readonly string[], { env = {}, input, preload }: RunOptions = {}): Running {
   const preloaded = preload === undefined ? [] : ['--import', 'tsx', '--import', preload];
-  // Another version is not built.
-  const program = root === ROOT ? ['dist/cli.js'] : ['--import', 'tsx', 'src/cli.ts'];
-  const child = spawn(process.execPath, [...preloaded, ...program, ...args], {
-    cwd: root,
+  const child = spawn(process.execPath, [...preloaded, 'dist/cli.js', ...args], {
+    cwd: ROOT,
     env: { PATH: process.env.PATH ?? '', ...env },
     stdio: ['pipe', 'pipe', 'pipe'],
   });

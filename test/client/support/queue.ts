@@ -89,3 +89,11 @@ export async function stands(promise: Promise<unknown>): Promise<'pending' | 're
   await new Promise((resolve) => setImmediate(resolve));
   return is;
 }
+
+/** Starts a queue in this process, and a client for which the test replaces some calls of that queue. */
+export async function startTapped(calls: (queue: Queue) => Partial<Backend>, options?: ClientOptions) {
+  const { queue } = await startWorld('in process');
+  const client = new Client(tapped(queue, calls(queue)), options);
+  onTestFinished(() => client.close());
+  return { queue, client };
+}

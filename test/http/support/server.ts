@@ -4,7 +4,7 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Dispatcher, Pool } from 'undici';
-import { expect } from 'vitest';
+import { afterAll, expect, onTestFinished } from 'vitest';
 import type { Environment } from '../../../src/api/environment.ts';
 import type { KeyInput, NewKey } from '../../../src/api/keys.ts';
 import { ROLES } from '../../../src/core/api-key.ts';
@@ -132,6 +132,24 @@ export async function startServer(
   };
   return test;
 }
+
+/** Starts a server that closes when the current test ends. */
+export async function serverForTest(...args: Parameters<typeof startServer>): Promise<TestServer> {
+  const server = await startServer(...args);
+  onTestFinished(server.close);
+  return server;
+}
+
+/** Starts a server that closes after the last test of the file. Call it at the top level. */
+export async function serverForFile(...args: Parameters<typeof startServer>): Promise<TestServer> {
+  const server = await startServer(...args);
+  afterAll(server.close);
+  return server;
+}
+
+/** Returns the text of a POST request with a JSON body. A larger `length` leaves the request incomplete. */
+export const rawPost = (path: string, body: string, length = Buffer.byteLength(body)): string =>
+  `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${length}\r\n\r\n${body}`;
 
 /** Checks that an answer is a problem document with this code. */
 export function expectProblem(answer: Answer, status: number, code: string): void {

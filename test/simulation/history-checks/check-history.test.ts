@@ -163,12 +163,18 @@ const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
   ...changed,
 });
 
-/** A task that is enqueued, leased at time 10, and acked. */
-const whole = (): HistoryBuilder =>
-  new HistoryBuilder()
-    .put(0, 1)
-    .lease(10, [{ index: 1 }])
-    .settle(20, 'ack', 'lease-1-10')
+/** A task that is enqueued, and leased at time 10. */
+const leased = (): HistoryBuilder => new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }]);
+const acked = (): HistoryBuilder => leased().settle(20, 'ack', 'lease-1-10');
+const whole = (): HistoryBuilder => acked().finalListing({ 1: 'done' });
+/** The first lease has expired, and another worker has the task. */
+const leasedAgain = (): HistoryBuilder => leased().lease(1_500, [{ index: 1, attempt: 2 }]);
+
+/** Ends a history: a worker leases the task at time `at`, and acks it. */
+const completedAt = (story: HistoryBuilder, at: number, attempt = 1): HistoryBuilder =>
+  story
+    .lease(at, [{ index: 1, attempt }])
+    .settle(at + 10, 'ack', `lease-1-${at}`)
     .finalListing({ 1: 'done' });
 
 test('a good history passes', () => {
@@ -213,23 +219,17 @@ describe('Q1: no lost and no phantom tasks', () => {
   });
 
   test('a result that no ack sent', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .settle(20, 'ack', 'lease-1-10', { result: 'mine' });
+    const story = leased().settle(20, 'ack', 'lease-1-10', { result: 'mine' });
     expect(story.finalListing({ 1: 'done' }, { result: 'another' }).broken()).toEqual(['Q1 loss']);
   });
 
   test('an acknowledged task that ends in another state', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .settle(20, 'ack', 'lease-1-10');
+    const story = acked();
     expect(story.finalListing({ 1: 'dead' }, { attempt: 3 }).broken()).toEqual(['Q1 loss']);
   });
 
   test('a cancelled task that ends in another state', () => {
-    const story = new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }]);
+    const story = leased();
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));
     expect(story.settle(20, 'ack', 'lease-1-10', {}, false).finalListing({ 1: 'done' }).broken()).toEqual(['Q1 loss']);
   });
@@ -285,18 +285,12 @@ describe('Q1: no lost and no phantom tasks', () => {
 
 describe('Q2 and Q3: one lease, one settlement', () => {
   test('two leases at once', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .lease(500, [{ index: 1, attempt: 2 }]);
+    const story = leased().lease(500, [{ index: 1, attempt: 2 }]);
     expect(story.broken()).toEqual(['Q2']);
   });
 
   test('a second lease during an extension', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .lease(1_200, [{ index: 1, attempt: 2 }]);
+    const story = leased().lease(1_200, [{ index: 1, attempt: 2 }]);
     const item = { leaseId: 'lease-1-10', ok: true as const, leaseUntil: EPOCH + 2_000 };
     const value = { ack: [], nack: [], extend: [item], progress: [], release: [] };
     story.call('settle', 900, { extend: [{ leaseId: 'lease-1-10', leaseMs: 1_100 }] }, ok(value));
@@ -304,33 +298,23 @@ describe('Q2 and Q3: one lease, one settlement', () => {
   });
 
   test('a settlement with a stale lease', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .lease(1_500, [{ index: 1, attempt: 2 }]);
+    const story = leasedAgain();
     expect(story.settle(1_600, 'ack', 'lease-1-10').finalListing({ 1: 'done' }).broken()).toEqual(['Q3']);
   });
 
   test.each(['nack', 'release', 'extend'] as const)('%s after another worker has leased the task', (kind) => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .lease(1_500, [{ index: 1, attempt: 2 }]);
+    const story = leasedAgain();
     expect(story.settle(1_600, kind, 'lease-1-10').broken()).toContain('Q3');
   });
 
   test('a settlement of a cancelled task', () => {
-    const story = new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }]);
+    const story = leased();
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));
     expect(story.settle(20, 'nack', 'lease-1-10').broken()).toEqual(['Q3']);
   });
 
   test('a lease that ends in two ways', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .settle(20, 'ack', 'lease-1-10')
-      .settle(30, 'nack', 'lease-1-10');
+    const story = acked().settle(30, 'nack', 'lease-1-10');
     expect(story.broken()).toEqual(['Q3']);
   });
 
@@ -373,32 +357,17 @@ describe('Q4: cursors', () => {
 describe('Q5: ready tasks are delivered', () => {
   test('an empty lease while a task was ready', () => {
     const story = new HistoryBuilder().put(0, 1).lease(3_000, []);
-    story
-      .lease(4_000, [{ index: 1 }])
-      .settle(4_010, 'ack', 'lease-1-4000')
-      .finalListing({ 1: 'done' });
-    expect(story.broken()).toEqual(['Q5']);
+    expect(completedAt(story, 4_000).broken()).toEqual(['Q5']);
   });
 
   test('a stalled task that is not back in time', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .lease(5_000, []);
-    story
-      .lease(6_000, [{ index: 1, attempt: 2 }])
-      .settle(6_010, 'ack', 'lease-1-6000')
-      .finalListing({ 1: 'done' });
-    expect(story.broken()).toEqual(['Q5']);
+    const story = leased().lease(5_000, []);
+    expect(completedAt(story, 6_000, 2).broken()).toEqual(['Q5']);
   });
 
   test('a delayed task that is late', () => {
     const story = new HistoryBuilder().put(0, 1, { delayMs: 1_000 }).lease(3_000, []);
-    story
-      .lease(4_000, [{ index: 1 }])
-      .settle(4_010, 'ack', 'lease-1-4000')
-      .finalListing({ 1: 'done' });
-    expect(story.broken()).toEqual(['Q5']);
+    expect(completedAt(story, 4_000).broken()).toEqual(['Q5']);
   });
 });
 
@@ -504,26 +473,16 @@ describe('Q9: limits', () => {
     story.settings.set('t', { ...story.settings.get('t')!, ...patch });
     return story;
   };
-  test('more in flight than allowed', () => {
-    expect(
-      limited({ maxInFlight: 1 })
-        .lease(10, [{ index: 1 }])
-        .lease(20, [{ index: 2 }])
-        .broken(),
-    ).toEqual(['Q9']);
-    expect(
-      limited({ maxInFlight: 1 })
-        .lease(10, [{ index: 1 }, { index: 2 }], { max: 2 })
-        .broken(),
-    ).toEqual(['Q9']);
-  });
-  test('two leases closer than allowed', () => {
-    expect(
-      limited({ minIntervalMs: 50 })
-        .lease(10, [{ index: 1 }])
-        .lease(20, [{ index: 2 }])
-        .broken(),
-    ).toEqual(['Q9']);
+  test.each([{ maxInFlight: 1 }, { minIntervalMs: 50 }, { rate: { tasks: 1, perMs: 1_000, burst: 1 } }])(
+    'a second lease call that exceeds %j',
+    (patch) => {
+      const story = limited(patch).lease(10, [{ index: 1 }]);
+      expect(story.lease(20, [{ index: 2 }]).broken()).toEqual(['Q9']);
+    },
+  );
+  test('one lease call that exceeds maxInFlight', () => {
+    const story = limited({ maxInFlight: 1 }).lease(10, [{ index: 1 }, { index: 2 }], { max: 2 });
+    expect(story.broken()).toEqual(['Q9']);
   });
   test('a lease before the cooldown is over', () => {
     const story = limited({ cooldownMs: 50 })
@@ -531,15 +490,6 @@ describe('Q9: limits', () => {
       .settle(20, 'ack', 'lease-1-10')
       .lease(30, [{ index: 2 }]);
     expect(story.broken()).toEqual(['Q9']);
-  });
-  test('more than the rate', () => {
-    const story = limited({ rate: { tasks: 1, perMs: 1_000, burst: 1 } });
-    expect(
-      story
-        .lease(10, [{ index: 1 }])
-        .lease(20, [{ index: 2 }])
-        .broken(),
-    ).toEqual(['Q9']);
   });
   test('a lease of a paused topic', () => {
     const story = limited({});
@@ -574,27 +524,18 @@ describe('times and counts', () => {
     ).toEqual(['early']);
   });
   test('a nacked task that returns early', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .settle(20, 'nack', 'lease-1-10', { delayMs: 500 });
+    const story = leased().settle(20, 'nack', 'lease-1-10', { delayMs: 500 });
     expect(story.lease(100, [{ index: 1, attempt: 2 }]).broken()).toEqual(['early']);
   });
   test.each([
     ['not counted', 1],
     ['counted twice', 3],
   ])('an attempt that is %s', (_, attempt) => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .settle(20, 'nack', 'lease-1-10', { delayMs: 0 });
+    const story = leased().settle(20, 'nack', 'lease-1-10', { delayMs: 0 });
     expect(story.lease(100, [{ index: 1, attempt }]).broken()).toEqual(['attempts']);
   });
   test('a release that uses up an attempt', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1)
-      .lease(10, [{ index: 1 }])
-      .settle(20, 'release', 'lease-1-10');
+    const story = leased().settle(20, 'release', 'lease-1-10');
     expect(story.lease(100, [{ index: 1, attempt: 2 }]).broken()).toEqual(['attempts']);
   });
   test('more attempts than a task has', () => {
@@ -673,20 +614,16 @@ describe('a schedule that fires', () => {
   test('once more between the last read and the deletion, passes', () => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }, { firedUpTo: EPOCH + 2_000, fired: 2 }).broken()).toEqual([]);
   });
-  test('one time twice', () => {
-    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: 2_000 }).broken()).toEqual(['Q6 schedule']);
+  test.each([
+    ['one time twice', 2_000, 'Q6 schedule'],
+    ['at a time outside its pattern', 2_500, 'Q1 schedule'],
+    ['before it was made', 0, 'Q1 schedule'],
+    ['after it was deleted', 4_000, 'Q1 schedule'],
+  ])('%s', (_, extraFiring, rule) => {
+    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: extraFiring }).broken()).toEqual([rule]);
   });
   test('with one time missing', () => {
     expect(story({ 1: 1_000, 3: 3_000 }).broken()).toEqual(['Q1 schedule']);
-  });
-  test('at a time outside its pattern', () => {
-    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: 2_500 }).broken()).toEqual(['Q1 schedule']);
-  });
-  test('before it was made', () => {
-    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: 0 }).broken()).toEqual(['Q1 schedule']);
-  });
-  test('after it was deleted', () => {
-    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: 4_000 }).broken()).toEqual(['Q1 schedule']);
   });
   test.each([{ fired: 4 }, { fired: 2 }, { missed: 1 }])('and counts wrongly: %j', (changed) => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }, changed).broken()).toEqual(['Q1 schedule']);

@@ -1,3 +1,4 @@
+/** The dashboard shows the topics of two servers, also through a failover. */
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { expectAccessible } from '../../dashboard/support/accessible.ts';
 import { openPage, startBrowser } from '../../dashboard/support/browser.ts';

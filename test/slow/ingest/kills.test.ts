@@ -1,6 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
@@ -8,8 +9,11 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { HttpQueue } from '../../../src/client/http-queue.ts';
 import { Client } from '../../../src/client/index.ts';
 import { SeededRandom } from '../../../src/testing/seeded-random.ts';
-import { servers } from '../../cli/support/servers.ts';
+import { serveWith } from '../../cli/support/servers.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../../support/postgres.ts';
+import { tempDirForFile, tempStore } from '../../support/temp.ts';
+
+const directory = tempDirForFile();
 
 const PROCESS = fileURLToPath(new URL('./pipeline.mjs', import.meta.url));
 /** CI makes fewer kills, to save time. */
@@ -22,7 +26,6 @@ const LONG = 2_100;
 describe.skipIf(noPostgres !== null)(
   `pipelines that are killed${noPostgres === null ? '' : ` (not: ${noPostgres})`}`,
   () => {
-    const { serve, newStore, beside } = servers('ingest');
     let database: PostgresServer;
     let pool: pg.Pool;
     const children = new Set<ChildProcess>();
@@ -64,7 +67,7 @@ describe.skipIf(noPostgres !== null)(
 
     test(`${KILLS} × kill -9 over ${FILES} files lose no record and store none twice`, async () => {
       await reset();
-      const { url } = await serve(['--store', newStore()]);
+      const { url } = await serveWith(['--store', tempStore()]);
       const client = new Client(url);
       // Each kill costs its messages an attempt. After five, they would wait among the dead letters.
       await new HttpQueue(url).configure('numbers/*', { maxAttempts: KILLS + 1 });
@@ -76,7 +79,7 @@ describe.skipIf(noPostgres !== null)(
       for (let killed = 0; killed < KILLS; killed++) {
         const count = FILES / KILLS;
         const publish = async (file: number): Promise<void> => {
-          const path = beside(`${file}.ndjson`);
+          const path = join(directory, `${file}.ndjson`);
           await writeFile(path, Array.from({ length: RECORDS }, (_, line) => `${file * RECORDS + line}\n`).join(''));
           await publisher.publish(`numbers/${file % 5}`, path);
         };
@@ -99,11 +102,11 @@ describe.skipIf(noPostgres !== null)(
 
     test('the inputs of a killed pipeline go on in another one within twice the commit time-out and 5 s', async () => {
       await reset();
-      const { url } = await serve(['--store', newStore()]);
+      const { url } = await serveWith(['--store', tempStore()]);
       const client = new Client(url);
       const options = { commitTimeoutMs: 4_000, pauseMs: 50 };
       const first = start(url, options);
-      const path = beside('long.ndjson');
+      const path = join(directory, 'long.ndjson');
       await writeFile(path, Array.from({ length: LONG }, (_, n) => `${n}\n`).join(''));
       await client.publisher().publish('numbers/long', path);
       await until('(SELECT count(*) > 0 FROM numbers)');
