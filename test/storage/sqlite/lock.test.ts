@@ -54,7 +54,7 @@ it('unlocks the file however the process ends, and keeps acknowledged commits', 
     expect(ids.length).toBeGreaterThan(last);
   }
   await store.close();
-  expect(readdirSync(join(path, '..'))).toEqual(['store.db']);
+  expect(readdirSync(join(path, '..'))).toEqual(['queue.db']);
 });
 
 it('refuses a file that this process has open, under any name, and keeps the lock', async () => {

@@ -29,7 +29,7 @@ it('refuses changes, is not ready and says so, until the same file is back', asy
   renameSync(path, aside);
   // The file guard notices the change without any call.
   await eventually(() => lines.length > 0);
-  expect(lines).toContainEqual(expect.stringMatching(/^refusing changes: .*store\.db was deleted, moved or replaced/));
+  expect(lines).toContainEqual(expect.stringMatching(/^refusing changes: .*queue\.db was deleted, moved or replaced/));
   await isRefused();
   copyFileSync(aside, path);
   await isRefused();
