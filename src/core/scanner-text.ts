@@ -1,4 +1,4 @@
-/** Describes the completion scanner in one line, for the command line and the dashboard. */
+/** Describes the completion scanner in short lines, for the command line and the dashboard. */
 import { count, duration } from './text.ts';
 
 const REPAIRS = {
@@ -20,8 +20,8 @@ export function scannerText({ lastPass, repairs, lastRepairAt }: Scanner, timeTe
     lastPass === null
       ? 'The completion scanner has not finished its first pass.'
       : `The completion scanner finished its last pass at ${timeText(lastPass.finishedAt)}, after ${duration(lastPass.finishedAt - lastPass.startedAt)}.`;
-  if (lastRepairAt === null) return `${pass} It has made no repairs.`;
+  if (lastRepairAt === null) return `${pass}\nIt has made no repairs.`;
   const kinds = (Object.keys(REPAIRS) as (keyof typeof REPAIRS)[]).filter((kind) => repairs[kind] > 0);
-  const counts = kinds.map((kind) => `${REPAIRS[kind]}: ${count(repairs[kind])}`).join(', ');
-  return `${pass} Its last repair was at ${timeText(lastRepairAt)} (${counts}).`;
+  const counts = kinds.map((kind) => `${REPAIRS[kind]}: ${count(repairs[kind])}`);
+  return [pass, `Its last repair was at ${timeText(lastRepairAt)}. All repairs:`, counts.join(', ')].join('\n');
 }

@@ -40,7 +40,7 @@ describe('ebbmark audit', () => {
     expect(found).toMatchObject({ code: 1, err: '' });
     expect(found.out).toMatch(/^sqlite:.*: 1 found in 2 entries and 1 message rows\.\n.*--repair/);
     expect(found.out).toMatch(/^problem +kind +found +meaning$/m);
-    expect(found.out).toMatch(/^wrong-count +disorder +1 +the counts of a log differ/m);
+    expect(found.out).toMatch(/^wrong-count +disorder +1 +the counts of a checkpoint differ/m);
     expect(found.out).toMatch(/^ {2}mail:5: ready is 1, but the checkpoint says 7/m);
 
     const repaired = await run(['audit', '--repair', '--store', store]);

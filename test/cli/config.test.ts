@@ -113,6 +113,7 @@ describe('server settings', () => {
       maxConnections: 1_024,
       maxStoreBytes: null,
       maxPayloadBytes: null,
+      scannerRowsPerSecond: 500,
       statusListen: 'main',
       logLevel: 'info',
       migrate: true,

@@ -21,7 +21,7 @@ test.each<[input: unknown, message: RegExp]>([
 
 test.each<[input: unknown, message: RegExp]>([
   [{ ack: ['xx'] }, /\/ack\/0: "xx" is not an object with a lease id; for example: \{"leaseId"/],
-  [{ ack: [{ leaseId: 'x', results: 1 }] }, /\/ack\/0\/results: "results" is not a field of what settles \(ack\)/],
+  [{ ack: [{ leaseId: 'x', results: 1 }] }, /\/ack\/0\/results: "results" is not a field of an item of ack/],
   [{ acks: [] }, /\/acks: "acks" is not a field of a settle request \(ack, nack, extend, progress, release\)/],
   [{ nack: 'x' }, /\/nack: "x" is not an array; for example: \[\{"leaseId"/],
 ])('settle %j', async (input, message) => {

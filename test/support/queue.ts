@@ -27,7 +27,7 @@ export async function testQueue(
   let store: SqliteStore;
   const start = () => {
     store = new SqliteStore(path, { now: env.now, ...settings });
-    return EngineQueue.start(store, { ...env, soon: (call) => setImmediate(call) }, silentLogger);
+    return EngineQueue.start(store, { ...env, soon: (call) => setImmediate(call), scanner: false }, silentLogger);
   };
   let queue = await start();
   onTestFinished(async () => {

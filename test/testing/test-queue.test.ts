@@ -75,7 +75,11 @@ async function tour(queue: Queue, advance: (ms: number) => Promise<void>): Promi
 async function onSqliteStore({ environment }: VirtualClock): Promise<Queue> {
   const { now, timer } = environment;
   const soon = (call: () => void): void => void timer(0, call);
-  return EngineQueue.start(new SqliteStore(':memory:', { now }), { ...environment, soon }, silentLogger);
+  return EngineQueue.start(
+    new SqliteStore(':memory:', { now }),
+    { ...environment, soon, scanner: false },
+    silentLogger,
+  );
 }
 
 test('answers every call as the queue on SQLite does, under the same clock and seed', async () => {
