@@ -35,6 +35,8 @@ interface Parts extends Statistics {
   readonly leases: LeaseIndex;
 }
 
+type TaskChange = RowChange & { readonly table: 'task'; readonly after: TaskRow; readonly topic: Topic };
+
 export class DerivedState implements StateObserver {
   readonly #engine: Parts;
   readonly #on: Listeners;
@@ -44,12 +46,13 @@ export class DerivedState implements StateObserver {
     this.#on = on;
   }
 
-  onRowChanged({ table, before, after }: RowChange): void {
+  onRowChanged(change: RowChange): void {
+    const { table, before, after } = change;
     const { state } = this.#engine;
     if (table === 'delayed') this.#onDelayedChanged(before, after);
     if (table !== 'task' && table !== 'topic' && table !== 'prefix') return;
     assert(after !== null, 'a decision deleted a task, a topic or a prefix');
-    if (table === 'task') this.#onTaskChanged(before, after);
+    if (table === 'task') this.#onTaskChanged(change as TaskChange);
     else if (table === 'topic') state.undo.set(state.topic(after.topic), 'config', configOf(after));
     else {
       state.undo.record(() => state.prefixes.configure(after.prefix, before));
@@ -114,27 +117,30 @@ export class DerivedState implements StateObserver {
     Object.assign(log, { marks: scheduler.retention.storedMarks(log, env.now()) });
   }
 
-  #onTaskChanged(before: TaskRow | null, after: TaskRow): void {
+  #onTaskChanged(change: TaskChange): void {
+    const { topic, before, after } = change;
     const { state, scheduler, env } = this.#engine;
     const { undo } = state;
-    const log = state.topic(after.topic).log(after.tier);
+    const log = topic.log(after.tier);
     const { scanCursor } = log;
     const wasLeased = before?.status === 'leased';
-    if (wasLeased !== (after.status === 'leased')) this.#updateLimits(log.topic, wasLeased);
+    if (wasLeased !== (after.status === 'leased')) this.#updateLimits(topic, wasLeased);
     applyTaskChange(state, log, before, after);
     if (isSettled(after) || log.scanCursor > scanCursor + 1) scheduler.retention.mark(log, env.now());
     this.#replaceInTotals(log, before, after);
     countTransition(this.#engine, before, after, 1);
-    undo.record(() => {
-      // After a shard handover there is nothing to undo: the handover has removed the whole topic from the totals.
-      if (!log.topic.isHandedOver) this.#replaceInTotals(log, after, before);
-      countTransition(this.#engine, before, after, -1);
-    });
+    undo.record(this.#restoreTotals, change);
     if (after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER))
       undo.afterDecision(() => this.#on.settled(after.uid));
     if (before !== null && isFailure(before, after))
       undo.afterDecision(() => this.#on.failed(before, after.leaseId === null));
   }
+
+  readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {
+    // After a shard handover there is nothing to undo: the handover has removed the whole topic from the totals.
+    if (!topic.isHandedOver) this.#replaceInTotals(topic.log(after.tier), after, before);
+    countTransition(this.#engine, before, after, -1);
+  };
 
   /** Replaces a task in the sums of its prefixes and in the lease index. Swapping the two rows gives the inverse. */
   #replaceInTotals(log: Log, from: TaskRow | null, to: TaskRow | null): void {

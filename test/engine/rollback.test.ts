@@ -20,6 +20,7 @@ import { expireTasks } from '../../src/engine/services/task-expirer.ts';
 import { CacheMiss } from '../../src/engine/state/cache-miss.ts';
 import type { Topic } from '../../src/engine/state/topic.ts';
 import { MemoryTables } from '../../src/storage/memory.ts';
+import { COLUMNS } from '../../src/storage/row-accessors.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';
 import { auditStore } from './support/audit.ts';
 import { FaultyStore } from './support/server.ts';
@@ -73,6 +74,9 @@ class AbortingEngine extends Engine {
       await this.loader.load(miss.requests);
     // The dry run may have created empty logs. They stay, and count towards the topic's size.
     for (const topic of state.topics.values()) state.residents.update(topic);
+    // A task whose columns have another order gets a second shape in V8, which slows down all code that reads tasks.
+    for (const { table, before, after } of rows)
+      if (table === 'task' && before === null) expect(Object.keys(after!)).toEqual(COLUMNS.task.names);
     const stored = await Promise.all(
       rows.map(({ table, before, after }) => this.store.read(table, [(after ?? before)!])),
     );

@@ -39,6 +39,8 @@ type Checked = CheckedTask | QueueError;
 interface Call {
   readonly topic: Topic;
   readonly now: number;
+  /** The uid of each task that a run has inserted, by its index in the call. */
+  readonly uids: string[];
   readonly isStoreFull: boolean;
   readonly tenant: EnqueueOptions['tenant'];
 }
@@ -56,36 +58,26 @@ export async function enqueue(
   // Computed once, so they stay the same if the decision reruns. Large content is pre-written under the uid and due time.
   const now = env.now();
   const copies = inputs.map(withOwnBytes);
-  const uids = inputs.map(() => once(() => env.ulid(now)));
-  const checkAll = once((settings: TopicSettings) =>
-    copies.map((input, index) => check(input, index, key, settings, now, engine.maxPayloadBytes)),
-  );
-  // Checked only once. Otherwise a task's own pre-written payload could fill the store, and the rerun would refuse it.
-  const isStoreFull = once(() => engine.store.isFull());
+  const uids: string[] = [];
+  let tasks: readonly Checked[] | undefined;
+  let isStoreFull: boolean | undefined;
   const results = await engine.execute(() => {
     const topic = state.topic(name);
-    const tasks = checkAll(topic.settings);
+    tasks ??= copies.map((input, index) => check(input, index, key, topic.settings, now, engine.maxPayloadBytes));
     needMessages(engine, name, tasks);
-    const call = { topic, now, isStoreFull: isStoreFull(), tenant: options.tenant };
+    // Checked only once. Otherwise a task's own pre-written payload could fill the store, and the rerun would refuse it.
+    isStoreFull ??= engine.store.isFull();
+    const call = { topic, now, uids, isStoreFull, tenant: options.tenant };
     return forAll(tasks, (task, index) =>
-      task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, index, uids[index]!),
+      task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, index),
     );
   });
   count(engine.counters, results);
   return results;
 }
 
-/** Caches the first result of a function that changes no state. */
-function once<A extends unknown[], R>(compute: (...args: A) => R): (...args: A) => R {
-  let result: R | undefined;
-  return (...args) => {
-    result ??= compute(...args);
-    return result;
-  };
-}
-
-function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number, uid: () => string): EnqueueResult {
-  const { topic, now } = call;
+function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number): EnqueueResult {
+  const { topic, now, uids } = call;
   const { messageId } = task;
   const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
   if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
@@ -104,7 +96,8 @@ function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number
     ? new QueueError('store-full')
     : (quotaRefusal(topic, task) ?? memoryRefusal(engine, call, task));
   if (noRoom !== null) return refusal(noRoom);
-  return { id: insert(engine, topic, task, uid(), message, now), deduplicated: false };
+  uids[index] ??= engine.env.ulid(now);
+  return { id: insert(engine, topic, task, uids[index], message, now), deduplicated: false };
 }
 
 /**

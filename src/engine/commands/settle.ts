@@ -78,8 +78,10 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   do {
     const step = pending;
     const { sorted, answers } = await engine.execute(() => settleStep(engine, step));
-    for (const [position, answer] of answers.entries())
-      results[sorted[position]!.kind][sorted[position]!.index] = answer;
+    answers.forEach((answer, position) => {
+      const { kind, index } = sorted[position]!;
+      results[kind][index] = answer;
+    });
     pending = sorted.slice(answers.length);
   } while (pending.length > 0);
   return results;
@@ -100,11 +102,12 @@ function settleStep(engine: Engine, items: readonly Item[]) {
 
 /** Sorts the items of ordered topics by their tasks. So a call never completes a task after failing an earlier one. */
 function inTopicOrder(state: State, items: readonly Item[]): readonly Item[] {
-  const isOrdered = forAll(items, ({ token }) => state.topic(token.place.topic).settings.ordered);
-  const ordered = items.filter((_, index) => isOrdered[index]);
+  const isOrdered = ({ token }: Item): boolean => state.topic(token.place.topic).settings.ordered;
+  if (!forAll(items, isOrdered).includes(true)) return items;
+  const ordered = items.filter(isOrdered);
   if (ordered.length < 2) return items;
   ordered.sort(({ token: { place: a } }, { token: { place: b } }) => byOrder(a, b) || a.id - b.id);
-  return [...items.filter((_, index) => !isOrdered[index]), ...ordered];
+  return [...items.filter((item) => !isOrdered(item)), ...ordered];
 }
 
 function settleOne(engine: Engine, item: Item, now: number): SettleItem {

@@ -22,9 +22,9 @@ export class LeaseIndex {
     assertLease(row);
     const { topic, tier, id, worker, leasedAt } = row;
     const lease = { topic, tier, id, worker, leasedAt, key: keyOfLease(row.leaseId) };
-    const leases = this.#byLog.get(log);
-    if (leases === undefined) this.#byLog.set(log, new Map([[id, lease]]));
-    else leases.set(id, lease);
+    const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
+    if (leases.size === 0) this.#byLog.set(log, leases);
+    leases.set(id, lease);
     this.#count(lease, 1);
   }
 

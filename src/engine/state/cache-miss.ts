@@ -39,14 +39,14 @@ export class CacheMiss {
 /** Like `map`, but continues after a cache miss and throws all misses together. So one round of reads serves all items. */
 export function forAll<I, R>(items: readonly I[], decide: (item: I, index: number) => R): R[] {
   const requests: LoadRequest[] = [];
-  const results: R[] = [];
-  items.forEach((item, index) => {
+  const results = items.map((item, index) => {
     try {
-      results.push(decide(item, index));
+      return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
       // After a miss, an error may come from the half-done item. The next run throws it again if it is real.
       else if (requests.length === 0) throw error;
+      return undefined as never;
     }
   });
   if (requests.length > 0) throw new CacheMiss(requests);

@@ -23,7 +23,7 @@ export function applyTaskChange(state: State, log: Log, before: TaskRow | null, 
   trackOpen(state, log, before, after);
   if (isUntouched(after)) trackExpiry(state, log, after);
   if (after.status === 'done') state.countCompleted(log.topic);
-  advanceCursors(state, log);
+  advanceCursors(state, log, draft);
 }
 
 /** Updates the checkpoint of a topic's delayed tasks. A null row does not exist. */
@@ -46,8 +46,7 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
 }
 
 /** Moves both cursors as far as the cached rows allow. */
-export function advanceCursors(state: State, log: Log): void {
-  const draft = state.edit(log);
+export function advanceCursors(state: State, log: Log, draft = state.edit(log)): void {
   if (log.ready === 0) draft.scanCursor = log.nextId;
   while (canAdvanceScan(log)) draft.scanCursor++;
   draft.completionCursor = Math.min(log.scanCursor, log.open?.lowestFrom(log.completionCursor) ?? log.scanCursor);

@@ -49,10 +49,9 @@ export class RowCache {
     return pin;
   }
 
+  /** Finds any row except a task. `taskIn` finds tasks. */
   find<T extends CachedTable>(table: T, key: KeyOf<T>): CachedRow | undefined {
-    if (table !== 'task') return this.#rows.get(nameOf(table, key));
-    const { topic, tier, id } = key as KeyOf<'task'>;
-    return this.#topics.get(topic)?.find(tier)?.cached?.get(id);
+    return this.#rows.get(nameOf(table, key));
   }
 
   /**
@@ -60,12 +59,12 @@ export class RowCache {
    * @returns the cached row. Null: the row is a task, and its topic is not resident
    */
   adopt<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): CachedRow | null {
-    const known = this.find(table, key);
-    if (known !== undefined) return known;
     const task = key as KeyOf<'task'>;
     const log = table === 'task' ? this.#topics.get(task.topic)?.log(task.tier) : null;
     if (log === undefined) return null;
     const name = log === null ? nameOf(table, key) : task.id;
+    const known = (log === null ? this.#rows : log.cached)?.get(name);
+    if (known !== undefined) return known;
     const cached: CachedRow = {
       table,
       log,

@@ -18,7 +18,13 @@ import type { RowCache } from './row-cache.ts';
 import { Log, type Topic, taskIn } from './topic.ts';
 import { type UndoEntries, UndoLog } from './undo-log.ts';
 
-export type RowChange = Extract<Change, { readonly table: CachedTable }>;
+export type RowChange = Extract<Change, { readonly table: CachedTable }> & {
+  /** Null: the row belongs to no topic. */
+  readonly topic: Topic | null;
+  /** `CachedRow.stored` and `Residents.handovers` at the time of the change. A rollback needs both. */
+  readonly stored: Rows[CachedTable] | null;
+  readonly handovers: number;
+};
 
 /** The columns of a checkpoint that a decision may assign. */
 export type CheckpointDraft = {
@@ -168,25 +174,27 @@ export class State {
   put<T extends CachedTable>(table: T, before: Rows[T] | null, after: Rows[T] | null): void {
     const row = after ?? before;
     assert(row !== null && (after === null || after.version === (before?.version ?? 0) + 1), 'wrong row version');
-    if ('topic' in row && table !== 'schedule') this.#touch(this.topic(row.topic));
-    const key = row as unknown as KeyOf<T>;
-    const cached = this.#cache.adopt(table, key, before);
+    const topic = 'topic' in row && table !== 'schedule' ? this.topic(row.topic) : null;
+    if (topic !== null) this.#touch(topic);
+    const cached = this.#cache.adopt(table, row as unknown as KeyOf<T>, before);
     assert(cached?.row === before, 'a decision used an outdated row');
-    const { stored } = cached;
     const { handovers } = this.residents;
-    this.undo.record(() => {
-      if (handovers !== this.residents.handovers && !this.#owns(table, key)) return;
-      // The cache may have evicted the row after its commit was sent.
-      const current = this.#cache.adopt(table, key, after);
-      if (current === null) return;
-      this.#cache.write(current, before);
-      current.stored = stored;
-    });
+    const change = { table, before, after, topic, stored: cached.stored, handovers } as RowChange;
+    this.undo.record(this.#restoreRow, change);
     this.#cache.write(cached, after);
-    const change = { table, before, after } as RowChange;
     this.#decision.rows.push(change);
     this.#observer.onRowChanged(change);
   }
+
+  readonly #restoreRow = ({ table, before, after, stored, handovers }: RowChange): void => {
+    const key = (after ?? before) as KeyOf<CachedTable>;
+    if (handovers !== this.residents.handovers && !this.#owns(table, key)) return;
+    // The cache may have evicted the row after its commit was sent.
+    const cached = this.#cache.adopt(table, key, after);
+    if (cached === null) return;
+    this.#cache.write(cached, before);
+    cached.stored = stored;
+  };
 
   /** Returns the checkpoint of a log for writing, valid until the decision ends. The next commit stores it. */
   edit(log: Log): CheckpointDraft {

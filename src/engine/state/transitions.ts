@@ -39,11 +39,12 @@ export function place(state: State, topic: Topic, content: Content, to: Destinat
 
 /** Builds a ready task row. It lists each column, because `content` may be a whole row whose lease and key must not be copied. */
 const freshRow = (topic: string, content: Content, tier: number, id: number): TaskRow => ({
+  // With the column order of `TABLES`, V8 gives new, changed and loaded rows the same shape.
+  topic,
   tier,
   id,
-  dueAt: null,
-  topic,
   uid: content.uid,
+  dueAt: null,
   version: 1,
   status: 'ready',
   messageId: content.messageId,

@@ -10,25 +10,26 @@
 import assert from 'node:assert';
 import type { CheckpointRow } from '../../storage/tables.ts';
 
-/** The entries of one commit, the oldest first. */
-export type UndoEntries = readonly (() => void)[];
+/** The entries of one commit, as a linked list with the newest first. Null: the list is empty. */
+export type UndoEntries = { inverse(subject: unknown): void; subject: unknown; older: UndoEntries } | null;
 
 export class UndoLog {
-  #entries: (() => void)[] = [];
+  #entries: UndoEntries = null;
   /** The effects of the running decision. Null: no decision is running. */
   #effects: (() => void)[] | null = null;
 
   /** Runs a decision and then its effects. If the decision throws, rolls it back, drops its effects, and rethrows. */
   decide<A>(decision: () => A): A {
     assert(this.#effects === null, 'a decision began inside another decision');
-    const start = this.#entries.length;
+    const start = this.#entries;
     const effects: (() => void)[] = [];
     let answer: A;
     this.#effects = effects;
     try {
       answer = decision();
     } catch (error) {
-      undoAll(this.#entries.splice(start));
+      undoUntil(this.#entries, start);
+      this.#entries = start;
       throw error;
     } finally {
       this.#effects = null;
@@ -37,10 +38,10 @@ export class UndoLog {
     return answer;
   }
 
-  /** Records the inverse of a change that the running decision makes. */
-  record(inverse: () => void): void {
+  /** Records the inverse of a change that the running decision makes. @param subject its argument, to save a closure for each row */
+  record<S>(inverse: (subject: S) => void, subject?: S): void {
     assert(this.#effects !== null, 'state changed outside a decision');
-    this.#entries.push(inverse);
+    this.#entries = { inverse, subject, older: this.#entries };
   }
 
   /** Assigns a read-only field that exists only in memory. The columns of a checkpoint change through `State.edit`. */
@@ -62,16 +63,16 @@ export class UndoLog {
   /** Removes and returns the entries of the commit that is being sent. The caller keeps them until the commit is durable. */
   seal(): UndoEntries {
     const entries = this.#entries;
-    this.#entries = [];
+    this.#entries = null;
     return entries;
   }
 
   /** Rolls back all unsent changes, and then the refused commits. @param refused the oldest commit first */
   rollBack(refused: readonly UndoEntries[]): void {
-    for (const entries of [...refused, this.seal()].reverse()) undoAll(entries);
+    for (const entries of [...refused, this.seal()].reverse()) undoUntil(entries, null);
   }
 }
 
-function undoAll(entries: UndoEntries): void {
-  for (const inverse of entries.toReversed()) inverse();
+function undoUntil(entries: UndoEntries, end: UndoEntries): void {
+  for (let entry = entries; entry !== null && entry !== end; entry = entry.older) entry.inverse(entry.subject);
 }

@@ -5,7 +5,7 @@
 
 /** Records how to undo each change. The undo log implements it. */
 export interface Recorder {
-  record(inverse: () => void): void;
+  record<S>(inverse: (subject: S) => void, subject?: S): void;
 }
 
 /** A recorder that discards undo entries, for a map that is still being built. */
@@ -37,9 +37,8 @@ export class Deadlines {
 
   /** Sets the deadline of an id. @param at Infinity: the id is never due. Undefined: delete the id */
   set(id: number, at: number | undefined, undo: Recorder): void {
-    const before = this.#times.get(id);
-    undo.record(() => this.#write(id, before));
-    this.#write(id, at);
+    undo.record(Deadlines.#write, { map: this, id, at: this.#times.get(id) });
+    Deadlines.#write({ map: this, id, at });
   }
 
   delete(id: number, undo: Recorder): void {
@@ -64,9 +63,9 @@ export class Deadlines {
     return due.sort((a, b) => a - b);
   }
 
-  #write(id: number, at: number | undefined): void {
-    if (at === undefined) this.#times.delete(id);
-    else this.#times.set(id, at);
-    if (at !== undefined && at < this.nextAt) this.nextAt = at;
+  static #write({ map, id, at }: { map: Deadlines; id: number; at: number | undefined }): void {
+    if (at === undefined) map.#times.delete(id);
+    else map.#times.set(id, at);
+    if (at !== undefined && at < map.nextAt) map.nextAt = at;
   }
 }

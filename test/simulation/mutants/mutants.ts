@@ -73,7 +73,7 @@ export const MUTANTS: readonly Mutant[] = [
     'if (sent.commit.changes.length === 0) durable.resolve(); this.#sent.push(sent);',
     { profile: 'unavailable', seeds: 600 },
   ),
-  one('half-a-decision', 'a command that throws is not rolled back', UNDO, 'undoAll(this.#entries.splice(start));', ''),
+  one('half-a-decision', 'a command that throws is not rolled back', UNDO, 'undoUntil(this.#entries, start);', ''),
   one(
     'refusal-not-undone',
     'a refused commit is not rolled back in the cache',
