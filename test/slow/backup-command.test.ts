@@ -7,6 +7,7 @@ import Database from 'better-sqlite3';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { openQueue, saveBackup } from '../../src/open.ts';
+import { PAGE_BYTES } from '../../src/storage/sqlite/format.ts';
 import { run } from '../cli/support/run.ts';
 import { serve } from '../support/serve.ts';
 import { tempDir } from '../support/temp.ts';
@@ -229,7 +230,9 @@ describe('a restore', () => {
       'spoilt in the middle',
       async (path: string) => {
         const bytes = await readFile(path);
-        bytes.fill(0xa5, bytes.length / 2, bytes.length / 2 + 4096);
+        // The damage starts at a page's header, because the rest of the page may be unused.
+        const from = Math.floor(bytes.length / PAGE_BYTES / 2) * PAGE_BYTES;
+        bytes.fill(0xa5, from, from + 4096);
         await writeFile(path, bytes);
       },
       /is damaged/,
