@@ -1,4 +1,8 @@
-/** A peer is another server on the same keyspace. This client makes RPCs to peers, over HTTP or HTTPS. */
+/**
+ * A peer is another server on the same keyspace. This client makes RPCs to peers, over HTTP or HTTPS.
+ *
+ * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a ping.
+ */
 import { Agent, buildConnector } from 'undici';
 import { type Environment, whenOver } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
@@ -7,9 +11,14 @@ import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts'
 import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
+import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
 
 /** The time-out of an RPC that needs no long work or wait. */
 export const PEER_TIMEOUT_MS = 2_000;
+/** The size of a connection pool. Further RPCs wait for a connection, within their time-outs. */
+const POOL_CONNECTIONS = 256;
+/** How long an idle connection stays open. */
+const IDLE_MS = 5_000;
 
 /** An RPC got no valid response. */
 export class PeerUnreachableError extends Error {
@@ -29,8 +38,8 @@ export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
 export class Peers {
   readonly #env: Pick<Environment, 'timer'>;
   readonly #tls: TlsSource;
-  /** The connection pool of each peer, by its name. */
-  readonly #agents = new Map<string, Agent>();
+  /** The connection pools, by the name of the peer and then by method. */
+  readonly #agents = new Map<string, Map<string, Agent>>();
   readonly #log: QueueLogger;
   /** The TLS failures that were already logged. Without this set, each ping would log one again. */
   readonly #loggedFaults = new Set<string>();
@@ -46,7 +55,7 @@ export class Peers {
 
   /**
    * Makes one RPC to a peer.
-   * @param timeoutMs bounds the whole call, from connecting to the last byte of the response
+   * @param timeoutMs bounds the whole call, from the wait for a connection to the last byte of the response
    * @throws the peer's QueueError, or PeerUnreachableError
    */
   async call(
@@ -67,7 +76,8 @@ export class Peers {
     const cancel = whenOver(this.#env, timeoutMs, signal, () => ending.abort());
     const exchange = async () => {
       const { origin, pathname } = new URL(address);
-      const { statusCode, body } = await this.#agentOf(name).request({
+      const agent = this.#agentOf(name, method === 'share' ? String(args[0]) : method);
+      const { statusCode, body } = await agent.request({
         origin,
         path: `${pathname.replace(/\/$/, '')}${PEER_PATH}/${method}`,
         method: 'POST',
@@ -104,23 +114,31 @@ export class Peers {
    * Aborts all RPCs to a dead or unreachable peer. A frozen process would otherwise hold them until their time-outs.
    */
   disconnect(name: string): void {
-    this.#agents
-      .get(name)
-      ?.destroy()
-      .catch(() => {});
+    for (const agent of this.#agents.get(name)?.values() ?? []) agent.destroy().catch(() => {});
     this.#agents.delete(name);
   }
 
   async close(): Promise<void> {
-    await Promise.all([...this.#agents.values()].map((agent) => agent.destroy()));
+    const agents = [...this.#agents.values()].flatMap((byMethod) => [...byMethod.values()]);
+    await Promise.all(agents.map((agent) => agent.destroy()));
   }
 
-  #agentOf(name: string): Agent {
-    const known = this.#agents.get(name);
+  #agentOf(name: string, method: string): Agent {
+    const byMethod = this.#agents.get(name) ?? new Map<string, Agent>();
+    const known = byMethod.get(method);
     if (known !== undefined) return known;
-    // Disables undici's time-outs, because each call has its own.
-    const agent = new Agent({ connect: connectorOf(this.#tls), headersTimeout: 0, bodyTimeout: 0 });
-    this.#agents.set(name, agent);
+    const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
+    const agent = new Agent({
+      connect: connectorOf(this.#tls),
+      // In a bounded pool, the long polls of one key would block those of all other keys. Long polls need no bound here:
+      // each ends with a client's request, and this server limits those requests.
+      connections: isLongPoll ? null : POOL_CONNECTIONS,
+      keepAliveMaxTimeout: IDLE_MS,
+      // Disables undici's time-outs, because each call has its own.
+      headersTimeout: 0,
+      bodyTimeout: 0,
+    });
+    this.#agents.set(name, byMethod.set(method, agent));
     return agent;
   }
 

@@ -187,7 +187,7 @@ export class Admission {
   }
 
   #checkShare(what: Parameters<Budgets['fitsShare']>[1], amount: number, own: number): void {
-    if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what);
+    if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what, this.#account);
   }
 
   #releaseIfOver(): void {

@@ -131,9 +131,10 @@ export class Budgets {
   }
 
   /** Makes the error for a key that has used up its share of a budget, and counts the refusal. */
-  overShare(what: Holding): QueueError {
+  overShare(what: Holding, account?: Account): QueueError {
     this.countRefusal('key-share');
-    return new QueueError('busy', `This key holds its share of the ${BUDGET_NAMES[what]}; try again in a moment`);
+    const subject = account === this.accounts.peers ? 'Calls from other servers hold their' : 'This key holds its';
+    return new QueueError('busy', `${subject} share of the ${BUDGET_NAMES[what]}; try again in a moment`);
   }
 
   /**

@@ -3,6 +3,9 @@
  *
  * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full server.
  * A guest with a valid key evicts the oldest connection without a key. Other guests get `busy`, and are closed.
+ *
+ * A peer's connection leaves the limit once the peer has shown its secret. The peer has charged the forwarded calls to their
+ * keys already. If they counted here too, one key could fill this server through a peer, and make pings fail.
  */
 import type { IncomingMessage, Server } from 'node:http';
 import type { Socket } from 'node:net';
@@ -80,16 +83,19 @@ export class Connections {
 
   #refusalOf(connection: Connection, caller: Account | 'probe' | 'peer'): QueueError | null {
     if (caller === 'probe') return null;
-    const account = caller === 'peer' ? null : caller;
-    if (account?.key === null) return connection.isCounted ? null : this.#full();
-    if (account !== null && account === connection.account) return null;
+    if (caller === 'peer') {
+      this.#release(connection);
+      return null;
+    }
+    // A proxy may send a client's request on a connection that a peer has used, so such a connection must count again.
+    if (caller.key === null) return connection.isCounted || this.#count(connection) ? null : this.#full();
+    if (caller === connection.account) return null;
     if (!connection.isCounted && !this.#promote(connection)) return this.#full();
-    if (account !== null && account.room('connections', this.#budgets.limits.connections) < 1)
-      return this.#budgets.overShare('connections');
+    if (caller.room('connections', this.#budgets.limits.connections) < 1) return this.#budgets.overShare('connections');
     this.#anonymous.delete(connection);
     connection.account?.add('connections', -1);
-    connection.account = account;
-    account?.add('connections', 1);
+    connection.account = caller;
+    caller.add('connections', 1);
     return null;
   }
 

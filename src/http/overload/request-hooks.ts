@@ -42,7 +42,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 
   app.addHook('onRequest', (request, reply, done) => {
     const { raw, caller, denial } = request;
-    const { budget, access } = request.routeOptions.config;
+    const { access } = request.routeOptions.config;
+    const budget = budgetOf(request);
     const isProbe = budget === 'service' && access === 'open';
     if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
     // A peer's connection is admitted in `preParsing`, after its route has checked the secret.
@@ -72,9 +73,10 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     else admission.schedule(proceed, done);
   });
 
-  app.addHook('preParsing', ({ raw, admission, routeOptions: { config } }, reply, _payload, done) => {
-    if (config.access === 'servers') {
-      if (connections.admit(raw, 'peer')) admit(raw, admission, budgets, config.budget);
+  app.addHook('preParsing', (request, reply, _payload, done) => {
+    const { raw, admission, routeOptions } = request;
+    if (routeOptions.config.access === 'servers') {
+      if (connections.admit(raw, 'peer')) admit(raw, admission, budgets, budgetOf(request));
       else reply.hijack();
     }
     done();
@@ -101,6 +103,12 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     reply.code(problem.status).headers(problemHeaders(problem.code));
     done(null, refusal);
   });
+}
+
+/** The budgets that a request uses. A forwarded enqueue uses the memory for input, like a direct one. */
+function budgetOf({ routeOptions: { config }, params }: FastifyRequest): Budget | undefined {
+  if (config.access !== 'servers') return config.budget;
+  return (params as { readonly method: string }).method === 'enqueue' ? 'publish' : undefined;
 }
 
 /** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
