@@ -2,6 +2,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { LeaseRequest, Queue } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
+import { isPresent, type PresentWorker } from '../core/present-workers.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Handouts } from './handouts.ts';
 import type { Membership } from './membership.ts';
@@ -11,7 +12,7 @@ import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
 import type { Router } from './router.ts';
 
 export class PeerHandler implements PeerAnswers {
-  readonly present: string[] = [];
+  readonly present: PresentWorker[] = [];
   readonly #self: Membership;
   readonly #router: Router;
   readonly #status: Queue['status'];
@@ -58,7 +59,7 @@ export class PeerHandler implements PeerAnswers {
       return true;
     }
     if (method === 'status') return this.#status();
-    if (method === 'isPresent') return this.present.includes(args[0] as string);
+    if (method === 'isPresent') return isPresent(this.present, args[0] as PresentWorker);
     if (method === 'greet') {
       await this.#self.peers.call(args[0] as Peer, 'ping', [], PEER_TIMEOUT_MS, signal).catch((error: unknown) => {
         throw new QueueError('invalid-input', `this server cannot reach it: ${(error as Error).message}`);

@@ -29,6 +29,7 @@ import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message.ts';
 import { isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
+import type { PresentWorker } from '../core/present-workers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { MERGES } from '../engine/bindings.ts';
@@ -87,7 +88,10 @@ export class ClusterQueue extends QueueBase implements Queue {
 
   async #dispatch(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
     if (name === 'drained') return this.#waitForDrain(args[0] as string, args[1] as object);
-    if (name === 'endLeases' && (await this.#isConnectedElsewhere(args[0] as string))) return;
+    if (name === 'endLeases') {
+      const [worker, prefixes = null] = args as readonly [string, PresentWorker['prefixes']?];
+      if (await this.#isConnectedElsewhere({ worker, prefixes })) return;
+    }
     return this.#route(name, args);
   }
 
@@ -119,11 +123,11 @@ export class ClusterQueue extends QueueBase implements Queue {
     return false;
   }
 
-  #isConnectedElsewhere(worker: string): Promise<boolean> {
-    return this.#router.untilOwned('endLeases', [worker], async ({ members }) => {
+  #isConnectedElsewhere(present: PresentWorker): Promise<boolean> {
+    return this.#router.untilOwned('endLeases', [present.worker], async ({ members }) => {
       const others = members.servers.filter(({ name }) => name !== members.name);
       const answers = await Promise.all(
-        others.map((server) => this.#router.askSoon<boolean>(server, 'isPresent', [worker])),
+        others.map((server) => this.#router.askSoon<boolean>(server, 'isPresent', [present])),
       );
       // The worker may be connected to a server that gave no answer.
       if (answers.includes(null)) throw new QueueError('not-owner');

@@ -1,4 +1,5 @@
 /** How JSON carries bytes: the field `payload` becomes `payloadBase64`. Server and clients share this code. */
+import type { PresentWorker } from './present-workers.ts';
 
 /** Fields that may be a JSON value or bytes. */
 const FIELDS = ['payload', 'progress', 'result', 'position'] as const;
@@ -40,8 +41,8 @@ export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
 
 /** Answers calls of peers. */
 export interface PeerAnswers {
-  /** The names of the workers that are connected to this server, once for each connection. */
-  readonly present: string[];
+  /** The workers that are connected to this server, once for each connection. */
+  readonly present: PresentWorker[];
   /** Whether the secret matches this server's secret. Peers read the secret from the database. */
   knows(secret: string): boolean;
   /** Handles one call of a peer. Returns the response body, and a callback for the case that it cannot be sent. */

@@ -7,9 +7,9 @@ async function start(options: TestServerOptions) {
   const tenant = async (prefix: string) => {
     const { id, key } = await server.newKey({ prefixes: [prefix] });
     const call = (path: string, body: object) => server.post(path, body, { authorization: `Bearer ${key}` });
-    const stay = async (worker: string) => {
+    const stay = async (worker: string, returnAfterMs = 60_000) => {
       const raw = await connectRaw(server.port);
-      const body = JSON.stringify({ worker, returnAfterMs: 60_000 });
+      const body = JSON.stringify({ worker, returnAfterMs });
       const head = `Host: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json`;
       raw.socket.write(`POST /v1/leases/presence HTTP/1.1\r\n${head}\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
       await raw.until(/^HTTP/);
@@ -24,6 +24,15 @@ it('a presence call releases its memory', async () => {
   const { server, evil } = await start({});
   (await evil.stay('w')).socket.destroy();
   await eventually(() => server.budgets.usage().memory.rest.now === 0);
+});
+
+it("a worker of the same name in another tenant does not keep a dead worker's leases", async () => {
+  const { queue, evil, good } = await start({});
+  await queue.enqueue('good/t', [{ payload: 1 }]);
+  expect((await good.call('/v1/leases', { worker: 'w', leaseMs: 3_600_000 })).json.tasks).toHaveLength(1);
+  await evil.stay('w');
+  (await good.stay('w', 200)).socket.destroy();
+  await eventually(() => queue.status().leased === 0);
 });
 
 it('a key holds half of the leases, and loses them when it is revoked', async () => {

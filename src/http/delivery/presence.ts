@@ -9,6 +9,7 @@ import type { OutgoingHttpHeaders } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import type { QueueLogger } from '../../api/logger.ts';
 import { ABSENT_WORKERS, LEASE_MS } from '../../core/bounds.ts';
+import { isPresent, type PresentWorker } from '../../core/present-workers.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 import type { Account } from '../overload/key-accounts.ts';
 import type { LongPolls } from '../overload/long-polls.ts';
@@ -29,12 +30,12 @@ interface Absences {
 export class Presence {
   readonly #waits: LongPolls;
   readonly #log: QueueLogger | null;
-  readonly #present: string[];
+  readonly #present: PresentWorker[];
   readonly #absent = new Map<Account, Absences>();
   #isStopped = false;
 
-  /** @param present the names of present workers. This class keeps one entry for each connection and each reconnect timer */
-  constructor(waits: LongPolls, log: QueueLogger | null, present: string[]) {
+  /** @param present the present workers. This class keeps one entry for each connection and each reconnect timer */
+  constructor(waits: LongPolls, log: QueueLogger | null, present: PresentWorker[]) {
     this.#waits = waits;
     this.#log = log;
     this.#present = present;
@@ -52,14 +53,14 @@ export class Presence {
     // Skips a heartbeat while earlier bytes are unsent. Otherwise a pipelined response would buffer heartbeats without limit.
     const heartbeat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), HEARTBEAT_MS);
     raw.write('\n');
-    this.#present.push(worker);
+    this.#present.push(entryOf(account, worker));
     this.#drop(account, worker);
     await this.#waits.during(reply, async (signal) => {
       if (!signal.aborted) await once(signal, 'abort');
     });
     clearInterval(heartbeat);
     raw.end('{}');
-    this.#leave(worker);
+    this.#leave(account, worker);
     this.#awaitReturn(account, queue, worker, returnAfterMs);
   }
 
@@ -86,7 +87,7 @@ export class Presence {
     const endLeases = async (): Promise<void> => {
       if (absences.timers.get(worker) !== timer) return;
       this.#drop(account, worker);
-      if (!this.#present.includes(worker)) await queue.endLeases(worker);
+      if (!isPresent(this.#present, entryOf(account, worker))) await queue.endLeases(worker);
     };
     const failed = (error: unknown): void => {
       this.#log?.warn({ err: error, worker }, 'failed to end the leases of a disconnected worker; will retry');
@@ -97,7 +98,7 @@ export class Presence {
     }, ms).unref();
     this.#absent.set(account, absences);
     absences.timers.set(worker, timer);
-    this.#present.push(worker);
+    this.#present.push(entryOf(account, worker));
     account.add('absences', 1);
   }
 
@@ -107,10 +108,14 @@ export class Presence {
     if (!timers?.delete(worker)) return;
     if (timers.size === 0) this.#absent.delete(account);
     account.add('absences', -1);
-    this.#leave(worker);
+    this.#leave(account, worker);
   }
 
-  #leave(worker: string): void {
-    this.#present.splice(this.#present.indexOf(worker), 1);
+  #leave(account: Account, worker: string): void {
+    const { prefixes } = entryOf(account, worker);
+    const index = this.#present.findIndex((entry) => entry.worker === worker && entry.prefixes === prefixes);
+    this.#present.splice(index, 1);
   }
 }
+
+const entryOf = ({ key }: Account, worker: string): PresentWorker => ({ worker, prefixes: key?.prefixes ?? null });
