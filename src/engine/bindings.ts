@@ -37,6 +37,7 @@ export const bindOperations = (
   topic: (name) => topic(engine, name),
   drained: (name, options) => waitForDrain(engine, events, name, options),
   configure: (name, patch) => configure(engine, name, patch),
+  checkPrefixQuota: async (name, only) => engine.memory.checkPrefixQuota(name, only ?? null),
   pause: (name) => configure(engine, name, { paused: true }),
   resume: (name) => configure(engine, name, { paused: false }),
   purge: (name, { forget = false }) => purgeTopics(engine, name, forget, (names) => services.purgeFinisher.add(names)),
@@ -57,6 +58,7 @@ export const MERGES: {
   readonly [N in NamesWith<{ route: 'all' }>]: (answers: readonly Output<N>[], ...args: FullArgs<N>) => Output<N>;
 } = {
   endLeases: () => {},
+  checkPrefixQuota: () => {},
   topics: mergeTopicPages,
   topTopics: mergeTopTopics,
   deadLetterSummary: joinLetters,

@@ -7,6 +7,7 @@ import { QueueError } from '../../src/core/errors.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
 import { State } from '../../src/engine/state/state.ts';
+import { ScopedQueue, type TopicQueue } from '../../src/http/auth/scoped-queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { ackAll, tasksOf } from '../support/queue.ts';
@@ -176,14 +177,20 @@ test('delayed tasks with many priorities stay within the memory budget when they
 });
 
 test.each([
-  ['paused', (queue: EngineQueue, prefix: string) => queue.pause(prefix)],
-  ['purged', (queue: EngineQueue, prefix: string) => queue.purge(prefix, { forget: true })],
-])('prefixes that are %s cannot take the memory for topics', async (_how, change) => {
-  const { queue } = await started({ topicBytes: 120_000 });
-  for (let index = 0; index < 10; index++) await change(queue, `a/${index}/*`);
-  await expect(change(queue, 'a/more/*')).rejects.toMatchObject({ code: 'store-full' });
-  await change(queue, 'a/0/*');
-  expect(await queue.enqueue('b/1', { payload: 1 })).toMatchObject({ deduplicated: false });
+  ['pauses', (queue: TopicQueue, prefix: string) => queue.pause(prefix)],
+  ['purges', (queue: TopicQueue, prefix: string) => queue.purge(prefix, { forget: true })],
+])('a key that %s many prefixes leaves memory to other keys and to operators', async (_how, change) => {
+  const { queue } = await started({ topicBytes: 480_000 });
+  const hostile = new ScopedQueue(queue, ['a/']);
+  for (let index = 0; index < 10; index++) await change(hostile, `a/${index}/*`);
+  await expect(change(hostile, 'a/more/*')).rejects.toMatchObject({ code: 'forbidden' });
+  await change(hostile, 'a/0/*');
+  await change(new ScopedQueue(queue, ['b/']), 'b/*');
+  const fill = async (): Promise<void> => {
+    for (let index = 0; index < 1_000; index++) await change(queue, `a/operator/${index}/*`);
+  };
+  await expect(fill()).rejects.toMatchObject({ code: 'store-full' });
+  expect(queue.status().topicMemory).toBeCloseTo(1, 1);
 });
 
 test('reads of unknown topics do not use up the memory for topics', async () => {

@@ -37,6 +37,12 @@ export const TOPIC_OPERATIONS = {
       'Absent settings stay as they are; null removes a limit. Settings of `crawl/*` apply to all topics that begin with `crawl/`, also to later ones. A topic, or a longer prefix, can override them. Answers once new leases follow the new settings.',
     http: 'PUT /v1/topics/:topic', tag: 'topics', body: S.SettingsPatch, ...CHANGES_SETTINGS,
   },
+  checkPrefixQuota: {
+    summary: 'Check that an API key with prefixes may store settings for a prefix',
+    http: null,
+    params: [TOPIC_OR_PREFIX], errors: ['forbidden'],
+    route: 'all', scope: 'filter', writes: false,
+  },
   pause: {
     summary: 'Pause a topic or a prefix: workers get no tasks until it is resumed',
     http: 'POST /v1/admin/topics/:topic/pause', tag: 'admin', body: NoBody, optionalBody: true, ...CHANGES_SETTINGS,

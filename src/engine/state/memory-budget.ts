@@ -7,6 +7,7 @@
  * The estimate counts objects instead of asking V8. So it excludes garbage and the embedding program, and is the same after a
  * restart.
  */
+import { mayUse } from '../../core/api-key.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { Residents } from './residents.ts';
 import type { Topic } from './topic.ts';
@@ -25,8 +26,8 @@ export const MAX_CACHE_BYTES = 64 * MIB;
 const RESERVE = 0.25;
 /** Defines a small tenant, which may use the reserve: its number of topics times this size is below the budget. */
 const BYTES_PER_SMALL_TENANT_TOPIC = 20_000;
-/** The share of the budget for the settings of prefixes. They are never evicted, so they must not crowd out topics. */
-const PREFIX_SETTINGS = 0.125;
+/** One API key's quota for the settings of prefixes, which are never evicted: 1,000 prefixes, or a share of a small budget. */
+const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
 
@@ -97,9 +98,21 @@ export class MemoryBudget {
    * @throws QueueError `store-full`
    */
   checkRoomForPrefix(isUrgent: boolean): void {
-    const isOverShare = this.#residents.prefixes.configBytes >= this.limitBytes * PREFIX_SETTINGS;
-    if (isOverShare) throw this.#refusal('the settings of more prefixes, which may take an eighth of the budget');
     if (isUrgent ? this.isFull : this.isTight) throw this.#refusal('the settings of more prefixes');
+  }
+
+  /**
+   * Checks that an API key may add the settings of a prefix.
+   * @param tenant the prefixes of the key. Null: the key may use all topics, and has no quota
+   * @throws QueueError `forbidden`
+   */
+  checkPrefixQuota(prefix: string, tenant: readonly string[] | null): void {
+    const { prefixes } = this.#residents;
+    if (tenant === null || prefixes.hasConfig(prefix)) return;
+    const bytes = prefixes.configBytesOf((other) => mayUse(tenant, other));
+    if (bytes < Math.min(KEY_PREFIX_SETTINGS.bytes, this.limitBytes * KEY_PREFIX_SETTINGS.share)) return;
+    const rule = 'a key with prefixes can configure or forget at most 1,000 prefixes, and fewer on a small heap';
+    throw new QueueError('forbidden', `${prefix}: ${rule}; use a shorter prefix, or a key for all topics`);
   }
 
   #refusal(what: string): QueueError {

@@ -142,12 +142,18 @@ export class Prefixes {
 
   /** The estimated memory of all prefixes and their settings. */
   get bytes(): number {
-    return this.#size * BYTES.prefix + this.configBytes;
+    return this.#size * BYTES.prefix + this.#configs.size * BYTES.config;
   }
 
-  /** The estimated memory of the settings alone. */
-  get configBytes(): number {
-    return this.#configs.size * BYTES.config;
+  /** The estimated memory of the settings of some prefixes. */
+  configBytesOf(isCounted: (prefix: string) => boolean): number {
+    let count = 0;
+    for (const prefix of this.#configs.keys()) count += Number(isCounted(prefix));
+    return count * BYTES.config;
+  }
+
+  hasConfig(prefix: string): boolean {
+    return this.#configs.has(prefix);
   }
 
   find({ prefix, shard }: KeyOf<'prefixCount'>): Prefix | undefined {

@@ -32,7 +32,7 @@ import type {
 import { mayUse, narrowPrefix } from '../../core/api-key.ts';
 import { QueueError } from '../../core/errors.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
-import { checkSelector, checkTopics } from '../../core/names.ts';
+import { checkSelector, checkTopics, isPrefix } from '../../core/names.ts';
 import { outsidePrefixes, scopedSchedules } from './scoped-schedules.ts';
 
 /** The part of a queue that a request's handler can use. */
@@ -42,6 +42,11 @@ export type TopicQueue = QueueMethods & TaskFlow;
 const NOWHERE = `nowhere-${randomUUID()}`;
 /** A lease id that is never valid. A settlement for a topic outside the key's prefixes uses this id instead. */
 const NO_LEASE = '';
+
+/** Whether a call on a prefix stores a row for it. Such a row stays in the memory of each server (Q10). */
+const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): boolean =>
+  ['configure', 'pause', 'resume'].includes(name) ||
+  (name === 'purge' && (options as { forget?: boolean }).forget === true);
 
 export class ScopedQueue extends QueueBase implements TopicQueue {
   readonly #queue: TopicQueue;
@@ -62,6 +67,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
       case 'topic': {
         const topic = args[0] as string;
         if (operation.writes) this.#checkWritable(topic);
+        if (isPrefix(topic) && storesSettings(name, args)) await this.checkPrefixQuota(topic);
         if (mayUse(this.#prefixes, checkTopics(topic))) return invoke(this.#queue, name, args);
         const answer = await invoke(this.#queue, name, args.with(0, NOWHERE));
         return (answer as { topic?: string } | undefined)?.topic === NOWHERE

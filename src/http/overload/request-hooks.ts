@@ -105,10 +105,14 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
   });
 }
 
-/** The budgets that a request uses. A forwarded enqueue uses the memory for input, like a direct one. */
+/**
+ * The budgets that a request uses. Forwarded enqueues and lease waits (`ready`) use the memory for input. They can be large and
+ * last long, and must not take the memory that forwarded settlements need.
+ */
 function budgetOf({ routeOptions: { config }, params }: FastifyRequest): Budget | undefined {
   if (config.access !== 'servers') return config.budget;
-  return (params as { readonly method: string }).method === 'enqueue' ? 'publish' : undefined;
+  const { method } = params as { readonly method: string };
+  return method === 'enqueue' || method === 'ready' ? 'publish' : undefined;
 }
 
 /** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
