@@ -1,9 +1,9 @@
 import type { Request, Source } from '@crawlee/core';
-import { HttpQueue, keyFromEnvironment } from 'ebbmark/client';
+import { HttpQueue, keyFromEnvironment, QueueError } from 'ebbmark/client';
 import { Forefront, NORMAL_PRIORITY } from './forefront.ts';
 import { Leases, MAX_BATCH } from './leases.ts';
 import { fromPayload, infoOf, messageIdOf, type OperationInfo, toPayload, topicOf, toRequest } from './requests.ts';
-import { retry } from './retry.ts';
+import { RETRIED_CODES, retry } from './retry.ts';
 
 export interface RequestManagerOptions {
   /** The name of the queue. Crawlers with the same name share it. */
@@ -213,18 +213,26 @@ export class EbbmarkRequestManager {
       const priority = forefront ? this.#forefront.nextPriority(topic) : NORMAL_PRIORITY;
       // `replace` also moves a request that is already waiting to the front.
       const onDuplicate = forefront ? 'replace' : 'keep';
-      const tasks = group.map(
+      // A full queue refuses single tasks. Each attempt sends only the requests that have no result yet.
+      const waiting = group.filter((request) => !infos.has(request));
+      const tasks = waiting.map(
         (request) => ({ payload: toPayload(request), messageId: messageIdOf(request), priority, onDuplicate }) as const,
       );
-      for (const [index, result] of (await retry(() => this.#queue.enqueue(topic, tasks))).entries()) {
-        const request = group[index]!;
-        if (result.id === null) throw new Error(`failed to add ${request.url}: ${result.detail}`);
+      let refusal: Error | null = null;
+      for (const [index, result] of (await this.#queue.enqueue(topic, tasks)).entries()) {
+        const request = waiting[index]!;
+        if (result.id === null) {
+          if (!RETRIED_CODES.has(result.code)) throw new Error(`failed to add ${request.url}: ${result.detail}`);
+          refusal = new QueueError(result.code as QueueError['code'], result.detail);
+          continue;
+        }
         if (!result.deduplicated) this.#counts.pending++;
         const duplicate = { wasAlreadyPresent: result.deduplicated, wasAlreadyHandled: result.settled ?? false };
         infos.set(request, infoOf(request, { requestId: result.id, ...duplicate, forefront }));
       }
+      if (refusal !== null) throw refusal;
     };
-    await Promise.all([...byTopic].map(enqueue));
+    await Promise.all([...byTopic].map((entry) => retry(() => enqueue(entry))));
     return requests.map((request) => infos.get(request)!);
   }
 

@@ -21,4 +21,4 @@ export async function retry<T>(call: () => Promise<T>): Promise<T> {
 }
 
 /** A full queue gets room again as crawlers finish requests. */
-const RETRIED_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full', 'internal']);
+export const RETRIED_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full', 'internal']);
