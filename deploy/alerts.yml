@@ -22,7 +22,7 @@ groups:
           runbook_url: docs/monitoring.md#ebbmarknotready
 
       - alert: EbbmarkShardsWithoutHolder
-        expr: sum by (job) (ebbmark_shards_held) < max by (job) (ebbmark_shards)
+        expr: sum by (job) (ebbmark_shards_owned) < max by (job) (ebbmark_shards)
         for: 1m
         labels: { severity: critical }
         annotations:

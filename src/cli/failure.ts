@@ -102,8 +102,8 @@ export const noKey = (store: string): CommandError =>
   );
 
 /**
- * Makes the error for managing API keys through a server that runs without keys. Such a server refuses these calls. Otherwise any
- * caller could create a key, and keep its access after keys are turned on.
+ * The error for a key command sent to a server that has authentication off. That server refuses to manage keys, because
+ * anyone could create a key that stays valid once authentication is on.
  */
 export const keysAreOff = (url: string, store: string): CommandError =>
   new CommandError(

@@ -27,7 +27,7 @@ const START_MS = 10_000;
 /** The time-out of the store's answer to a readiness check. */
 const READY_MS = 3_000;
 
-/** The parts that live from one join until the server is fenced or stops. */
+/** The objects that a server creates when it joins the cluster. They last until the server is fenced or stops. */
 export interface Session {
   readonly keyspace: Keyspace;
   readonly store: CassandraStore;
@@ -50,7 +50,7 @@ export class Membership {
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param cluster the queue of the whole cluster, for schedules and the completion scanner */
+  /** @param cluster routes calls to a topic's owner. Schedules and the completion scanner use it to reach other servers */
   constructor(env: Environment, log: QueueLogger, tls: TlsSource, cluster: ClusterCalls, onOwnersChanged: () => void) {
     // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };

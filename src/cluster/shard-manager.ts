@@ -232,7 +232,8 @@ export class ShardManager {
     if (this.#isStopped) return;
     await store.shardTable.announce(this.#address, this.secret);
     this.#isAnnounced = true;
-    // The owners may have died during the join. This server is then ready only after the failover.
+    // Resets readiness, because a shard's owner may have died during the join. The server is ready once each shard has a
+    // live owner.
     this.#wasComplete = false;
     void this.refresh();
   }

@@ -65,7 +65,7 @@ export const KEY_TIME = {
   sliceMs: 1,
   /** How long a call may block the event loop without a penalty for its key. */
   freeMs: 4,
-  /** The penalty for each millisecond beyond `freeMs`, in milliseconds of pause. */
+  /** Each millisecond that a call blocks the event loop beyond `freeMs` adds this many milliseconds to its key's penalty. */
   pauseFactor: 200,
   /** A key is paused only while its penalty exceeds this. So one garbage collection during a call pauses no key. */
   creditMs: 20_000,

@@ -1,4 +1,7 @@
-/** A present worker is connected to a server, or may still reconnect. Workers choose their names, so two tenants can use the same. */
+/**
+ * A worker is present while it is connected to a server, or may still reconnect. Two tenants can give their workers the
+ * same name, so a worker is identified by its name and its API key's prefixes.
+ */
 import { narrowPrefix } from './api-key.ts';
 
 export interface PresentWorker {
@@ -8,8 +11,8 @@ export interface PresentWorker {
 }
 
 /**
- * Whether a worker of this name is present with a key for any of these prefixes. The keys may differ, because a worker may
- * reconnect with a new key.
+ * Whether `present` has a worker with the same name and overlapping prefixes. It compares prefixes instead of keys,
+ * because a worker may reconnect with a new key.
  */
 export const isPresent = (present: readonly PresentWorker[], { worker, prefixes }: PresentWorker): boolean =>
   present.some((other) => other.worker === worker && overlap(other.prefixes, prefixes));

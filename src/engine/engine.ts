@@ -190,7 +190,8 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, EVICTIONS_PER_TURN);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Handed-over topics may have hidden ready ones from a bounded search, so the waiting lease calls search again.
+      // A lease searches a limited number of topics. It may have seen only topics that are now evicted, and missed ready ones.
+      // So all waiting calls search again.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);

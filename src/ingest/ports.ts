@@ -82,7 +82,7 @@ export const keyOf = ({ identity }: Pick<Input, 'identity'>): string =>
  */
 export interface Contents {
   readonly inputs: readonly Input[];
-  /** Why a valid message, or a part of it, names no input. For example a test event, or a deleted object. */
+  /** Set if the message, or a part of it, is valid but has nothing to read. Gives the reason, such as a test event. */
   readonly discarded?: string;
   /**
    * Why the message, or a part of it, is invalid. The pipeline still reads its other inputs. It never acknowledges the

@@ -1,4 +1,7 @@
-/** A remote store answers a commit so late that the caller has got `outcome-unknown`, or the store has counted as down. */
+/**
+ * Tests commits that a remote store answers late: after the caller got `outcome-unknown`, or while the store counts as
+ * down.
+ */
 import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
@@ -8,7 +11,7 @@ import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Table } from '../../src/storage/tables.ts';
 import { Server } from './support/server.ts';
 
-/** @param table from its first change on, all commits wait for `answer` */
+/** Starts a queue whose store blocks all commits from the first change of `table` on, until the test settles `answer`. */
 async function start(table: Table) {
   const server = new Server();
   const store = new MemoryStore(server.tables, server.clock.environment.now);

@@ -124,7 +124,7 @@ describe('the queue', () => {
     }
     expect(value('ebbmark_ready')).toBe(1);
     expect(value('ebbmark_shards')).toBe(1);
-    expect(value('ebbmark_shards_held')).toBe(1);
+    expect(value('ebbmark_shards_owned')).toBe(1);
     expect(value('ebbmark_build_info', { version: VERSION })).toBe(1);
   });
 

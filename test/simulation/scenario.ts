@@ -93,7 +93,7 @@ const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
 
 const ALL_PRIORITIES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
-/** Most calls carry several tasks, so that batches cross segment boundaries. */
+/** Multipliers for the number of tasks in a call. Most exceed 1, so that batches cross segment boundaries. */
 const BATCH_FACTORS = [1, 6, 6, 6, 12, 12, 12, 24];
 const SEGMENT_SIZES = [4, 6, 8, 12, 16, 24, 32, 48];
 /** Most scenarios use few priorities, which makes their logs longer. */

@@ -54,7 +54,7 @@ export function readStore(text: string): Read<StoreAddress> {
 
 export function readCassandra(text: string): Read<StoreAddress> {
   try {
-    // The part before an @ may be a secret, so no message shows it.
+    // An address with an @ may contain a password. Parses a dummy address instead, so that the error does not quote it.
     parseCassandraAddress(text.includes('@') ? 'cassandra://@' : text);
     return { value: { kind: 'cassandra', text } };
   } catch (error) {

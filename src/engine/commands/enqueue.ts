@@ -30,7 +30,10 @@ import {
   tierIn,
 } from '../state/transitions.ts';
 
-/** The maximum number of message ids to prefetch for later calls with the same idempotency key. */
+/**
+ * The client numbers its tasks under one idempotency key. An enqueue prefetches the message rows of this many next
+ * numbers.
+ */
 const IDS_AHEAD = 32;
 
 type Checked = CheckedTask | QueueError;

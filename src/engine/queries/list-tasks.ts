@@ -112,7 +112,10 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
-/** Returns the leading rows whose large payloads and results fill one answer (`ANSWER_BYTES`). */
+/**
+ * Cuts `rows` after the row at which the large values reach `ANSWER_BYTES`. Also adds the bytes read to
+ * `page.readBytes`.
+ */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;
   for (const [index, row] of rows.entries()) {

@@ -58,7 +58,7 @@ export class ReadyTopics {
     this.#setTrees(topic, 0);
   }
 
-  /** Counts the turns that the running decision has given to a topic. After its last turn, the topic goes to the back. */
+  /** Weighted round robin: adds to the turns that a topic has used. After `weight` turns, the topic goes to the back. */
   countTurns(topic: Topic, turns: number, undo: UndoLog): void {
     const taken = topic.turnsTaken + turns;
     undo.set(topic, 'turnsTaken', taken >= topic.settings.weight ? 0 : taken);

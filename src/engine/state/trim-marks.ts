@@ -1,6 +1,7 @@
 /**
- * A trim mark records how far a log was settled at some time. When the retention after that time is over, the tasks below the
- * mark can be deleted without reading them. The checkpoint stores the marks, so a restart does not prolong the retention.
+ * A trim mark is a time and the completion cursor at that time. Once the mark is older than the retention, the tasks
+ * below its cursor can be deleted without being read. The checkpoint stores the marks, so a restart does not prolong the
+ * retention.
  */
 
 export interface TrimMark {

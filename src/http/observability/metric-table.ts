@@ -53,7 +53,7 @@ export const GAUGES: readonly Metric<Values | undefined>[] = [
   ['ebbmark_servers', 'Servers that share the store, as this server sees it.', ({ status }) => status.servers],
   ['ebbmark_shards', 'Shards of the store. Each topic belongs to one shard.', ({ status }) => status.shards.total],
   [
-    'ebbmark_shards_held',
+    'ebbmark_shards_owned',
     'Shards that this server holds. Only this server works on their topics.',
     ({ status }) => status.shards.owned,
   ],

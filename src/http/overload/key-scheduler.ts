@@ -92,7 +92,10 @@ export class KeyScheduler {
     key.paidAt = Math.min(paidAt, now + KEY_TIME.creditMs + KEY_TIME.longestPauseMs);
   }
 
-  /** Whether another tenant has called recently. Keys are different tenants if both have prefixes, and none overlap. */
+  /**
+   * Whether another tenant has called within `ACTIVE_MS`. Two keys belong to different tenants if both are restricted to
+   * prefixes, and they have no topic in common.
+   */
   #isOtherTenantActive({ key }: Account, now: number): boolean {
     const own = key?.prefixes ?? null;
     if (own === null) return false;

@@ -50,7 +50,8 @@ export function verdictOf(error: unknown): Verdict {
 function verdictOfResponse({ code, message = '', consistencies: level }: Details): Verdict {
   switch (code) {
     case CODES.unavailableException:
-      // At a serial level, this error precedes the Paxos proposal. At other levels, it follows the proposal (Paxos v1).
+      // Unavailable at a serial level comes before the Paxos proposal, so nothing was written. At another level it comes after
+      // the proposal (Paxos v1), so the write may have been applied.
       return level === consistencies.serial || level === consistencies.localSerial ? 'unavailable' : 'unknown';
     case CODES.overloaded:
       // An overloaded node refuses before it writes. Only "Too many in flight hints" comes after the write.

@@ -134,7 +134,10 @@ export class Journal {
     };
   }
 
-  /** The groups to write now: those over a limit, and those with a row that one of `changes` updates directly. */
+  /**
+   * The groups to write to their tables now: the oldest ones while the deferred rows are too many or too old, and each
+   * group with a row that `changes` writes directly.
+   */
   *#due(changes: readonly RowChange[]): Generator<Group> {
     if (this.#groups.size === 0) return;
     let rows = this.#rows;

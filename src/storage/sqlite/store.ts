@@ -123,7 +123,8 @@ export class SqliteStore implements AuditableStore, Writes {
       .raw();
     this.#snapshots = file.path === null ? null : new Snapshots(db, file.path);
     this.file = this.#snapshots === null ? null : this.#fileOf(file.path!, this.#snapshots, maxBytes ?? null);
-    // After a failure, the guard calls again, and /readyz reports the error meanwhile.
+    // Recreates the WAL if it was deleted. After an error, the file guard retries at its next check, and /readyz reports the
+    // error.
     this.#guard.start(() => this.#guarded(() => this.#prepareWrite()).catch(() => {}));
   }
 

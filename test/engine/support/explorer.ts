@@ -97,7 +97,10 @@ export class Explorer {
       .map((_, index) => ({ step: { command, fault: { index: index + 1, kind: 'refused' } }, after }));
   }
 
-  /** A refusal that leaves the tables unchanged leaves the state unchanged. So the same server gets the next refusal. */
+  /**
+   * Tries each refused commit from this state. While the tables stay unchanged, it reuses the server instead of replaying
+   * the path.
+   */
   async #tryRefusals(from: Path, refusals: Refusal[]): Promise<void> {
     while (refusals.length > 0) {
       const world = await replay(from);

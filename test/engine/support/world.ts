@@ -62,7 +62,10 @@ export class World extends Server implements Snapshot {
   declare readonly tables: WatchedTables;
   leases: readonly string[];
 
-  /** The time is also the seed. Otherwise each server would hand out the same lease ids again. */
+  /**
+   * Seeds the random generator with the snapshot's time. With a fixed seed, a restarted server would repeat earlier lease
+   * ids.
+   */
   constructor({ rows, now, leases }: Snapshot) {
     super(now, new WatchedTables(rows), now);
     this.leases = leases;
@@ -109,7 +112,7 @@ export class World extends Server implements Snapshot {
   }
 }
 
-/** The tokens of all leased tasks, also if a crash has kept a token from its worker. */
+/** The lease tokens of all leased rows, including tokens that no worker received because the server crashed. */
 export const validLeases = ({ rows }: Snapshot): readonly string[] =>
   rows.task.filter(({ status }) => status === 'leased').map((row) => formatLeaseToken(row.leaseId!, row));
 

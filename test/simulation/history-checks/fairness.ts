@@ -37,7 +37,7 @@ export function highestFirst(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** Q8: a topic with a ready task is skipped for at maxSkips one round of the other topics. */
+/** Q8: a topic with a ready task is skipped for at most one round of the other topics. */
 export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   const open = unrestrictedTopics(facts);
@@ -50,7 +50,8 @@ export function noStarvation(facts: Facts): readonly string[] {
     .sort((a, b) => a.ended!.at - b.ended!.at);
   return readyIntervals(facts).flatMap(({ task, from, to }) => {
     if (!open.has(task.topic)) return [];
-    // Count only consecutive skips. When the topic is served, this task may still wait behind higher priorities.
+    // The count restarts whenever the topic gets a lease, even for another task. Q8 is about topics, and this task may wait
+    // behind higher priorities.
     let skippedBy: Call<'lease'>[] = [];
     for (const call of leases) {
       if (call.ended!.at >= to) break;
