@@ -171,6 +171,22 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
   ]);
 });
 
+test('requests that a full topic refuses are added when it has room', async () => {
+  const server = await serverForTest();
+  await server.queue.configure('full/*', { maxWaiting: 1 });
+  const program = await project.write(
+    'full.mjs',
+    `import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const queue = new EbbmarkRequestManager({ name: 'full', url: '${server.url}' });
+     const { addedRequests } = await queue.addRequestsBatched(['http://a.example/1', 'http://a.example/2']);
+     console.log(addedRequests.map(({ wasAlreadyPresent }) => wasAlreadyPresent).join());`,
+  );
+  const output = project.node(program);
+  await vi.waitFor(() => expect(server.queue.status().refused).toBeGreaterThan(0), { timeout: 30_000 });
+  await server.queue.lease();
+  expect(await output).toBe('false,false\n');
+});
+
 test("the source and the packed types compile against Crawlee's real types", async () => {
   const filter = (path: string): boolean => !path.endsWith('.d.ts');
   await cp(join(root, 'clients/crawlee/src'), join(project.path, 'source'), { recursive: true, filter });

@@ -54,7 +54,7 @@ export const GAUGES: readonly Metric<Values | undefined>[] = [
   ['ebbmark_shards', 'Shards of the store. Each topic belongs to one shard.', ({ status }) => status.shards.total],
   [
     'ebbmark_shards_owned',
-    'Shards that this server holds. Only this server works on their topics.',
+    'Shards that this server owns. Only this server works on their topics.',
     ({ status }) => status.shards.owned,
   ],
   ['ebbmark_tasks_ready', 'Tasks that workers can lease now.', ({ status }) => status.ready],
