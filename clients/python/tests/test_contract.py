@@ -44,7 +44,7 @@ CLIENT_S_OWN = {"waitMs", "max", "ahead"}
 
 def test_wire_types_are_as_the_server_describes_them(server: Server) -> None:
     assert wire_types.TARGET.read_text() == wire_types.generate(server.url), (
-        "the API has changed; run clients/python/tools/wire_types.py with the address of a server, and look at what changes"
+        "the API has changed; run tools/wire_types.py with the address of a server, and look at what changes"
     )
 
 
