@@ -1,5 +1,6 @@
 /** Regression tests from the simulator: the store refuses commits, answers late, or returns unexpected rows. */
 import { expect, test, vi } from 'vitest';
+import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
@@ -290,6 +291,30 @@ test('a waiting worker gets its task when the store refuses a pause', async () =
   await server.pass(200);
   commit.reject(new StoreUnavailableError('the disk is full'));
   await expect(paused).rejects.toEqual(unavailable);
+  await server.settle();
+  expect(queue.status()).toMatchObject({ leased: 1, waiting: 0 });
+});
+
+test('a worker that was woken right before a refusal gets its task from the next commit', async () => {
+  const server = new Server(START);
+  const queue = await server.start({ soon: setImmediate });
+  // A failed call that had to load its topic would start a commit by itself.
+  await queue.resume('other');
+  await queue.enqueue('a', { payload: 1 });
+  await queue.configure('a', { blockedUntil: START + 100 });
+  void queue.lease({ waitMs: 60_000 });
+  await server.settle();
+  const commit = deferred<void>();
+  vi.spyOn(server.store, 'commit').mockReturnValueOnce(commit.promise);
+  const refused = expect(queue.pause('other')).rejects.toEqual(unavailable);
+  await server.settle();
+  const { offer } = LeaseWaiters.prototype;
+  vi.spyOn(LeaseWaiters.prototype, 'offer').mockImplementationOnce(function (this: LeaseWaiters, ...args) {
+    offer.apply(this, args);
+    commit.reject(new StoreUnavailableError('the disk is full'));
+  });
+  await server.pass(200);
+  await refused;
   await server.settle();
   expect(queue.status()).toMatchObject({ leased: 1, waiting: 0 });
 });

@@ -99,9 +99,7 @@ export class Server {
   }
 
   /** Starts a new engine on the same tables. The old engine is not stopped, which simulates a crash. */
-  async start(
-    options: Pick<EngineOptions, 'cacheBytes' | 'idleTopics' | 'topicBytes' | 'scanner'> = {},
-  ): Promise<EngineQueue> {
+  async start(options: Partial<EngineOptions> = {}): Promise<EngineQueue> {
     this.store = new FaultyStore(this.tables, this.clock.environment.now);
     const context = { ...this.clock.environment, soon: queueMicrotask, scanner: false as const, ...options };
     this.queue = await EngineQueue.start(this.store, context, silentLogger);
