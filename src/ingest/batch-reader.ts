@@ -9,7 +9,7 @@ export interface ReadBatch<R> {
   readonly bytes: number;
   /** The position after the last record. Null: there is no record. */
   readonly next: string | null;
-  /** What follows these records: possibly `more` records, the `end` of the input, or an error of the reader. */
+  /** The reader's state after these records: it may have `more`, has reached the `end` of the input, or has failed. */
   readonly after: 'more' | 'end' | { readonly error: unknown };
 }
 
