@@ -33,3 +33,6 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
  */
 export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>
   Math.ceil((limit - (total - own)) * share) - own;
+
+/** The `ahead` of a lease whose `max` is lowered to `room`. Prefetched tasks are cut first, so `ahead` stays below `max`. */
+export const aheadWithin = (room: number, max: number, ahead: number): number => Math.max(0, ahead - (max - room));

@@ -10,7 +10,7 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
-import { roomInShare } from '../../core/quota.ts';
+import { aheadWithin, roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { allowsPrefetch } from '../scheduling/ready-topics.ts';
@@ -107,7 +107,7 @@ function withinKeyShare({ state, leases }: Engine, request: CheckedLease): Check
   const own = leases.countOf(key.id);
   const room = roomInShare(key, own, state.prefixes.all.leased);
   if (room >= max) return request;
-  if (room > 0) return { ...request, max: room, ahead: Math.max(0, ahead - (max - room)) };
+  if (room > 0) return { ...request, max: room, ahead: aheadWithin(room, max, ahead) };
   throw new QueueError(
     'busy',
     `This key holds ${own} leases, which is its share of the server's ${key.limit} (EBBMARK_MAX_TASKS); settle some of them first`,

@@ -1,5 +1,6 @@
 import type { FastifyReply } from 'fastify';
 import type { LeasedTask, LeaseRequest } from '../../api/queue.ts';
+import { aheadWithin } from '../../core/quota.ts';
 import type { RouteContext } from '../app.ts';
 import type { Caller } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
@@ -97,8 +98,8 @@ export class Leasing {
   }
 }
 
-/** Lowers the `max` of a request. Prefetched tasks are cut first, so a valid `ahead` stays below `max`. */
+/** Lowers the `max` of a request, and its `ahead` with it. */
 function withMax(request: LeaseRequest, room: number): LeaseRequest {
   const { max = 1, ahead } = request;
-  return { ...request, max: room, ...(ahead !== undefined && { ahead: Math.max(0, ahead - (max - room)) }) };
+  return { ...request, max: room, ...(ahead !== undefined && { ahead: aheadWithin(room, max, ahead) }) };
 }
