@@ -7,7 +7,7 @@
 
 import { timetableOf } from '../api/cron.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
-import { messageIdKey, uidKey } from '../core/message.ts';
+import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { parseSettings } from '../core/settings.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';

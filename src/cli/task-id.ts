@@ -1,6 +1,6 @@
 /** Task ids can have over 100 characters. Commands show and accept the first 26 characters, which are unique. */
 import type { QueueCalls } from '../client/http-queue.ts';
-import { isFromKey } from '../core/message.ts';
+import { isFromKey } from '../core/message-keys.ts';
 import { safeText } from '../core/text.ts';
 import { CommandError } from './failure.ts';
 import { type OutputOptions, word } from './output.ts';

@@ -5,7 +5,7 @@ import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { type ErrorCode, invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
-import { messageIdFromKey } from '../core/message.ts';
+import { messageIdFromKey } from '../core/message-keys.ts';
 import { integer } from '../core/numbers.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
 import { abortedBy } from './abort.ts';

@@ -2,7 +2,7 @@ import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { LeasedTask, SettleItem, TaskChange, TaskPayload } from '../api/queue.ts';
 import { REASON_BYTES } from '../core/bounds.ts';
 import { isInstance, QueueError, textOfError } from '../core/errors.ts';
-import { isFromKey } from '../core/message.ts';
+import { isFromKey } from '../core/message-keys.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
 import { handled, isLeaseLost, isRefusal, RetryAfterError, refusalOf, UnrecoverableError } from './errors.ts';
 import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';

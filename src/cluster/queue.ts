@@ -4,9 +4,9 @@
  */
 
 import type { Environment } from '../api/environment.ts';
+import { Measures } from '../api/histograms.ts';
 import { Keyring } from '../api/keys.ts';
 import type { QueueLogger } from '../api/logger.ts';
-import { Measures } from '../api/measures.ts';
 import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
@@ -26,7 +26,7 @@ import { traceLease } from '../api/spans.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
-import { shardOf } from '../core/message.ts';
+import { shardOf } from '../core/message-keys.ts';
 import { isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';

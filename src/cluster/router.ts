@@ -3,12 +3,12 @@
  * the router waits for the next owner and repeats the call. `peer-handler.ts` is the receiving side.
  */
 import { pause, within } from '../api/environment.ts';
-import { measured } from '../api/measures.ts';
+import { measured } from '../api/histograms.ts';
 import { invoke } from '../api/operations/index.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import { shardOf } from '../core/message.ts';
+import { shardOf } from '../core/message-keys.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
 import { PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';

@@ -8,7 +8,7 @@ import { pause, within } from '../api/environment.ts';
 import type { KeyStore } from '../api/keys.ts';
 import { QueueError } from '../core/errors.ts';
 import { KEYS_VERSION, keysIn } from '../engine/commands/api-keys.ts';
-import { forCallers } from '../engine/errors.ts';
+import { forCallers } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 

@@ -9,7 +9,7 @@
  * the engine serves waiting lease calls. So a task that arrives while a worker waits is stored and leased in the same commit.
  */
 import type { Environment, ScannerOptions } from '../api/environment.ts';
-import { Measures } from '../api/measures.ts';
+import { Measures } from '../api/histograms.ts';
 import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -19,19 +19,19 @@ import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
 import { Loader } from './loader.ts';
-import { measuredStore } from './measured-store.ts';
-import { ScanCache } from './queries/scan-cache.ts';
+import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
 import { TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
+import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
-import { WriteAhead } from './state/write-ahead.ts';
 import type { Repairs, Suspect } from './suspect.ts';
+import { timedStore } from './timed-store.ts';
 
 /** The number of read rounds that most decisions stay within (topic, message ids, tasks, content). Later rounds yield. */
 const USUAL_LOADS = 4;
@@ -70,8 +70,8 @@ export class Engine {
   readonly loader: Loader;
   readonly commits: GroupCommit;
   readonly topicScan: TopicScan;
-  readonly scanCache: ScanCache;
-  readonly writeAhead: WriteAhead;
+  readonly queryCache: QueryCache;
+  readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly leases = new LeaseIndex();
   /** The shards whose active topics are all resident. */
@@ -90,7 +90,7 @@ export class Engine {
       topicBytes = Number.POSITIVE_INFINITY,
     } = env;
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
-    this.store = measuredStore(store, this.measures, env.monotonic);
+    this.store = timedStore(store, this.measures, env.monotonic);
     this.env = env;
     const derived = new DerivedState(this, on);
     const residents = new Residents({ shards: store.shards, cacheBytes, idleTopics }, (topic) =>
@@ -110,8 +110,8 @@ export class Engine {
     this.schedules = new TimerQueue(env, on.schedulesDue);
     this.memory = new MemoryBudget(topicBytes, residents, this.schedules);
     this.topicScan = new TopicScan(state, this.scheduler, env);
-    this.scanCache = new ScanCache(env.monotonic);
-    this.writeAhead = new WriteAhead(store);
+    this.queryCache = new QueryCache(env.monotonic);
+    this.writeAhead = new ContentWriteAhead(store);
   }
 
   /**

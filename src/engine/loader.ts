@@ -5,8 +5,8 @@
 import { QueueError } from '../core/errors.ts';
 import { delayedPage, type Store } from '../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type TaskRow } from '../storage/tables.ts';
+import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
 import type { KeysRequest, LoadRequest, RangeRequest } from './state/cache-miss.ts';
-import { type CachedTable, ROW_BYTES } from './state/cached-row.ts';
 import { openRangesOf } from './state/open-tasks.ts';
 import type { State } from './state/state.ts';
 import { largeBytesOf, rowsWithinBytes, STEP_BYTES, stepSize } from './state/steps.ts';

@@ -3,9 +3,9 @@
  * stops both in order. ARCHITECTURE.md follows a task from here to the database.
  */
 
+import type { Distribution, Measures } from '../api/histograms.ts';
 import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
-import type { Distribution, Measures } from '../api/measures.ts';
 import { type Implementations, invoke, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
@@ -27,19 +27,19 @@ import { pagesOf, type Store } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
+import { setScheduleTimers } from './commands/cron-schedules.ts';
 import { enqueue } from './commands/enqueue.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
-import { setScheduleTimers } from './commands/schedules.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
-import { forCallers, reasonOf } from './errors.ts';
 import { busiest } from './queries/topic-info.ts';
 import { endLeasesOfKeys } from './queries/workers.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
-import { readLarge } from './state/large-content.ts';
+import { readLarge } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
+import { forCallers, reasonOf } from './store-errors.ts';
 import type { Repairs, Suspect } from './suspect.ts';
 import { deferred } from './util/deferred.ts';
 

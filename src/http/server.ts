@@ -9,7 +9,7 @@ import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
 import { guardRequests } from './auth/request-guard.ts';
 import { Revocations } from './auth/revocations.ts';
-import { contextOf, Handshakes, httpsOptions, type ServerTls } from './auth/tls.ts';
+import { contextOf, Handshakes, httpsOptions, type ServerTls } from './auth/tls-handshakes.ts';
 import { Presence } from './delivery/presence.ts';
 import { answerError, answersClientErrors, handleErrors } from './errors/handler.ts';
 import { metricsOf } from './observability/metrics.ts';

@@ -5,7 +5,7 @@
  * Row objects are immutable: a change replaces the object. Times are milliseconds since 1970.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
-import { shardOf } from '../core/message.ts';
+import { shardOf } from '../core/message-keys.ts';
 import type { ScheduleRow } from '../core/schedule.ts';
 
 const TOPIC = ['text', 'The name of the topic.'] as const;

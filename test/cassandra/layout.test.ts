@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { messageIdFromKey, messageIdKey } from '../../src/core/message.ts';
+import { messageIdFromKey, messageIdKey } from '../../src/core/message-keys.ts';
 import { partitionName } from '../../src/storage/cassandra/layout.ts';
 
 function partitionsOf(idOf: (index: number) => string): number {

@@ -5,9 +5,10 @@ import type net from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { startProxy } from './support/proxy.ts';
-import { gate, startTapped } from './support/queue.ts';
+import { startTapped } from './support/queue.ts';
 
 async function startBreakable(options: ClientOptions = {}) {
   const server = await serverForTest();
@@ -79,16 +80,16 @@ it('subscribers and waits for results go on where the connection was broken', as
   const publisher = client.publisher();
   const handle = await publisher.publish('mail', 1);
   const result = handle.result();
-  const begun = gate();
-  const go = gate();
+  const begun = deferred<void>();
+  const go = deferred<void>();
   void client.subscriber('mail').run(async (task) => {
-    begun.open();
-    await go.opened;
+    begun.resolve();
+    await go.promise;
     return task.payload;
   });
-  await begun.opened;
+  await begun.promise;
   proxy.cut();
-  go.open();
+  go.resolve();
   expect(await result).toBe(1);
   proxy.cut();
   expect(await (await publisher.publish('mail', 2)).result()).toBe(2);
@@ -97,13 +98,13 @@ it('subscribers and waits for results go on where the connection was broken', as
 it('a lease that ends while the server cannot be reached is lost by our own clock', async () => {
   const { proxy, client } = await startBreakable({ requestTimeoutMs: 200 });
   await client.publisher().publish('mail', 1);
-  const lost = gate<unknown>();
+  const lost = deferred<unknown>();
   void client.subscriber('mail', { leaseMs: 600 }).run(async (task) => {
     proxy.hold();
     await new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
-    lost.open(task.signal.reason);
+    lost.resolve(task.signal.reason);
   });
-  expect(await lost.opened).toMatchObject({ code: 'lease-lost', detail: expect.stringContaining('it ran out') });
+  expect(await lost.promise).toMatchObject({ code: 'lease-lost', detail: expect.stringContaining('it ran out') });
 });
 
 it('pauses are 100–200 ms at first, double, and begin anew after a success', async () => {
@@ -160,10 +161,10 @@ it('a call that began before a back-off and fails after it starts no new one', a
     };
     return connection.call(send, { forMs: 60_000, signal });
   };
-  const late = gate();
-  const stragglers = [failing(late.opened), failing(late.opened)];
+  const late = deferred<void>();
+  const stragglers = [failing(late.promise), failing(late.promise)];
   await failing(Promise.resolve());
-  late.open();
+  late.resolve();
   await Promise.all(stragglers);
   expect(pauses).toBe(1);
 });
@@ -262,16 +263,16 @@ it('connections are kept and used again', async () => {
 });
 
 it('an address may have a path, and a name with a password', async () => {
-  const seen = gate<http.IncomingMessage>();
+  const seen = deferred<http.IncomingMessage>();
   const url = await startAnswering((request, response) => {
-    seen.open(request);
+    seen.resolve(request);
     response.writeHead(201, { 'content-type': 'application/json' });
     response.end('{"tasks": [{"id": "t", "deduplicated": false}]}');
   });
   await connect(`${url.replace('://', '://ada:p%20w@')}/queue/`)
     .publisher()
     .publish('mail', 1);
-  const request = await seen.opened;
+  const request = await seen.promise;
   expect(request.url).toBe('/queue/v1/topics/mail/tasks');
   expect(request.headers.authorization).toBe(`Basic ${Buffer.from('ada:p w').toString('base64')}`);
 });

@@ -8,8 +8,9 @@ import {
   DrainTimeoutError,
   type Task,
 } from '../../src/client/index.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, startServer } from '../http/support/server.ts';
-import { gate, onBoth, stands, startTapped, startWorld, untilState } from './support/queue.ts';
+import { onBoth, stands, startTapped, startWorld, untilState } from './support/queue.ts';
 
 onBoth('startDraining', (start) => {
   it('refuses new publishes and leases at once and for good, of all that the client has', async () => {
@@ -90,18 +91,18 @@ onBoth('drain', (start) => {
     const { connect, queue } = await start();
     const client = connect();
     const { id } = await client.publisher().publish('mail', 1);
-    const begun = gate();
-    const release = gate();
+    const begun = deferred<void>();
+    const release = deferred<void>();
     const run = client.subscriber('mail').run(async () => {
-      begun.open();
-      await release.opened;
+      begun.resolve();
+      await release.promise;
       return 'finished';
     });
-    await begun.opened;
+    await begun.promise;
     const drained = client.drain();
     expect(client.drain()).toBe(drained);
     expect(await stands(drained)).toBe('pending');
-    release.open();
+    release.resolve();
     await drained;
     await run;
     expect(client.drain()).toBe(drained);
@@ -113,13 +114,13 @@ onBoth('drain', (start) => {
     const client = connect();
     const publisher = client.publisher();
     await Promise.all(Array.from({ length: 5 }, (_, n) => publisher.publish('mail', n)));
-    const release = gate();
-    void client.subscriber('mail', { prefetch: 4 }).run(() => release.opened);
+    const release = deferred<void>();
+    void client.subscriber('mail', { prefetch: 4 }).run(() => release.promise);
     await eventually(async () => (await queue.topic('mail')).counts.leased === 5);
     const drained = client.drain();
     await eventually(async () => (await queue.topic('mail')).counts.ready === 4);
     expect(await stands(drained)).toBe('pending');
-    release.open();
+    release.resolve();
     await drained;
     const tasks = await queue.lease({ topics: ['mail'], max: 9 });
     expect(tasks.map(({ payload, attempt }) => `${payload} ${attempt}`).sort()).toEqual(['1 1', '2 1', '3 1', '4 1']);
@@ -180,15 +181,15 @@ onBoth('drain', (start) => {
   it('may be awaited by code that a handler started, once the handler has returned', async () => {
     const { connect } = await start();
     const client = connect();
-    const drained = gate<unknown>();
-    const over = gate();
+    const drained = deferred<unknown>();
+    const over = deferred<void>();
     const run = client.subscriber('mail').run(() => {
-      void over.opened.then(async () => drained.open(await client.drain().catch((error: unknown) => error)));
+      void over.promise.then(async () => drained.resolve(await client.drain().catch((error: unknown) => error)));
     });
     const handle = await client.publisher().publish('mail', 1);
     await handle.result();
-    over.open();
-    expect(await drained.opened).toBeUndefined();
+    over.resolve();
+    expect(await drained.promise).toBeUndefined();
     await run;
   });
 });
@@ -209,11 +210,11 @@ onBoth('a deadlocked drain times out, and keeps the task,', (start) => {
 
   it('if a handler awaits it, also through a shared promise', async () => {
     const { client, expectTimeout } = await startDeadlock();
-    const stop = gate();
-    const stopped = stop.opened.then(() => client.drain());
+    const stop = deferred<void>();
+    const stopped = stop.promise.then(() => client.drain());
     stopped.catch(() => {});
     await client.subscriber('mail').run(async () => {
-      stop.open();
+      stop.resolve();
       await stopped;
     });
     await expectTimeout();
@@ -229,13 +230,13 @@ onBoth('a deadlocked drain times out, and keeps the task,', (start) => {
 
   it('if a handler waits for the result of a task that only its own subscriber could run', async () => {
     const { client, publisher, expectTimeout } = await startDeadlock();
-    const waiting = gate();
+    const waiting = deferred<void>();
     const run = client.subscriber('mail').run(async () => {
       const child = await publisher.publish('mail', 2);
-      waiting.open();
+      waiting.resolve();
       await child.result();
     });
-    await waiting.opened;
+    await waiting.promise;
     await expectTimeout();
     await run;
   });
@@ -254,12 +255,12 @@ onBoth('close', (start) => {
     const publisher = client.publisher();
     const handle = await publisher.publish('mail', 1);
     const result = handle.result();
-    const signal = gate<AbortSignal>();
+    const signal = deferred<AbortSignal>();
     const run = client.subscriber('mail').run((task) => {
-      signal.open(task.signal);
+      signal.resolve(task.signal);
       return new Promise(() => {});
     });
-    const aborted = await signal.opened;
+    const aborted = await signal.promise;
     const drained = client.drain();
     client.close();
     client.close();
@@ -286,13 +287,13 @@ onBoth('close', (start) => {
 
 /** A client whose lease answers are held back until `answer` is opened. */
 async function withHeldLeases() {
-  const asked = gate();
-  const answer = gate();
+  const asked = deferred<void>();
+  const answer = deferred<void>();
   const { queue, client } = await startTapped((queue) => ({
     lease: async ({ signal: _signal, ...request } = {}) => {
       const tasks = await queue.lease(request);
-      asked.open();
-      await answer.opened;
+      asked.resolve();
+      await answer.promise;
       return tasks;
     },
   }));
@@ -302,19 +303,19 @@ async function withHeldLeases() {
 it('a lease answer that races with startDraining is handed out, and drain waits for it', async () => {
   const { queue, client, asked, answer } = await withHeldLeases();
   const handle = await client.publisher().publish('mail', 1);
-  const begun = gate();
-  const release = gate();
+  const begun = deferred<void>();
+  const release = deferred<void>();
   const run = client.subscriber('mail').run(async () => {
-    begun.open();
-    await release.opened;
+    begun.resolve();
+    await release.promise;
   });
-  await asked.opened;
+  await asked.promise;
   client.startDraining();
   const drained = client.drain();
-  answer.open();
-  await begun.opened;
+  answer.resolve();
+  await begun.promise;
   expect(await stands(drained)).toBe('pending');
-  release.open();
+  release.resolve();
   await Promise.all([drained, run]);
   expect(await queue.task('mail', handle.id)).toMatchObject({ state: 'done', attempt: 1 });
 });
@@ -323,9 +324,9 @@ it('tasks that a lease call returns after close() are released', async () => {
   const { queue, client, asked, answer } = await withHeldLeases();
   const { id } = await client.publisher().publish('mail', 1);
   void client.subscriber('mail').run(() => {});
-  await asked.opened;
+  await asked.promise;
   client.close();
-  answer.open();
+  answer.resolve();
   expect(await untilState(queue, 'mail', id, 'ready')).toMatchObject({ attempt: 0 });
 });
 
@@ -333,13 +334,13 @@ it('a drain that loses its connection rejects, and closes', async () => {
   const server = await startServer();
   const client = new Client(server.url, { onError: () => {} });
   const handle = await client.publisher().publish('mail', 1);
-  const signal = gate<AbortSignal>();
+  const signal = deferred<AbortSignal>();
   const run = client.subscriber('mail').run((task) => {
-    signal.open(task.signal);
+    signal.resolve(task.signal);
     return new Promise(() => {});
   });
   const result = handle.result();
-  const aborted = await signal.opened;
+  const aborted = await signal.promise;
   const drained = client.drain();
   expect(await stands(drained)).toBe('pending');
   await server.close();
@@ -358,13 +359,13 @@ it('a drain without work needs no connection', async () => {
 });
 
 it('close ends back-off at once', async () => {
-  const thirdPause = gate();
+  const thirdPause = deferred<void>();
   let pauses = 0;
-  const client = new Client('http://127.0.0.1:1', { onError: () => ++pauses === 3 && thirdPause.open() });
+  const client = new Client('http://127.0.0.1:1', { onError: () => ++pauses === 3 && thirdPause.resolve() });
   const refused = client.publisher().publish('mail', 1);
   const run = client.subscriber('mail').run(() => {});
   // Of 400 ms at least.
-  await thirdPause.opened;
+  await thirdPause.promise;
   const closedAt = performance.now();
   client.close();
   await expect(refused).rejects.toThrow(ClientClosedError);

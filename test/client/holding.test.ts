@@ -1,8 +1,9 @@
 /** The client keeps the order of publishes, and holds tasks exactly as long as it needs them. */
 import { setImmediate } from 'node:timers/promises';
 import { expect, it } from 'vitest';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually } from '../http/support/server.ts';
-import { gate, startTapped } from './support/queue.ts';
+import { startTapped } from './support/queue.ts';
 
 it('publishes arrive in their order, also if a call is slow', async () => {
   const seen: unknown[] = [];
@@ -19,26 +20,26 @@ it('publishes arrive in their order, also if a call is slow', async () => {
 });
 
 it('a worker stays present until the last task of its iteration is settled', async () => {
-  const present = gate<AbortSignal>();
+  const present = deferred<AbortSignal>();
   const { queue, client } = await startTapped(() => ({
-    presence: (_worker, _ms, signal) => new Promise(() => present.open(signal)),
+    presence: (_worker, _ms, signal) => new Promise(() => present.resolve(signal)),
   }));
   await queue.enqueue('t', { payload: 1 });
   const tasks = client.subscriber('t', { returnAfterMs: 1_000 })[Symbol.asyncIterator]();
   const { value: task } = await tasks.next();
   const drained = client.drain();
   expect((await tasks.next()).done).toBe(true);
-  expect((await present.opened).aborted).toBe(false);
+  expect((await present.promise).aborted).toBe(false);
   await task.success();
   await drained;
-  expect((await present.opened).aborted).toBe(true);
+  expect((await present.promise).aborted).toBe(true);
 });
 
 it('a worker that has become slow releases the tasks that it has leased ahead', async () => {
-  const released = gate();
+  const released = deferred<void>();
   const { queue, client } = await startTapped((queue) => ({
     settle: (request) => {
-      if (request.release?.length) released.open();
+      if (request.release?.length) released.resolve();
       return queue.settle(request);
     },
   }));
@@ -47,5 +48,5 @@ it('a worker that has become slow releases the tasks that it has leased ahead', 
     const until = performance.now() + 200;
     if (queue.status().delivered > 200) await eventually(() => performance.now() > until);
   });
-  await released.opened;
+  await released.promise;
 });

@@ -1,7 +1,8 @@
 /** Publishers: what is sent, what comes back, what is refused. */
 import { describe, expect, it } from 'vitest';
 import { Client, QueueError, ResultTimeoutError, TaskFailedError } from '../../src/client/index.ts';
-import { gate, onBoth, stands, tapped } from './support/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { onBoth, stands, tapped } from './support/queue.ts';
 
 onBoth('publishing', (start) => {
   it('carries payload, metadata and all options to the worker, and its result back', async () => {
@@ -227,10 +228,10 @@ onBoth('results', (start) => {
   it('of many are waited for at once', async () => {
     const { connect } = await start();
     const client = connect();
-    const begun = gate();
+    const begun = deferred<void>();
     void client.subscriber('echo').run(
       async (task) => {
-        await begun.opened;
+        await begun.promise;
         return task.payload;
       },
       { concurrency: 50 },
@@ -238,7 +239,7 @@ onBoth('results', (start) => {
     const publisher = client.publisher();
     const handles = await Promise.all(Array.from({ length: 200 }, (_, n) => publisher.publish('echo', n)));
     const results = handles.map((handle) => handle.result({ timeoutMs: 20_000 }));
-    begun.open();
+    begun.resolve();
     expect(await Promise.all(results)).toEqual(Array.from({ length: 200 }, (_, n) => n));
   });
 });

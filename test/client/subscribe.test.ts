@@ -1,10 +1,11 @@
 /** Subscribers: handlers, iterations, and the leases under which they work. */
 import { expect, it } from 'vitest';
 import { Client, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import type { SettleRequest } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { gate, onBoth, startTapped, startWorld, tapped, untilState } from './support/queue.ts';
+import { onBoth, startTapped, startWorld, tapped, untilState } from './support/queue.ts';
 
 /** Short, so that extensions come soon. */
 const LEASE_MS = 400;
@@ -15,14 +16,14 @@ onBoth('a handler', (start) => {
     const { id } = await connect()
       .publisher()
       .publish('mail', { n: 2 }, { priority: 7, metadata: { a: 'b' } });
-    const seen = gate<Task>();
+    const seen = deferred<Task>();
     void connect()
       .subscriber('mail')
       .run((task) => {
-        seen.open(task);
+        seen.resolve(task);
         return { doubled: 4 };
       });
-    expect(await seen.opened).toMatchObject({
+    expect(await seen.promise).toMatchObject({
       topic: 'mail',
       id,
       messageId: null,
@@ -75,8 +76,8 @@ onBoth('a handler', (start) => {
     const publisher = connect().publisher();
     await publisher.publish('work', 'slow', { priority: 9 });
     await Promise.all(Array.from({ length: 30 }, (_, n) => publisher.publish('work', n)));
-    const release = gate();
-    const allBusy = gate();
+    const release = deferred<void>();
+    const allBusy = deferred<void>();
     const done: unknown[] = [];
     let running = 0;
     let most = 0;
@@ -85,9 +86,9 @@ onBoth('a handler', (start) => {
       .run(
         async (task) => {
           most = Math.max(most, ++running);
-          if (running === 3) allBusy.open();
-          await allBusy.opened;
-          if (task.payload === 'slow') await release.opened;
+          if (running === 3) allBusy.resolve();
+          await allBusy.promise;
+          if (task.payload === 'slow') await release.promise;
           done.push(task.payload);
           running--;
         },
@@ -96,7 +97,7 @@ onBoth('a handler', (start) => {
     await eventually(() => done.length === 30);
     expect(done).not.toContain('slow');
     expect(most).toBe(3);
-    release.open();
+    release.resolve();
     await eventually(async () => (await queue.topic('work')).counts.leased === 0);
     expect(done).toContain('slow');
   });
@@ -136,17 +137,17 @@ onBoth('a handler', (start) => {
   it('has its signal aborted when the lease is lost, and its answer refused', async () => {
     const { connect, queue, told } = await start();
     const { id } = await connect().publisher().publish('mail', 1);
-    const reason = gate<unknown>();
+    const reason = deferred<unknown>();
     void connect()
       .subscriber('mail', { leaseMs: LEASE_MS })
       .run(async (task) => {
         const aborted = new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
         await queue.cancel('mail', id, { reason: 'not wanted' });
         await aborted;
-        reason.open(task.signal.reason);
+        reason.resolve(task.signal.reason);
         return 'too late';
       });
-    expect(await reason.opened).toMatchObject({ code: 'lease-lost' });
+    expect(await reason.promise).toMatchObject({ code: 'lease-lost' });
     await eventually(() => told.length > 0);
     expect(told).toMatchObject([{ during: 'settle', id, error: { code: 'lease-lost' } }]);
     expect(await queue.task('mail', id)).toMatchObject({ state: 'cancelled', result: null });
@@ -156,15 +157,15 @@ onBoth('a handler', (start) => {
     const { connect, queue } = await start();
     await queue.configure('mail', { maxRunMs: 3 * LEASE_MS, maxAttempts: 1 });
     await connect().publisher().publish('mail', 1);
-    const ranMs = gate<number>();
+    const ranMs = deferred<number>();
     void connect()
       .subscriber('mail', { leaseMs: LEASE_MS })
       .run(async (task) => {
         const begunAt = performance.now();
         await new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
-        ranMs.open(performance.now() - begunAt);
+        ranMs.resolve(performance.now() - begunAt);
       });
-    const ms = await ranMs.opened;
+    const ms = await ranMs.promise;
     expect(ms).toBeGreaterThan(2 * LEASE_MS);
     expect(ms).toBeLessThan(5 * LEASE_MS);
   });
@@ -248,15 +249,15 @@ onBoth('a handler', (start) => {
   it('may settle its task by itself, once', async () => {
     const { connect, queue } = await start();
     const { id } = await connect().publisher().publish('mail', 1);
-    const second = gate<unknown>();
+    const second = deferred<unknown>();
     void connect()
       .subscriber('mail')
       .run(async (task) => {
         await task.success('mine');
-        second.open(await task.fail('no').catch((error: unknown) => error));
+        second.resolve(await task.fail('no').catch((error: unknown) => error));
         return 'not this';
       });
-    expect(await second.opened).toMatchObject({ code: 'task-settled' });
+    expect(await second.promise).toMatchObject({ code: 'task-settled' });
     expect(await untilState(queue, 'mail', id, 'done')).toMatchObject({ result: 'mine' });
   });
 
@@ -278,15 +279,15 @@ onBoth('a handler', (start) => {
     const { connect, queue } = await start();
     const client = connect();
     const { id } = await client.publisher().publish('mail', 1);
-    const over = gate();
+    const over = deferred<void>();
     void client.subscriber('mail').run(async (task) => {
       await queue.cancel('mail', id);
       void task.saveProgress('nobody waits for this');
       void task.success('nor for this');
       void client.publisher().publish('mail', 'x'.repeat(1_100_000));
-      over.open();
+      over.resolve();
     });
-    await over.opened;
+    await over.promise;
     await client.drain();
   });
 });
@@ -423,33 +424,33 @@ onBoth('a subscriber', (start) => {
 
 it('no extension is sent, and none counts, once a task is being settled', async () => {
   const asked: string[] = [];
-  const extension = gate();
-  const held = gate();
-  const settled = gate();
+  const extension = deferred<void>();
+  const held = deferred<void>();
+  const settled = deferred<void>();
   const { client } = await startTapped((queue) => ({
     settle: async (request: SettleRequest) => {
       for (const kind of ['extend', 'ack'] as const) if (request[kind]?.length) asked.push(kind);
       if (!request.extend?.length) {
         const answer = await queue.settle(request);
-        settled.open();
+        settled.resolve();
         return answer;
       }
-      extension.open();
+      extension.resolve();
       // Its answer comes behind that of the ack, and is a refusal.
-      await held.opened;
+      await held.promise;
       return queue.settle(request);
     },
   }));
-  const seen = gate<AbortSignal>();
+  const seen = deferred<AbortSignal>();
   const handle = await client.publisher().publish('mail', 1);
   void client.subscriber('mail', { leaseMs: LEASE_MS }).run(async (task) => {
-    seen.open(task.signal);
-    await extension.opened;
+    seen.resolve(task.signal);
+    await extension.promise;
     return 'done';
   });
-  const signal = await seen.opened;
-  await settled.opened;
-  held.open();
+  const signal = await seen.promise;
+  await settled.promise;
+  held.resolve();
   expect(await handle.result()).toBe('done');
   await client.drain();
   expect(asked).toEqual(['extend', 'ack']);
@@ -457,23 +458,23 @@ it('no extension is sent, and none counts, once a task is being settled', async 
 });
 
 it('a lease is extended a request time-out and a second before its end', async () => {
-  const extended = gate<number>();
+  const extended = deferred<number>();
   const { client } = await startTapped(
     (queue) => ({
       settle: (request: SettleRequest) => {
-        if (request.extend?.length) extended.open(performance.now());
+        if (request.extend?.length) extended.resolve(performance.now());
         return queue.settle(request);
       },
     }),
     { requestTimeoutMs: 500 },
   );
-  const begun = gate<number>();
+  const begun = deferred<number>();
   await client.publisher().publish('mail', 1);
   void client.subscriber('mail', { leaseMs: 4_000 }).run(async () => {
-    begun.open(performance.now());
-    await extended.opened;
+    begun.resolve(performance.now());
+    await extended.promise;
   });
-  const after = (await extended.opened) - (await begun.opened);
+  const after = (await extended.promise) - (await begun.promise);
   expect(after).toBeGreaterThan(2_400);
   expect(after).toBeLessThan(3_500);
   await client.drain();
@@ -481,14 +482,14 @@ it('a lease is extended a request time-out and a second before its end', async (
 
 it('a queue that answers before its time, and with nothing, is not asked without a pause', async () => {
   const asked = { lease: 0, task: 0 };
-  const enough = gate();
+  const enough = deferred<void>();
   const { client } = await startTapped((queue) => ({
     lease: async () => {
       asked.lease++;
       return [];
     },
     task: async (topic, id) => {
-      if (++asked.task === 4) enough.open();
+      if (++asked.task === 4) enough.resolve();
       return queue.task(topic, id);
     },
   }));
@@ -496,7 +497,7 @@ it('a queue that answers before its time, and with nothing, is not asked without
   void client.subscriber('mail').run(() => {});
   const askedAt = performance.now();
   void handle.result();
-  await enough.opened;
+  await enough.promise;
   // Three pauses of 100 ms at least.
   expect(performance.now() - askedAt).toBeGreaterThan(290);
   expect(asked.lease).toBeLessThanOrEqual(10);
@@ -515,21 +516,21 @@ it('fast handlers get prefetched tasks, which are released if the handlers becom
       },
     }),
   );
-  const stuck = gate();
-  const release = gate();
+  const stuck = deferred<void>();
+  const release = deferred<void>();
   let done = 0;
   const run = client.subscriber('mail').run(async () => {
     if (++done < 20) return;
-    stuck.open();
-    await release.opened;
+    stuck.resolve();
+    await release.promise;
   });
-  await stuck.opened;
+  await stuck.promise;
   expect(ahead[0]).toBe(0);
   expect(Math.max(...ahead)).toBeGreaterThan(0);
   await eventually(async () => (await queue.topic('mail')).counts.leased === 1);
   const { tasks } = await queue.tasks('mail', { state: 'ready' });
   expect(tasks.every(({ attempt }) => attempt === 0)).toBe(true);
-  release.open();
+  release.resolve();
   await client.drain();
   await run;
 });
@@ -546,14 +547,14 @@ it('slow handlers have none leased ahead', async () => {
       },
     }),
   );
-  const over = gate();
+  const over = deferred<void>();
   let done = 0;
   void client.subscriber('mail').run(async () => {
     const begunAt = performance.now();
     await eventually(() => performance.now() - begunAt > 110);
-    if (++done === 3) over.open();
+    if (++done === 3) over.resolve();
   });
-  await over.opened;
+  await over.promise;
   await client.drain();
   expect(new Set(asked)).toEqual(new Set([1]));
 });

@@ -3,7 +3,8 @@ import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describe, expect, expectTypeOf, it } from 'vitest';
 import { z } from 'zod';
 import { Client, defineTopics } from '../../src/client/index.ts';
-import { gate, onBoth, untilState } from './support/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { onBoth, untilState } from './support/queue.ts';
 
 const topics = defineTopics({
   'mail.welcome': z.object({ to: z.string().includes('@'), copies: z.number().int().default(1) }),
@@ -66,9 +67,9 @@ onBoth('typed topics', (start) => {
     const client = connect({ topics });
     const misfit = await connect().publisher().publish('mail.bill', { cents: 'many' });
     const good = await client.publisher().publish('mail.bill', { cents: 7 });
-    const seen = gate<unknown>();
-    void client.subscriber('mail.bill').run((task) => seen.open(task.payload));
-    expect(await seen.opened).toEqual({ cents: 7 });
+    const seen = deferred<unknown>();
+    void client.subscriber('mail.bill').run((task) => seen.resolve(task.payload));
+    expect(await seen.promise).toEqual({ cents: 7 });
     await good.result();
     expect(await untilState(queue, 'mail.bill', misfit.id, 'dead')).toMatchObject({
       attempt: 1,

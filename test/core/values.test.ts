@@ -12,7 +12,7 @@ import { backoffMs } from '../../src/core/backoff.ts';
 import { TIERS } from '../../src/core/bounds.ts';
 import { invalid, QueueError, show } from '../../src/core/errors.ts';
 import { formatLeaseToken, parseLeaseToken } from '../../src/core/lease-token.ts';
-import { bucketOf, messageIdKey, shardOf, uidKey } from '../../src/core/message.ts';
+import { bucketOf, messageIdKey, shardOf, uidKey } from '../../src/core/message-keys.ts';
 import { checkTopic, isWellFormed, topicNameFault, utf8Bytes } from '../../src/core/names.ts';
 import { defaultPriority, priorityFault, tierOf } from '../../src/core/priority.ts';
 import { DEFAULT_SETTINGS, parseSettings } from '../../src/core/settings.ts';
@@ -166,7 +166,7 @@ describe('limits', () => {
     ),
   });
 
-  test('the gate opens when it says, and not before', () => {
+  test('the allowance grows at `nextAt`, and not before', () => {
     fc.assert(
       fc.property(
         limits,
@@ -176,18 +176,18 @@ describe('limits', () => {
         fc.nat({ max: 1_000 }),
         (settings, lease, settle, inFlight, now) => {
           const state: LimitState = { lastLeaseAt: lease, lastSettledAt: settle, tokens: 0, refilledAt: 0 };
-          const gate = allowanceOf(state, inFlight, settings, now);
-          expect(hasLimits(settings) || gate.allowed === Number.POSITIVE_INFINITY).toBe(true);
-          if (gate.allowed > 0 || gate.nextAt === null) return;
-          expect(gate.nextAt).toBeGreaterThan(now);
-          expect(allowanceOf(state, inFlight, settings, gate.nextAt - 1).allowed).toBe(0);
-          expect(allowanceOf(state, inFlight, settings, gate.nextAt).allowed).toBeGreaterThan(0);
+          const allowance = allowanceOf(state, inFlight, settings, now);
+          expect(hasLimits(settings) || allowance.allowed === Number.POSITIVE_INFINITY).toBe(true);
+          if (allowance.allowed > 0 || allowance.nextAt === null) return;
+          expect(allowance.nextAt).toBeGreaterThan(now);
+          expect(allowanceOf(state, inFlight, settings, allowance.nextAt - 1).allowed).toBe(0);
+          expect(allowanceOf(state, inFlight, settings, allowance.nextAt).allowed).toBeGreaterThan(0);
         },
       ),
     );
   });
 
-  test('the gate of a rate opens at the same millisecond whenever it is asked', () => {
+  test('the allowance of a rate grows at the same millisecond whenever it is asked', () => {
     fc.assert(
       fc.property(
         fc.record({
@@ -231,8 +231,8 @@ describe('limits', () => {
             const settled = Math.min(settle, inFlight);
             inFlight -= settled;
             if (settled > 0) state = afterSettle(state, now);
-            const gate = allowanceOf(state, inFlight, settings, now);
-            const count = Math.min(gate.allowed, 7);
+            const allowance = allowanceOf(state, inFlight, settings, now);
+            const count = Math.min(allowance.allowed, 7);
             if (count === 0) continue;
             expect(settings.paused).toBe(false);
             if (settings.blockedUntil !== null) expect(now).toBeGreaterThanOrEqual(settings.blockedUntil);

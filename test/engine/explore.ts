@@ -1,9 +1,9 @@
 /**
- * Tries every sequence of commands, the shortest first. See `support/explorer.ts` for the method.
+ * Tries every sequence of commands, the shortest first. See `support/state-space.ts` for the method.
  *
  *   npx tsx test/engine/explore.ts [DEPTH]     the maximum length of a sequence; default: 12
  */
-import { Explorer } from './support/explorer.ts';
+import { Explorer } from './support/state-space.ts';
 
 const TASKS = 3;
 const mostDepth = Number(process.argv[2] ?? 12);

@@ -16,27 +16,27 @@ function jobOf(step: Job['step']) {
 }
 
 test('a job runs a bounded number of keys at a time, and all of them in the end', async () => {
-  const gate = deferred<void>();
-  const step = vi.fn(() => gate.promise);
+  const finished = deferred<void>();
+  const step = vi.fn(() => finished.promise);
   const { server, job } = jobOf(step);
   job.add(Array.from({ length: 1_000 }, (_, index) => `t${index}`));
   await server.settle();
   expect(step).toHaveBeenCalledTimes(200);
-  gate.resolve();
+  finished.resolve();
   await server.settle();
   expect(step).toHaveBeenCalledTimes(1_000);
 });
 
 test('a key that is added while it runs gets one more run afterwards', async () => {
-  const gate = deferred<void>();
-  const step = vi.fn(() => gate.promise);
+  const finished = deferred<void>();
+  const step = vi.fn(() => finished.promise);
   const { server, job } = jobOf(step);
   for (let adds = 0; adds < 3; adds++) {
     job.add(['a']);
     await server.settle();
   }
   expect(step).toHaveBeenCalledTimes(1);
-  gate.resolve();
+  finished.resolve();
   await server.settle();
   expect(step).toHaveBeenCalledTimes(2);
 });

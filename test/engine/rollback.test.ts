@@ -10,7 +10,7 @@ import { enqueue } from '../../src/engine/commands/enqueue.ts';
 import { lease } from '../../src/engine/commands/lease.ts';
 import { finishPurge, forgetBelow, purge } from '../../src/engine/commands/purge.ts';
 import { redrive } from '../../src/engine/commands/redrive.ts';
-import { reschedule } from '../../src/engine/commands/reschedule.ts';
+import { reschedule } from '../../src/engine/commands/reschedule-task.ts';
 import { settle } from '../../src/engine/commands/settle.ts';
 import { Engine } from '../../src/engine/engine.ts';
 import { promoteDelayed } from '../../src/engine/services/delayed-promoter.ts';

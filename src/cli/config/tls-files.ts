@@ -3,7 +3,7 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import type { TlsCredentials } from '../../core/tls.ts';
-import type { ServerTls } from '../../http/auth/tls.ts';
+import type { ServerTls } from '../../http/auth/tls-handshakes.ts';
 import { ConfigError, sourceOf } from './read.ts';
 import { type Flags, SETTINGS, type SettingName, type Values } from './settings.ts';
 

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { Logger } from 'pino';
 import type { TlsCredentials } from '../../core/tls.ts';
-import type { ServerTls } from '../../http/auth/tls.ts';
+import type { ServerTls } from '../../http/auth/tls-handshakes.ts';
 import type { HttpServer } from '../../http/server.ts';
 import { ConfigError } from '../config/read.ts';
 import { type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from '../config/settings.ts';

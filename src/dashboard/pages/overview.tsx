@@ -64,7 +64,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
 const useTopTopics = (sort: TopicSort) =>
   useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
 
-const Stuck = ({ topics }: { readonly topics: readonly Surveyed[] }) => (
+const Stuck = ({ topics }: { readonly topics: readonly TopTopic[] }) => (
   <section class="why held">
     {topics.map(({ topic, counts, stuckMs, blocker }) => (
       <p key={topic}>
@@ -120,7 +120,7 @@ function Numbers({ span, counts }: { readonly span: 'hour' | 'days'; readonly co
   );
 }
 
-type Surveyed = TopTopics['topics'][number];
+type TopTopic = TopTopics['topics'][number];
 
 const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
 /** Formats a count of topics. A full list may be truncated, so its count is a lower bound. */
@@ -149,8 +149,8 @@ const Figure = ({ name, value }: { readonly name: string; readonly value: string
 function Tops(props: {
   readonly title: string;
   readonly sort: string;
-  readonly topics: readonly Surveyed[] | null | undefined;
-  readonly show: (topic: Surveyed) => string;
+  readonly topics: readonly TopTopic[] | null | undefined;
+  readonly show: (topic: TopTopic) => string;
 }) {
   const { title, sort, topics, show } = props;
   if (!topics?.length) return null;

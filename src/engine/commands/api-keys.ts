@@ -4,7 +4,7 @@ import type { KeyStore, KeysChange, StoredKeys } from '../../api/keys.ts';
 import type { KeyRow } from '../../core/api-key.ts';
 import { pagesOf, type Store } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
-import { forCallers } from '../errors.ts';
+import { forCallers } from '../store-errors.ts';
 
 /** The key of the row whose version rises with each change of any API key. */
 export const KEYS_VERSION = { id: '' };

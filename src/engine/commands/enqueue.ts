@@ -4,7 +4,7 @@ import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.t
 import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message.ts';
+import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
@@ -13,7 +13,7 @@ import { DELAYED_TIER, type KeyOf, type MessageRow } from '../../storage/tables.
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { replaceContent, storeContent, withOwnBytes } from '../state/large-content.ts';
+import { replaceContent, storeContent, withOwnBytes } from '../state/task-content.ts';
 import { type AnyTask, idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';

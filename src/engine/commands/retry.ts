@@ -2,8 +2,9 @@
  * A retry is a task that has returned from a lease: after a nack, after a release, or because the lease ran out. This file decides
  * where such a task goes. It stays in its row, moves to another log or to the delayed tasks, or becomes a dead letter.
  */
+
+import { type AttemptOutcome, withAttempt } from '../../core/attempt-history.ts';
 import { TIERS } from '../../core/bounds.ts';
-import { type AttemptOutcome, withAttempt } from '../../core/history.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';

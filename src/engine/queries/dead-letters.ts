@@ -28,7 +28,7 @@ export async function deadLetterSummary(
     }
     return { ...joinLetters(summaries), dead: counts.dead };
   };
-  return engine.scanCache.share(`letters of ${prefix}`, scan, only);
+  return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
 
 /** Groups the newest dead letters of a topic by their reason. */

@@ -2,18 +2,18 @@
 
 import type { AttemptInfo, TaskInfo, TaskState } from '../../api/queue.ts';
 import { checkMessageId } from '../../api/validate.ts';
+import { parseHistory } from '../../core/attempt-history.ts';
 import { QueueError } from '../../core/errors.ts';
-import { parseHistory } from '../../core/history.ts';
-import { messageIdKey } from '../../core/message.ts';
+import { messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { contentBytes } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { decode, metadataOf, valueIn } from '../state/large-content.ts';
 import type { State } from '../state/state.ts';
+import { decode, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
-import { largeRead } from './large-reads.ts';
+import { largeRead } from './decode-budget.ts';
 
 /** The maximum size of payload, progress and result that is decoded without waiting for the `largeRead` limiter. */
 const SMALL_BYTES = 16 * 1024;

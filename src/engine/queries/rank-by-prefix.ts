@@ -22,7 +22,7 @@ export interface Ranking {
 
 /** Returns the cached ranking of a prefix. @param only the prefixes of the caller's API key. Null: all topics */
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
-  engine.scanCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
+  engine.queryCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
 async function rankAll(
   { topicScan, env, scheduler }: Engine,

@@ -48,7 +48,7 @@ function infoOf(row: TaskRow): LeaseInfo {
 }
 
 export const workers = (engine: Engine): Promise<WorkerList> =>
-  engine.scanCache.share('workers', async () => {
+  engine.queryCache.share('workers', async () => {
     const { scheduler } = engine;
     const found = new Map<string | null, Counted>();
     const of = (name: string | null): Counted => {

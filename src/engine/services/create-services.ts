@@ -1,7 +1,7 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
 import { QueueError } from '../../core/errors.ts';
+import { fire } from '../commands/cron-schedules.ts';
 import { finishPurge } from '../commands/purge.ts';
-import { fire } from '../commands/schedules.ts';
 import type { Engine } from '../engine.ts';
 import { CompletionScanner } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';

@@ -3,7 +3,7 @@
  * engine rolls the decision back, loads the rows, and runs the decision again.
  */
 import type { KeyOf } from '../../storage/tables.ts';
-import type { CachedTable } from './cached-row.ts';
+import type { CachedTable } from './cache-entry.ts';
 import type { Log } from './topic.ts';
 
 /** Asks for rows of one table by their keys. */

@@ -8,7 +8,7 @@
 import assert from 'node:assert';
 import type { TopicCounts } from '../../api/queue.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
-import { shardOf } from '../../core/message.ts';
+import { shardOf } from '../../core/message-keys.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 

@@ -8,7 +8,7 @@
  */
 import type { Change } from '../../storage/store.ts';
 import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../../storage/tables.ts';
-import { bytesOf, type CachedRow, type CachedTable, EvictionOrder } from './cached-row.ts';
+import { bytesOf, type CachedTable, type CacheEntry, EvictionOrder } from './cache-entry.ts';
 import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
@@ -27,10 +27,10 @@ export class RowCache {
   commits = 0;
   readonly #topics: ReadonlyMap<string, Topic>;
   /** All rows except tasks, which are in `Log.cached`. */
-  readonly #rows = new Map<CachedRow['name'], CachedRow>();
+  readonly #rows = new Map<CacheEntry['name'], CacheEntry>();
   readonly #order = new EvictionOrder();
   readonly #pins = new Set<Pin>();
-  #dirty: CachedRow[] = [];
+  #dirty: CacheEntry[] = [];
   #writes = 0;
   #bytes = 0;
 
@@ -50,7 +50,7 @@ export class RowCache {
   }
 
   /** Finds any row except a task. `taskIn` finds tasks. */
-  find<T extends CachedTable>(table: T, key: KeyOf<T>): CachedRow | undefined {
+  find<T extends CachedTable>(table: T, key: KeyOf<T>): CacheEntry | undefined {
     return this.#rows.get(nameOf(table, key));
   }
 
@@ -58,14 +58,14 @@ export class RowCache {
    * Caches a row as the store has it, unless the cache already has a row of that key.
    * @returns the cached row. Null: the row is a task, and its topic is not resident
    */
-  adopt<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): CachedRow | null {
+  adopt<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): CacheEntry | null {
     const task = key as KeyOf<'task'>;
     const log = table === 'task' ? this.#topics.get(task.topic)?.log(task.tier) : null;
     if (log === undefined) return null;
     const name = log === null ? nameOf(table, key) : task.id;
     const known = (log === null ? this.#rows : log.cached)?.get(name);
     if (known !== undefined) return known;
-    const cached: CachedRow = {
+    const cached: CacheEntry = {
       table,
       log,
       name,
@@ -84,7 +84,7 @@ export class RowCache {
     return cached;
   }
 
-  write(cached: CachedRow, row: CachedRow['row']): void {
+  write(cached: CacheEntry, row: CacheEntry['row']): void {
     cached.row = row;
     cached.sequence = ++this.#writes;
     this.#updateSize(cached);
@@ -136,7 +136,7 @@ export class RowCache {
     for (const cached of this.#rows.values()) this.#delete(cached);
   }
 
-  #isNeededSoon({ table, log, row }: CachedRow): boolean {
+  #isNeededSoon({ table, log, row }: CacheEntry): boolean {
     if (row === null || table === 'content') return false;
     if (log === null) return true;
     const task = row as TaskRow;
@@ -144,11 +144,11 @@ export class RowCache {
     return this.#bytes < this.maxBytes / 2 || !isUntouched(task) || task.id <= log.scanCursor + FRONT_TASKS;
   }
 
-  #has(cached: CachedRow): boolean {
+  #has(cached: CacheEntry): boolean {
     return (cached.log === null ? this.#rows : cached.log.cached)?.get(cached.name) === cached;
   }
 
-  #delete(cached: CachedRow): void {
+  #delete(cached: CacheEntry): void {
     if (!this.#has(cached)) return;
     const { log, name, bytes } = cached;
     this.#order.delete(cached);
@@ -158,7 +158,7 @@ export class RowCache {
     if (log?.cached?.size === 0) log.cached = null;
   }
 
-  #updateSize(cached: CachedRow): void {
+  #updateSize(cached: CacheEntry): void {
     const bytes = bytesOf(cached);
     this.#bytes += bytes - cached.bytes;
     cached.bytes = bytes;
@@ -166,7 +166,7 @@ export class RowCache {
 }
 
 /** Compares rows by value. A decision may delete a row, and a later one may create an equal row as a new object. */
-const isSameRow = (a: CachedRow['row'], b: CachedRow['row']): boolean =>
+const isSameRow = (a: CacheEntry['row'], b: CacheEntry['row']): boolean =>
   a === b ||
   (a !== null &&
     a.version === b?.version &&

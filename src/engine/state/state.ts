@@ -8,8 +8,8 @@ import assert from 'node:assert';
 import { QueueError } from '../../core/errors.ts';
 import type { Change, TrimmedRange } from '../../storage/store.ts';
 import type { CheckpointRow, KeyOf, PrefixCountRow, Rows, Table } from '../../storage/tables.ts';
+import type { CachedTable } from './cache-entry.ts';
 import { CacheMiss, type LoadRequest } from './cache-miss.ts';
-import type { CachedTable } from './cached-row.ts';
 import { assertCheckpoint, InvariantViolation } from './invariants.ts';
 import type { NameIndex } from './name-index.ts';
 import type { Prefix, Prefixes } from './prefixes.ts';
@@ -21,7 +21,7 @@ import { type UndoEntries, UndoLog } from './undo-log.ts';
 export type RowChange = Extract<Change, { readonly table: CachedTable }> & {
   /** Null: the row belongs to no topic. */
   readonly topic: Topic | null;
-  /** `CachedRow.stored` and `Residents.handovers` at the time of the change. A rollback needs both. */
+  /** `CacheEntry.stored` and `Residents.handovers` at the time of the change. A rollback needs both. */
   readonly stored: Rows[CachedTable] | null;
   readonly handovers: number;
 };

@@ -12,7 +12,7 @@ import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';
-import type { CachedRow } from './cached-row.ts';
+import type { CacheEntry } from './cache-entry.ts';
 import type { OpenTasks } from './open-tasks.ts';
 import { ORDERED_TIER, waitsFor } from './ordered-topics.ts';
 import { type Prefix, SettingsLayer } from './prefixes.ts';
@@ -59,7 +59,7 @@ export class Log {
   /** The value of `Topic.leaseCalls` when a lease last took a task from this log. It finds the least recently served tier. */
   readonly lastLeaseCall: number = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
-  cached: Map<string | number, CachedRow> | null = null;
+  cached: Map<string | number, CacheEntry> | null = null;
 
   constructor(topic: Topic, tier: number, row: CheckpointRow | null) {
     this.topic = topic;

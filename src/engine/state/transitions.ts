@@ -8,7 +8,7 @@
 import type { TaskState } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import { dedupWindowOf, messageIdKey, uidKey } from '../../core/message.ts';
+import { dedupWindowOf, messageIdKey, uidKey } from '../../core/message-keys.ts';
 import { tierOf } from '../../core/priority.ts';
 import type { DelayedRow, MessageRow, Task, TaskRow, TaskStatus } from '../../storage/tables.ts';
 import { invariant } from './invariants.ts';

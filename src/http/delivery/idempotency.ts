@@ -2,7 +2,7 @@ import { setImmediate } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { TaskInput, TaskPayload } from '../../api/queue.ts';
 import { QueueError, show } from '../../core/errors.ts';
-import { messageIdFromKey } from '../../core/message.ts';
+import { messageIdFromKey } from '../../core/message-keys.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
 /** The number of concurrent look-ups. */

@@ -5,7 +5,7 @@
  * An index entry (`pointer` in the code) is one row of the index. The commit that activates a log adds its entry, and the commit
  * that makes it idle deletes it (`record.ts`). So an entry is as durable as its checkpoint, with the same timestamp.
  */
-import { shardOf } from '../../core/message.ts';
+import { shardOf } from '../../core/message-keys.ts';
 import type { KeyOf } from '../tables.ts';
 import type { Cluster, Statement } from './client.ts';
 import { numberOf } from './client.ts';

@@ -16,7 +16,7 @@
  * with `NAME/N` in the column `part`. The task's row then holds `@NAME`.
  */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
-import { bucketOf, keyIn } from '../../core/message.ts';
+import { bucketOf, keyIn } from '../../core/message-keys.ts';
 import { type Column, type Content, type Rows, snakeCase, TABLES, type Table } from '../tables.ts';
 import { numberOrNull } from './client.ts';
 

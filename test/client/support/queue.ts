@@ -55,20 +55,6 @@ export const tapped = (queue: Queue, calls: Partial<Backend>): Backend => ({
   ...calls,
 });
 
-/** A promise with its handles. */
-export interface Gate<T = void> {
-  readonly opened: Promise<T>;
-  open(value: T): void;
-}
-
-export function gate<T = void>(): Gate<T> {
-  let open: (value: T) => void = () => {};
-  const opened = new Promise<T>((resolve) => {
-    open = resolve;
-  });
-  return { opened, open };
-}
-
 /** Waits until a task is in a state. */
 export async function untilState(queue: Queue, topic: string, id: string, state: TaskInfo['state']): Promise<TaskInfo> {
   await eventually(async () => (await queue.task(topic, id)).state === state);

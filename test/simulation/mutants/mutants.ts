@@ -45,7 +45,7 @@ const LEASE = 'src/engine/commands/lease.ts';
 const SETTLE = 'src/engine/commands/settle.ts';
 const JOURNAL = 'src/storage/sqlite/journal.ts';
 const ENQUEUE = 'src/engine/commands/enqueue.ts';
-const SCHEDULES = 'src/engine/commands/schedules.ts';
+const SCHEDULES = 'src/engine/commands/cron-schedules.ts';
 
 const one = (
   name: string,
@@ -273,7 +273,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'firing-id-forgotten',
     'the message id of a firing expires before its schedule records the firing',
-    'src/core/message.ts',
+    'src/core/message-keys.ts',
     'dedupWindowMs === null || !(isFiringId(messageId)',
     'dedupWindowMs === null || !(isFiringId(messageId.slice(1))',
     { profile: 'schedules', seeds: 600 },
@@ -451,12 +451,12 @@ export const MUTANTS: readonly Mutant[] = [
     'src/engine/services/lease-reaper.ts',
     "if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);",
     '',
-    { test: 'test/engine/large.test.ts' },
+    { test: 'test/engine/task-content.test.ts' },
   ),
   one(
     'small-overtakes-in-log',
     'a small task overtakes a large one of the same log',
-    'src/engine/state/write-ahead.ts',
+    'src/engine/state/content-write-ahead.ts',
     'if (before.length > 0) {',
     'if (before.length < 0) {',
     { test: 'test/storage/sqlite/large.test.ts' },

@@ -1,7 +1,7 @@
 /** The index of active logs follows from commits, and an audit restores it. */
 import { describe, expect, it } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
-import { shardOf } from '../../../src/core/message.ts';
+import { shardOf } from '../../../src/core/message-keys.ts';
 import { openQueue } from '../../../src/index.ts';
 import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { log, put } from '../../storage/rows.ts';

@@ -21,9 +21,9 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
   it('return a row that leaves memory during the read', async () => {
     const { keyspace, store, written } = await joined();
     const find = keyspace.reader.find.bind(keyspace.reader);
-    const gates: (() => void)[] = [];
+    const resumes: (() => void)[] = [];
     keyspace.reader.find = async (table, keys) => {
-      if (gates.length < 2) await new Promise<void>((resolve) => gates.push(resolve));
+      if (resumes.length < 2) await new Promise<void>((resolve) => resumes.push(resolve));
       return find(table, keys);
     };
     const row = message('mknown');
@@ -31,9 +31,9 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
     const older = store.read('message', [message('mother')]);
     await written();
     const newer = store.read('message', [row, message('mnew')]);
-    gates[0]!();
+    resumes[0]!();
     await older;
-    gates[1]!();
+    resumes[1]!();
     expect(await newer).toEqual([row, null]);
   });
 

@@ -1,6 +1,6 @@
 /** A probe is a topic with one task in a chosen shard. Leasing all probes shows when each shard is served again. */
 import type { QueueCalls } from '../../../../src/client/http-queue.ts';
-import { shardOf } from '../../../../src/core/message.ts';
+import { shardOf } from '../../../../src/core/message-keys.ts';
 import { until } from '../../../support/server-process.ts';
 
 /** The default number of shards in a keyspace. */

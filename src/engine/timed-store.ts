@@ -1,9 +1,9 @@
-/** A measured store wraps a store, and records the duration of each call for the metrics. */
-import { type Measures, measured } from '../api/measures.ts';
+/** A timed store wraps a store, and records the duration of each call for the metrics. */
+import { type Measures, measured } from '../api/histograms.ts';
 import type { Store } from '../storage/store.ts';
 
 /** Wraps a store. @param clock returns monotonic milliseconds */
-export function measuredStore(store: Store, measures: Measures, clock: () => number): Store {
+export function timedStore(store: Store, measures: Measures, clock: () => number): Store {
   const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(measures.storeCall(name), clock, make);
   const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints } = store;
   return {

@@ -27,7 +27,7 @@ interface Pending {
   hasWritten: boolean;
 }
 
-export class WriteAhead {
+export class ContentWriteAhead {
   readonly #store: Pick<Store, 'writeAhead'>;
   readonly #pending = new Map<object, Pending>();
   /** The last waiting call of each log. */

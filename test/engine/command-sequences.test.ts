@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { SeededRandom } from '../../src/testing/seeded-random.ts';
 import { commandsIn, nameOf, type Step, take } from './support/commands.ts';
-import { Explorer } from './support/explorer.ts';
+import { Explorer } from './support/state-space.ts';
 import { drain, faultsOf, standingsOf, World } from './support/world.ts';
 
 test('keeps its promises in all sequences of three commands', { timeout: 120_000 }, async () => {

@@ -25,7 +25,7 @@ import {
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import { pagesOf } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
-import { decode, metadataOf } from '../state/large-content.ts';
+import { decode, metadataOf } from '../state/task-content.ts';
 import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
 

@@ -1,12 +1,12 @@
 import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { ScanCache } from '../../src/engine/queries/scan-cache.ts';
+import { QueryCache } from '../../src/engine/queries/query-cache.ts';
 
 /** Creates a cache. Each scan takes `tookMs`, and returns the number of scans so far. */
 function start() {
   let now = 0;
   let scans = 0;
-  const shared = new ScanCache(() => now);
+  const shared = new QueryCache(() => now);
   const scan = (tookMs = 0) =>
     shared.share('all', async () => {
       now += tookMs;
@@ -36,7 +36,7 @@ test('a caller waits for a slow scan only if the cached result is too old', asyn
 });
 
 test('a failed scan is not cached', async () => {
-  const cache = new ScanCache(() => 0);
+  const cache = new QueryCache(() => 0);
   await expect(cache.share('all', () => Promise.reject(new Error('no')))).rejects.toThrow('no');
   expect(await cache.share('all', async () => 1)).toBe(1);
 });

@@ -1,14 +1,14 @@
-/** A cached row is a row in memory, together with the state that the cache needs to commit it and to evict it. */
+/** A cache entry is a row in memory, together with the state that the cache needs to commit it and to evict it. */
 import type { Rows, Table } from '../../storage/tables.ts';
 import { inlineBytes } from './task-row.ts';
 
 /** The tables whose rows are cached one by one. Checkpoints and prefix counts live in `Log` and `Prefix` objects instead. */
 export type CachedTable = Exclude<Table, 'checkpoint' | 'prefixCount'>;
 
-export interface CachedRow {
+export interface CacheEntry {
   readonly table: CachedTable;
   /** The log whose `cached` map holds this task row. Null: the row is not a task, and `RowCache` holds it directly. */
-  readonly log: { cached: Map<string | number, CachedRow> | null; readonly scanCursor: number } | null;
+  readonly log: { cached: Map<string | number, CacheEntry> | null; readonly scanCursor: number } | null;
   /** The row's key in the map that holds it: the id of a task, or else the table and the key columns as text. */
   readonly name: string | number;
   /** Null: the row does not exist. */
@@ -22,17 +22,17 @@ export interface CachedRow {
   /** The estimated memory of the row. */
   bytes: number;
   /** The row's neighbours in the `EvictionOrder`. */
-  older: CachedRow | null;
-  newer: CachedRow | null;
+  older: CacheEntry | null;
+  newer: CacheEntry | null;
 }
 
 /** A doubly linked list of all cached rows, sorted by their last load or commit. */
 export class EvictionOrder {
-  oldest: CachedRow | null = null;
-  #newest: CachedRow | null = null;
+  oldest: CacheEntry | null = null;
+  #newest: CacheEntry | null = null;
 
   /** Adds a row as the newest, or moves it there. */
-  push(cached: CachedRow): void {
+  push(cached: CacheEntry): void {
     this.delete(cached);
     cached.older = this.#newest;
     if (this.#newest === null) this.oldest = cached;
@@ -40,7 +40,7 @@ export class EvictionOrder {
     this.#newest = cached;
   }
 
-  delete(cached: CachedRow): void {
+  delete(cached: CacheEntry): void {
     const { older, newer } = cached;
     if (older !== null) older.newer = newer;
     else if (this.oldest === cached) this.oldest = newer;
@@ -55,7 +55,7 @@ export class EvictionOrder {
 export const ROW_BYTES = 500;
 
 /** Estimates the memory of a cached row. */
-export function bytesOf({ row, name }: CachedRow): number {
+export function bytesOf({ row, name }: CacheEntry): number {
   // The key counts twice: in the name, and in the row's columns.
   const overhead = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
   if (row === null) return overhead;

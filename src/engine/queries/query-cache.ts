@@ -19,7 +19,7 @@ interface Entry {
  * Caches the results of scans over very many topics. Callers with the same query share one scan. The scans of one tenant
  * run one after the other, so a tenant with many queries delays only its own answers.
  */
-export class ScanCache {
+export class QueryCache {
   readonly #monotonic: () => number;
   readonly #entries = new LRUCache<string, Entry>({ max: MAX_ENTRIES });
   /** The last queued scan of each tenant that has a scan running. */

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { parseHistory, withAttempt } from '../../src/core/attempt-history.ts';
 import { HISTORY_ATTEMPTS, REASON_BYTES } from '../../src/core/bounds.ts';
-import { parseHistory, withAttempt } from '../../src/core/history.ts';
 
 describe('history', () => {
   test('keeps the newest attempts, in order, with reasons cut short', () => {
