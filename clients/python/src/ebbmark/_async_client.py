@@ -142,11 +142,11 @@ class AsyncSubscriber(base.BaseSubscriber):
         """See `Subscriber.next_task`. For a time limit, use `asyncio.wait_for`: no task is lost."""
         taker = self._take()
         try:
-            held = await awaited(taker)
+            lease = await awaited(taker)
         except asyncio.CancelledError:
             self._leave(taker)
             raise
-        return AsyncTask(self, self._use(), held)
+        return AsyncTask(self, self._use(), lease)
 
     async def __aiter__(self) -> AsyncIterator[AsyncTask]:
         """See `Subscriber.__iter__`."""

@@ -25,7 +25,7 @@ from ._errors import (
 from ._http import parse_address
 from ._json import decode_content, encode_content, encode_fields, milliseconds
 from ._key import check_key, key_from_environment
-from ._leasing import MOST_TASKS, Held, LeaseOptions, Leasing, safe_id
+from ._leasing import MOST_TASKS, Lease, LeaseOptions, Leasing, safe_id
 from ._log import log
 from ._publishing import MADE_HERE, Duration
 
@@ -180,13 +180,13 @@ class BaseSubscriber:
                     self._leasing = Leasing(core, self._options)
         return self._leasing
 
-    def _take(self) -> Future[Held]:
+    def _take(self) -> Future[Lease]:
         leasing = self._use()
-        taker: Future[Held] = Future()
+        taker: Future[Lease] = Future()
         leasing.core.engine.submit(leasing.take, taker)
         return taker
 
-    def _leave(self, taker: Future[Held]) -> None:
+    def _leave(self, taker: Future[Lease]) -> None:
         """The caller waits no longer. If a task is on its way to it, the task goes back."""
         leasing = self._use()
         if taker.cancel():
@@ -211,8 +211,8 @@ class BaseTask:
     If the program lets go of a task without settling it, the task fails.
     """
 
-    def __init__(self, subscriber: BaseSubscriber, leasing: Leasing, held: Held) -> None:
-        task = held.task
+    def __init__(self, subscriber: BaseSubscriber, leasing: Leasing, lease: Lease) -> None:
+        task = lease.task
         self.topic = task["topic"]
         self.id = task["id"]
         message_id = task["messageId"]
@@ -227,31 +227,31 @@ class BaseTask:
         """What an earlier attempt saved with `save_progress`; None if none did."""
         self._subscriber = subscriber  # Keeps the client open.
         self._leasing = leasing
-        self._held = held
+        self._lease = lease
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {safe_id(self._held.task)} of {self.topic}, attempt {self.attempt}>"
+        return f"<{type(self).__name__} {safe_id(self._lease.task)} of {self.topic}, attempt {self.attempt}>"
 
     @property
     def enqueued_at(self) -> datetime:
-        return datetime.fromtimestamp(self._held.task["enqueuedAt"] / 1000, timezone.utc)
+        return datetime.fromtimestamp(self._lease.task["enqueuedAt"] / 1000, timezone.utc)
 
     @property
     def lost(self) -> bool:
         """Whether the lease is lost. Another worker may have the task, so this one can stop."""
-        return self._held.is_lost
+        return self._lease.is_lost
 
     @property
     def settled(self) -> bool:
         """Whether this worker has settled the task."""
-        return self._held.is_settled
+        return self._lease.is_settled
 
     def _settle(self, kind: str, fields: bytes) -> Future[None]:
         leasing = self._leasing
         if leasing.core.engine.is_of_parent:
             raise LeaseLostError("lease-lost", "the parent process holds this task: it leased the task before the fork")
         answer: Future[None] = answer_to_come()
-        leasing.core.engine.submit(leasing.settle, self._held, kind, fields, answer)
+        leasing.core.engine.submit(leasing.settle, self._lease, kind, fields, answer)
         return answer
 
     def _success(self, result: object) -> Future[None]:
@@ -274,10 +274,10 @@ class BaseTask:
         return self._settle("progress", encode_content("position", position) + b",")
 
     def __del__(self) -> None:
-        held = getattr(self, "_held", None)
-        if held is None or held.is_over or held.is_settled or self._leasing.core.engine.is_of_parent:
+        lease = getattr(self, "_lease", None)
+        if lease is None or lease.is_over or lease.is_settled or self._leasing.core.engine.is_of_parent:
             return
-        self._leasing.core.engine.submit(self._leasing.drop, held, "the worker let go of the task without settling it")
+        self._leasing.core.engine.submit(self._leasing.drop, lease, "the worker let go of the task without settling it")
 
 
 KEEP: Any = object()

@@ -186,13 +186,13 @@ class Subscriber(base.BaseSubscriber):
         """
         taker = self._take()
         try:
-            held = wait_for(taker, timeout)
+            lease = wait_for(taker, timeout)
         except BaseException as error:
             self._leave(taker)
             if isinstance(error, concurrent.futures.TimeoutError):
                 raise TimeoutError(f"no task came within {timeout} s") from None
             raise
-        return Task(self, self._use(), held)
+        return Task(self, self._use(), lease)
 
     def __iter__(self) -> Iterator[Task]:
         """Tasks one by one, until the client drains or closes. The program settles each of them."""

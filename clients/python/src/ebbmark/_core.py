@@ -117,7 +117,7 @@ class Core:
     def publish(self, topic: str, may_repeat: bool, item: Item[wire.Enqueued]) -> None:
         """May_repeat: whether a second call would find the task of the first."""
         # A worker may still publish what follows from its last tasks.
-        is_over = self.is_draining and not any(subscriber.held for subscriber in self.subscribers)
+        is_over = self.is_draining and not any(subscriber.leases for subscriber in self.subscribers)
         if self.is_closed or is_over:
             item.answer.set_exception(ClientClosedError() if self.is_closed else ClientDrainingError())
             return

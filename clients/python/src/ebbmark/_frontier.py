@@ -17,7 +17,7 @@ from urllib.parse import quote
 from ._batcher import answer_to_come
 from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, invalid
 from ._json import encode_fields
-from ._leasing import Held, Leasing
+from ._leasing import Lease, Leasing
 from ._log import log
 from ._publishing import OnDuplicate, publish, refusal_of
 
@@ -157,10 +157,10 @@ class Feed:
         self._ahead = ahead
         self._wake = wake
         self._submit = submit
-        self._arrived: deque[Held] = deque()
-        self._turns: dict[str, deque[Held]] = {}
+        self._arrived: deque[Lease] = deque()
+        self._turns: dict[str, deque[Lease]] = {}
         """What has arrived, by topic. The crawler's thread alone uses this."""
-        self._takers: set[Future[Held]] = set()
+        self._takers: set[Future[Lease]] = set()
         self._wanted = 0
         """Requests that the crawler has room for, and that have no taker yet."""
         self._is_taking = False
@@ -170,7 +170,7 @@ class Feed:
         """Those of them that have reached the engine's thread."""
         self._adding: dict[int, Future[wire.Enqueued]] = {}
         """Publishes on their way, by their number, the oldest first."""
-        self._done: deque[tuple[int, Held]] = deque()
+        self._done: deque[tuple[int, Lease]] = deque()
         """What the crawler has done, and how many requests it had added by then."""
         self._is_watching = False
         self._changes = 0
@@ -190,31 +190,31 @@ class Feed:
         self._offered += 1
         self._submit(self._add, answer, refused)
 
-    def take(self) -> Held | None:
+    def take(self) -> Lease | None:
         """A request to work on, if one has arrived. The hosts take turns."""
         if not self._is_taking:
             self._is_taking = True
             self._submit(self._take, self._ahead)
         while self._arrived:
-            held = self._arrived.popleft()
-            self._turns.setdefault(held.task["topic"], deque()).append(held)
+            lease = self._arrived.popleft()
+            self._turns.setdefault(lease.task["topic"], deque()).append(lease)
         if not self._turns:
             return None
         topic = next(iter(self._turns))
         waiting = self._turns.pop(topic)
-        held = waiting.popleft()
+        lease = waiting.popleft()
         if waiting:
             self._turns[topic] = waiting
         self._submit(self._take, 1)
-        return held
+        return lease
 
-    def done(self, held: Held) -> None:
-        self._submit(self._finish, held)
+    def done(self, lease: Lease) -> None:
+        self._submit(self._finish, lease)
 
-    def give_up(self, held: Held, reason: str) -> None:
+    def give_up(self, lease: Lease, reason: str) -> None:
         """No further attempt would help: the request goes to the dead letters."""
         fields = encode_fields(reason=reason[:1000], dead=True)
-        self._submit(self._leasing.settle, held, "nack", fields, _to_report())
+        self._submit(self._leasing.settle, lease, "nack", fields, _to_report())
 
     def watch(self) -> None:
         """Finds out when the crawl is over, and wakes the crawler then."""
@@ -230,9 +230,9 @@ class Feed:
         for taker in list(self._takers):
             taker.cancel()
         self._leasing.leave()
-        done = {held for _, held in self._done}
-        for held in [held for held in self._leasing.held if not held.is_settled and held not in done]:
-            self._leasing.release(held)
+        done = {lease for _, lease in self._done}
+        for lease in [lease for lease in self._leasing.leases if not lease.is_settled and lease not in done]:
+            self._leasing.release(lease)
         while self._adding:
             await asyncio.wait([asyncio.wrap_future(answer) for answer in self._adding.values()])
         await self._core.drain()
@@ -241,12 +241,12 @@ class Feed:
         self._wanted += count
         while self._wanted > 0 and len(self._done) < _MOST_DONE:
             self._wanted -= 1
-            taker: Future[Held] = Future()
+            taker: Future[Lease] = Future()
             self._takers.add(taker)
             taker.add_done_callback(self._took)
             self._leasing.take(taker)
 
-    def _took(self, taker: Future[Held]) -> None:
+    def _took(self, taker: Future[Lease]) -> None:
         self._takers.discard(taker)
         if taker.cancelled():
             return
@@ -278,8 +278,8 @@ class Feed:
 
         answer.add_done_callback(added)
 
-    def _finish(self, held: Held) -> None:
-        self._done.append((self._added, held))
+    def _finish(self, lease: Lease) -> None:
+        self._done.append((self._added, lease))
         self._settle()
 
     def _settle(self) -> None:

@@ -46,14 +46,14 @@ class LeaseOptions(NamedTuple):
     return_after_ms: int | None
 
 
-class Held:
+class Lease:
     """A task that this client has leased. The client extends the lease until the task is settled, or the lease lost."""
 
-    __slots__ = ("ends_at", "is_extending", "is_kept", "is_lost", "is_over", "is_settled", "lease", "task", "until")
+    __slots__ = ("ends_at", "id_field", "is_extending", "is_kept", "is_lost", "is_over", "is_settled", "task", "until")
 
     def __init__(self, task: wire.LeasedTask, ends_at: float) -> None:
         self.task = task
-        self.lease = b'"leaseId":' + encode(task["leaseId"], "leaseId")
+        self.id_field = b'"leaseId":' + encode(task["leaseId"], "leaseId")
         self.ends_at = ends_at
         """By the engine's clock."""
         self.until = task["leaseUntil"]
@@ -75,14 +75,14 @@ class Leasing:
     """
 
     def __init__(self, core: Core, options: LeaseOptions) -> None:
-        self.held: set[Held] = set()
+        self.leases: set[Lease] = set()
         self.core = core
         self.presence = Presence(core, options.worker, options.return_after_ms)
         self._fields = options.fields + encode_fields(worker=self.presence.worker)
         self._options = options
         self._loop = core.loop
-        self._takers: deque[Future[Held]] = deque()
-        self._ahead: deque[Held] = deque()
+        self._takers: deque[Future[Lease]] = deque()
+        self._ahead: deque[Lease] = deque()
         self._polling = asyncio.Lock()
         self._polled_at = math.inf
         self._is_due = False
@@ -93,7 +93,7 @@ class Leasing:
 
     # ── taking ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def take(self, taker: Future[Held]) -> None:
+    def take(self, taker: Future[Lease]) -> None:
         """Gives the caller a task, or ClientDrainingError once no more will come."""
         self.core.subscribers.add(self)
         self._takers.append(taker)
@@ -107,16 +107,16 @@ class Leasing:
         if self._stop is not None and not self._stop.done() and all(taker.cancelled() for taker in self._takers):
             self._stop.set_result(None)
 
-    def _hand_over(self, held: Held) -> None:
+    def _hand_over(self, lease: Lease) -> None:
         while self._takers:
             taker = self._takers.popleft()
             if taker.set_running_or_notify_cancel():
-                taker.set_result(held)
+                taker.set_result(lease)
                 return
         if len(self._ahead) < self._options.prefetch and not self.core.is_draining:
-            self._ahead.append(held)
+            self._ahead.append(lease)
         else:
-            self.release(held)
+            self.release(lease)
 
     def _end_takers(self, error: Exception | None = None) -> None:
         if error is None and (self._stop is not None or not self.core.is_draining):
@@ -139,14 +139,14 @@ class Leasing:
     async def give_back_all(self) -> None:
         """Releases all tasks of this subscriber."""
         self._ahead.clear()
-        for held in [held for held in self.held if not held.is_settled]:
-            self.release(held)
+        for lease in [lease for lease in self.leases if not lease.is_settled]:
+            self.release(lease)
 
     def close(self) -> None:
         self.presence.stop()
         self.give_back()
-        for held in [held for held in self.held if not held.is_settled]:
-            self.drop(held, "the worker closed its client before it settled the task")
+        for lease in [lease for lease in self.leases if not lease.is_settled]:
+            self.drop(lease, "the worker closed its client before it settled the task")
         self._end_takers(ClientClosedError())
 
     # ── leasing ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -194,7 +194,7 @@ class Leasing:
             self._end_takers(error)
             self._lease_soon()
 
-    async def poll(self, most: int = 1) -> Held | None:
+    async def poll(self, most: int = 1) -> Lease | None:
         """Takes a task if one is ready now, without waiting. See `has_ready`."""
         return self._ahead.popleft() if await self.has_ready(most) else None
 
@@ -214,20 +214,20 @@ class Leasing:
     def _arrived(self, task: wire.LeasedTask) -> None:
         self._hand_over(self._hold(task))
 
-    def _hold(self, task: wire.LeasedTask) -> Held:
-        held = Held(task, self._loop.time() + self._options.lease_seconds)
-        self.held.add(held)
+    def _hold(self, task: wire.LeasedTask) -> Lease:
+        lease = Lease(task, self._loop.time() + self._options.lease_seconds)
+        self.leases.add(lease)
         self.core.hold()
         if self._beat is None:
             self._keep()
-        return held
+        return lease
 
     # ── keeping leases ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def _keep(self) -> None:
         """Looks at all leases several times in each lead, and extends those that are near their end in one call."""
         self._beat = None
-        if not self.held:
+        if not self.leases:
             return
         lead = self._options.lead_seconds
         self._beat = self._loop.call_later(lead / _BEATS, self._keep)
@@ -236,21 +236,21 @@ class Leasing:
             # The caller has stopped polling, but its process may live on.
             self._polled_at = math.inf
             self.give_back()
-        due: list[Held] = []
-        for held in [held for held in self.held if not held.is_settled]:
-            if now >= held.ends_at:
-                self._lose(held)
-            elif now >= held.ends_at - lead and held.is_kept and not held.is_extending:
-                due.append(held)
+        due: list[Lease] = []
+        for lease in [lease for lease in self.leases if not lease.is_settled]:
+            if now >= lease.ends_at:
+                self._lose(lease)
+            elif now >= lease.ends_at - lead and lease.is_kept and not lease.is_extending:
+                due.append(lease)
         for at in range(0, len(due), MOST_TASKS):
             self._run(self._extend(due[at : at + MOST_TASKS]))
 
-    async def _extend(self, due: list[Held]) -> None:
+    async def _extend(self, due: list[Lease]) -> None:
         lease_seconds = self._options.lease_seconds
         asked_at = self._loop.time()
-        texts = [b'{%s,"leaseMs":%d}' % (held.lease, lease_seconds * 1000) for held in due]
-        for held in due:
-            held.is_extending = True
+        texts = [b'{%s,"leaseMs":%d}' % (lease.id_field, lease_seconds * 1000) for lease in due]
+        for lease in due:
+            lease.is_extending = True
         try:
             # An extension that comes after the end of the lease would help nobody.
             answer = await self.core.settle({"extend": texts}, self._options.lead_seconds)
@@ -258,93 +258,93 @@ class Leasing:
             log.warning("failed to extend %d leases: %s", len(due), error)
             return
         finally:
-            for held in due:
-                held.is_extending = False
-        for held, extended in zip(due, answer["extend"], strict=True):
-            if held.is_settled or held.is_over:
+            for lease in due:
+                lease.is_extending = False
+        for lease, extended in zip(due, answer["extend"], strict=True):
+            if lease.is_settled or lease.is_over:
                 continue
             code = extended.get("code")
             if extended["ok"]:
                 # The two clocks need not agree, so only the difference counts.
-                until = extended.get("leaseUntil", held.until)
-                held.ends_at = min(asked_at + lease_seconds, held.ends_at + (until - held.until) / 1000)
-                held.is_kept = until > held.until
-                held.until = until
+                until = extended.get("leaseUntil", lease.until)
+                lease.ends_at = min(asked_at + lease_seconds, lease.ends_at + (until - lease.until) / 1000)
+                lease.is_kept = until > lease.until
+                lease.until = until
             elif code in ("lease-lost", "lease-invalid"):
-                self._lose(held)
+                self._lose(lease)
             elif code == "run-limit":
-                held.is_kept = False
+                lease.is_kept = False
 
-    def _lose(self, held: Held) -> None:
-        held.is_lost = True
+    def _lose(self, lease: Lease) -> None:
+        lease.is_lost = True
         log.warning(
-            "lost the lease of task %s of %s; another worker may get it", safe_id(held.task), held.task["topic"]
+            "lost the lease of task %s of %s; another worker may get it", safe_id(lease.task), lease.task["topic"]
         )
-        self._end(held)
+        self._end(lease)
 
-    def _end(self, held: Held) -> None:
-        if not held.is_over:
-            held.is_over = True
-            self.held.discard(held)
+    def _end(self, lease: Lease) -> None:
+        if not lease.is_over:
+            lease.is_over = True
+            self.leases.discard(lease)
             self.core.let_go()
 
     # ── settling ────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def settle(self, held: Held, kind: str, fields: bytes, answer: Future[None]) -> None:
+    def settle(self, lease: Lease, kind: str, fields: bytes, answer: Future[None]) -> None:
         """Settles a task.
 
         kind: the list of the settle call that the item goes into.
         fields: of the item, as JSON, each followed by a comma.
         """
-        if held.is_lost:
+        if lease.is_lost:
             answer.set_exception(LeaseLostError("lease-lost", "the lease ran out before the client could extend it"))
-        elif held.is_settled or held.is_over:
+        elif lease.is_settled or lease.is_over:
             answer.set_exception(QueueError("task-settled", "this worker has settled the task already"))
         else:
-            held.is_settled = kind != "progress"
+            lease.is_settled = kind != "progress"
             settled: Future[wire.Settled] = answer_to_come()
-            settled.add_done_callback(lambda _: self._settled(held, kind, settled, answer))
-            self.core.endings.add(Item(kind, b"{%s%s}" % (fields, held.lease), settled))
+            settled.add_done_callback(lambda _: self._settled(lease, kind, settled, answer))
+            self.core.endings.add(Item(kind, b"{%s%s}" % (fields, lease.id_field), settled))
 
-    def _settled(self, held: Held, kind: str, settled: Future[wire.Settled], answer: Future[None]) -> None:
+    def _settled(self, lease: Lease, kind: str, settled: Future[wire.Settled], answer: Future[None]) -> None:
         error = settled.exception()
         if error is None and not (item := settled.result())["ok"]:
             error = queue_error(item.get("code", "internal"), item.get("detail", ""))
         if error is None:
             if kind != "progress":
-                self._end(held)
+                self._end(lease)
             answer.set_result(None)
             return
         if isinstance(error, LeaseLostError):
-            held.is_lost = True
-            self._end(held)
+            lease.is_lost = True
+            self._end(lease)
         elif kind != "progress":
             # The task is as it was if the server refused the settlement: a smaller result may follow, or a failure.
-            held.is_settled = not is_refusal(error)
-            if held.is_settled:
-                self._end(held)
+            lease.is_settled = not is_refusal(error)
+            if lease.is_settled:
+                self._end(lease)
         answer.set_exception(error)
 
-    def release(self, held: Held) -> None:
+    def release(self, lease: Lease) -> None:
         """Gives a task back that nobody has begun. The attempt does not count."""
-        self._settle_quietly(held, "release", b"")
+        self._settle_quietly(lease, "release", b"")
 
-    def drop(self, held: Held, reason: str) -> None:
+    def drop(self, lease: Lease, reason: str) -> None:
         """Fails a task that the program let go of."""
-        if not held.is_settled and not held.is_over:
-            self._settle_quietly(held, "nack", encode_fields(reason=reason))
+        if not lease.is_settled and not lease.is_over:
+            self._settle_quietly(lease, "nack", encode_fields(reason=reason))
 
-    def _settle_quietly(self, held: Held, kind: str, fields: bytes) -> None:
+    def _settle_quietly(self, lease: Lease, kind: str, fields: bytes) -> None:
         answer: Future[None] = answer_to_come()
 
         def report(_: object) -> None:
             if error := answer.exception():
                 log.warning(
-                    "failed to give back task %s: %s; it returns when its lease ends", safe_id(held.task), error
+                    "failed to give back task %s: %s; it returns when its lease ends", safe_id(lease.task), error
                 )
 
         answer.add_done_callback(report)
-        self.settle(held, kind, fields, answer)
+        self.settle(lease, kind, fields, answer)
 
     def _run(self, coroutine: Coroutine[Any, Any, None]) -> None:
         # The loop itself keeps only weak references to tasks.

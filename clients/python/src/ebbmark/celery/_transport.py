@@ -25,7 +25,7 @@ from .._core import Core
 from .._engine import wait_for
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError, QueueError, ServerUnreachableError
 from .._json import encode_fields
-from .._leasing import Held, Leasing
+from .._leasing import Lease, Leasing
 from .._log import log
 
 _UNLIMITED = 10
@@ -33,7 +33,7 @@ _UNLIMITED = 10
 _END_SECONDS = 10.0
 
 
-Leased: TypeAlias = tuple[Leasing, Held]
+Leased: TypeAlias = tuple[Leasing, Lease]
 
 
 class Channel(virtual.Channel):  # type: ignore[misc]
@@ -47,7 +47,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._changing = Lock()
         """Celery acknowledges on other threads than it receives."""
         self._leasing: Leasing | None = None
-        self._takers: set[Future[Held]] = set()
+        self._takers: set[Future[Lease]] = set()
         self._arrived: queue.SimpleQueue[Channel] = connection.arrived
         self._arriving: list[Leased | BaseException] = []
         """Messages of the answer that the client's thread is reading."""
@@ -95,12 +95,12 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         leasing = self.connection.ebbmark.subscriber(queue, lease_time=self.connection.lease_time)._use()
-        held = wait_for(self._core.engine.start(leasing.poll()))
-        if held is None:
+        lease = wait_for(self._core.engine.start(leasing.poll()))
+        if lease is None:
             return None
-        message = self.Message(self._message_of((leasing, held)), channel=self)
+        message = self.Message(self._message_of((leasing, lease)), channel=self)
         if no_ack:
-            self.basic_ack(held.task["leaseId"])
+            self.basic_ack(lease.task["leaseId"])
         else:
             self.qos.append(message, message.delivery_tag)
         return message
@@ -117,7 +117,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 leasing = self._leasing = subscriber._use()
             ahead = len(self._takers) + len(self._arriving) + len(self._ready)
             most = self.qos.prefetch_count - len(self._held) if self.qos.prefetch_count else _UNLIMITED
-            takers: list[Future[Held]] = [Future() for _ in range(most - ahead)]
+            takers: list[Future[Lease]] = [Future() for _ in range(most - ahead)]
             self._takers.update(takers)
         for taker in takers:
             taker.add_done_callback(partial(self._took, leasing))
@@ -166,7 +166,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             if not isinstance(leased := self._ready.popleft(), BaseException):
                 self._settle(leased, "release")
 
-    def _took(self, leasing: Leasing, taker: Future[Held]) -> None:
+    def _took(self, leasing: Leasing, taker: Future[Lease]) -> None:
         """Runs on the client's thread."""
         with self._changing:
             self._takers.discard(taker)
@@ -214,8 +214,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         answer: Future[None] = Future()
         answer.set_running_or_notify_cancel()
         answer.add_done_callback(_report)
-        leasing, held = leased
-        self._core.engine.submit(leasing.settle, held, kind, fields, answer)
+        leasing, lease = leased
+        self._core.engine.submit(leasing.settle, lease, kind, fields, answer)
         return answer
 
     # ── queues ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -29,7 +29,7 @@ from .._publishing import refusal_of
 if TYPE_CHECKING:
     from .._async_client import AsyncSubscriber
     from .._frontier import Frontier
-    from .._leasing import Held
+    from .._leasing import Lease
 
 T = TypeVar("T")
 
@@ -46,7 +46,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         self._leasing = subscriber._use()
         self._name = name
         self._opened_at = datetime.now(timezone.utc)
-        self._in_progress: dict[str, Held] = {}
+        self._in_progress: dict[str, Lease] = {}
         """By unique key."""
         self._fronts: dict[str, int] = {}
         """The highest priority that waits, by topic, if something was put in front there."""
@@ -96,38 +96,38 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
     # ── working ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def fetch_next_request(self) -> Request | None:
-        held = await self._run(self._leasing.poll(self._most()))
-        if held is None:
+        lease = await self._run(self._leasing.poll(self._most()))
+        if lease is None:
             return None
-        task = held.task
+        task = lease.task
         if task["priority"] < self._fronts.get(task["topic"], _BACK):
             self._fronts[task["topic"]] = task["priority"]
         if self._fronts.get(task["topic"]) == _BACK:
             del self._fronts[task["topic"]]
         request = _request_of(task)
-        self._in_progress[request.unique_key] = held
+        self._in_progress[request.unique_key] = lease
         return request
 
     async def mark_request_as_handled(self, request: Request) -> ProcessedRequest | None:
-        held = self._in_progress.pop(request.unique_key, None)
-        if held is None or not await self._settle(held, "ack"):
+        lease = self._in_progress.pop(request.unique_key, None)
+        if lease is None or not await self._settle(lease, "ack"):
             return None
         request.handled_at = request.handled_at or datetime.now(timezone.utc)
         return _processed(request, True, True)
 
     async def reclaim_request(self, request: Request, *, forefront: bool = False) -> ProcessedRequest | None:
-        held = self._in_progress.pop(request.unique_key, None)
-        if held is None:
+        lease = self._in_progress.pop(request.unique_key, None)
+        if lease is None:
             return None
-        priority = self._next_front(_host_of(request.url)) if forefront else held.task["priority"]
+        priority = self._next_front(_host_of(request.url)) if forefront else lease.task["priority"]
         try:
             # Crawlee counts its attempts in the request.
             changed = encode_content("payload", request) + b',"priority":%d,' % priority
-            was_held = await self._settle(held, "release", changed)
+            was_held = await self._settle(lease, "release", changed)
         except QueueError as error:
             # Without that count, the request might come back for ever. So the queue counts.
             log.warning("failed to save what Crawlee knows of %s: %s", request.url, error)
-            was_held = await self._settle(held, "nack", encode_fields(delayMs=0, reason=str(error)[:1000]))
+            was_held = await self._settle(lease, "nack", encode_fields(delayMs=0, reason=str(error)[:1000]))
         return _processed(request, True, False) if was_held else None
 
     async def is_empty(self) -> bool:
@@ -161,8 +161,8 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
     async def get_request(self, unique_key: str) -> Request | None:
         """Finds a request with a key of its own only while this process works on it: other keys hold the address."""
-        if held := self._in_progress.get(unique_key):
-            return _request_of(held.task)
+        if lease := self._in_progress.get(unique_key):
+            return _request_of(lease.task)
         path = self._frontier.path_of(_host_of(unique_key[max(0, unique_key.find("http")) :]))
         page = await self._run(
             self._leasing.core.ask("GET", f"{path}/tasks?messageId={quote(_id_of(unique_key), safe='')}")
@@ -190,10 +190,10 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         """Runs a coroutine on the client's thread."""
         return await awaited(self._leasing.core.engine.start(coroutine))
 
-    async def _settle(self, held: Held, kind: str, fields: bytes = b"") -> bool:
+    async def _settle(self, lease: Lease, kind: str, fields: bytes = b"") -> bool:
         """Returns whether this process still held the request."""
         answer: Future[None] = answer_to_come()
-        self._leasing.core.engine.submit(self._leasing.settle, held, kind, fields, answer)
+        self._leasing.core.engine.submit(self._leasing.settle, lease, kind, fields, answer)
         try:
             await awaited(answer)
             return True

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from scrapy.crawler import Crawler
     from typing_extensions import Self
 
-    from .._leasing import Held
+    from .._leasing import Lease
 
 _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
 """The lowest priority of Scrapy for each of Ebbmark's from 1 to 9."""
@@ -52,7 +52,7 @@ class Scheduler(BaseScheduler):
         self._in_memory: list[tuple[int, int, Request]] = []
         """A heap of requests that have no JSON text, or that the server refused."""
         self._refused: deque[tuple[Request, BaseException]] = deque()
-        self._working: dict[Request, Held | None] = {}
+        self._working: dict[Request, Lease | None] = {}
         self._seen: OrderedDict[str, None] = OrderedDict()
         """Keys of the latest requests, so that most duplicates need no call."""
         self._is_gathering = False
@@ -153,17 +153,17 @@ class Scheduler(BaseScheduler):
             return self._hand_out(heapq.heappop(self._in_memory)[2], None)
         # The engine has to be woken by what arrives from here on.
         self._is_waiting = True
-        while held := self._feed.take():
+        while lease := self._feed.take():
             try:
-                request = self._form.read(held.task.get("payload"))
+                request = self._form.read(lease.task.get("payload"))
             except Exception as error:
                 log.error("failed to read a request of the crawl %s: %s", self._name, error)
-                self._feed.give_up(held, f"{type(error).__name__}: {error}")
+                self._feed.give_up(lease, f"{type(error).__name__}: {error}")
                 continue
             self._is_waiting = False
             self._has_worked = True
             self._count("scheduler/dequeued/ebbmark")
-            return self._hand_out(request, held)
+            return self._hand_out(request, lease)
         if self._feed.error is not None:
             raise self._feed.error
         return None
@@ -179,16 +179,16 @@ class Scheduler(BaseScheduler):
 
     def finish_request(self, request: Request) -> None:
         """The spider has worked on the request, and the engine has all that followed from it."""
-        held = self._working.pop(request)
-        if held is not None:
-            self._feed.done(held)
+        lease = self._working.pop(request)
+        if lease is not None:
+            self._feed.done(lease)
 
     # ── details ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _hand_out(self, request: Request, held: Held | None) -> Request:
+    def _hand_out(self, request: Request, lease: Lease | None) -> Request:
         if request.meta.get("is_start_request"):
             request.meta[_STARTED] = True
-        self._working[request] = held
+        self._working[request] = lease
         return request
 
     def _finish_requests(self) -> None:
