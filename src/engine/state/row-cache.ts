@@ -110,6 +110,15 @@ export class RowCache {
     return changes;
   }
 
+  /**
+   * Marks the rows that a rollback has restored as clean. The rollback wrote them in reverse order, which the next commit would
+   * otherwise keep.
+   */
+  cleanRestored(): void {
+    for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;
+    this.#dirty = this.#dirty.filter(({ isDirty }) => isDirty);
+  }
+
   /** Protects all rows that are loaded or written from now on against eviction. @returns a function that ends the pin */
   pin(): () => void {
     const pin = { writes: this.#writes, commits: this.commits };

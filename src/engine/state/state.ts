@@ -260,6 +260,7 @@ export class State {
   /** Rolls back commits that the store has refused, and all later decisions. @param refused the oldest commit first */
   rollBack(refused: readonly Commit[]): void {
     this.undo.rollBack(refused.map(({ undo }) => undo));
+    this.#cache.cleanRestored();
     const changedTopics = new Set([...refused, this.#unsent].flatMap(({ topics }) => [...topics]));
     this.#unsent.topics.clear();
     for (const topic of changedTopics) {
