@@ -11,7 +11,7 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { parseSettings } from '../core/settings.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
-import { dueTime, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
+import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import type { AuditableStore, Scanned } from '../storage/auditable-store.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
@@ -58,7 +58,8 @@ export const auditStore = (store: AuditableStore, options: AuditOptions = {}): P
   new StoreAudit(store, options).run();
 
 /** The counts and cursors of a log, recomputed from its task rows. */
-type Tally = Pick<CheckpointRow, 'ready' | 'delayed' | 'leased' | 'bytes' | 'wakeAt' | 'readySince'> & {
+type Tally = {
+  readonly counts: Counts;
   /** The id after the last task. */
   readonly end: number;
   /** The id of the first task that was never leased. `unsettled` is that of the first unsettled task. Null: there is none. */
@@ -126,7 +127,7 @@ class StoreAudit {
         `task ${tally.unsettled} is open, but the completion cursor is ${completionCursor}`,
       ]);
     }
-    faults.push(...countFaults(log, tally));
+    faults.push(...countFaults(log, tally.counts));
     if (tally.gap !== null) {
       const [from, to] = tally.gap;
       this.#report('missing-tasks', { topic, tier, id: from }, `tasks ${from} to ${to - 1}`, 'restore a backup');
@@ -141,16 +142,17 @@ class StoreAudit {
       completionCursor: unsettled,
       trimmed: Math.min(trimmed, unsettled),
     };
-    await this.#write(log, { ...cursors, ...countsOf(tally) }, faults);
+    await this.#write(log, { ...cursors, ...tally.counts }, faults);
   }
 
   async #checkDelayed(log: CheckpointRow): Promise<void> {
     const { topic } = log;
-    const tally = { ready: 0, delayed: 0, leased: 0, bytes: 0, wakeAt: null as number | null, readySince: null };
+    const tally: Counts = { ...NO_COUNTS };
     for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
       const rows = await this.#store.readRange('delayed', from, PAGE);
       tally.wakeAt ??= rows[0]?.dueAt ?? null;
       tally.delayed += rows.length;
+      tally.purgedDelayed += (await this.#purgedAmong(rows)).length;
       tally.bytes += rows.reduce((sum, row) => sum + taskBytes(row), 0);
       await this.#checkTasks(rows);
       if (rows.length < PAGE) break;
@@ -168,29 +170,8 @@ class StoreAudit {
     const [known] = await this.#store.read('checkpoint', [{ topic, tier }]);
     if (known !== null) return;
     const row: CheckpointRow = {
-      ...{
-        topic,
-        tier,
-        version: 1,
-        nextId: 0,
-        scanCursor: 0,
-        completionCursor: 0,
-        trimmed: 0,
-        ready: 0,
-        delayed: 0,
-        leased: 0,
-      },
-      ...{
-        bytes: 0,
-        largeBytes: 0,
-        largeUntil: 0,
-        wakeAt: null,
-        readySince: null,
-        leasedAt: null,
-        settledAt: null,
-        openRanges: null,
-        trimMarks: null,
-      },
+      ...{ topic, tier, version: 1, nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0, ...NO_COUNTS },
+      ...{ largeBytes: 0, largeUntil: 0, leasedAt: null, settledAt: null, openRanges: null, trimMarks: null },
     };
     this.#report('missing-checkpoint', { topic, tier }, 'it has no row', null);
     if (!this.#options.repair) return;
@@ -199,8 +180,7 @@ class StoreAudit {
   }
 
   async #count({ topic, tier, trimmed, scanCursor, nextId }: CheckpointRow): Promise<Tally> {
-    const tally = { ready: 0, delayed: 0, leased: 0, bytes: 0, wakeAt: null as number | null };
-    let readySince: number | null = null;
+    const tally: Counts = { ...NO_COUNTS };
     let untouched: number | null = null;
     let unsettled: number | null = null;
     let gap: Tally['gap'] = null;
@@ -223,18 +203,26 @@ class StoreAudit {
         else {
           tally[row.dueAt === null ? 'ready' : 'delayed']++;
           tally.bytes += taskBytes(row);
-          if (row.dueAt === null) readySince = Math.min(readySince ?? row.changedAt, row.changedAt);
+          if (row.dueAt === null) tally.readySince = Math.min(tally.readySince ?? row.changedAt, row.changedAt);
         }
         const due = isUntouched(row) ? dueTime(row) : null;
         if (due !== null) tally.wakeAt = Math.min(tally.wakeAt ?? due, due);
       }
+      for (const { dueAt } of await this.#purgedAmong(rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
       await this.#checkTasks(rows);
       if (rows.length < PAGE) {
         expect(nextId);
-        return { ...tally, readySince, end, untouched, unsettled, gap };
+        return { counts: tally, end, untouched, unsettled, gap };
       }
       id = rows.at(-1)!.id + 1;
     }
+  }
+
+  /** Returns those tasks of one topic that a purge has yet to cancel. */
+  async #purgedAmong(tasks: readonly AnyTask[]): Promise<readonly AnyTask[]> {
+    const waiting = tasks.find(({ status }) => status === 'ready');
+    const [topic] = waiting === undefined ? [] : await this.#store.read('topic', [{ topic: waiting.topic }]);
+    return topic == null ? [] : tasks.filter((task) => isPurged(topic, task));
   }
 
   async #write(
@@ -360,12 +348,12 @@ class StoreAudit {
 /** Whether a task is settled, or has moved to another row. */
 const isOver = ({ status }: AnyTask): boolean => status !== 'ready' && status !== 'leased';
 
-const COUNTS = ['ready', 'delayed', 'leased', 'bytes'] as const;
-type Counts = Pick<CheckpointRow, (typeof COUNTS)[number] | 'wakeAt' | 'readySince'>;
-
-const countsOf = ({ ready, delayed, leased, bytes, wakeAt, readySince }: Counts): Counts => ({
-  ...{ ready, delayed, leased, bytes, wakeAt, readySince },
-});
+const COUNTS = ['ready', 'delayed', 'leased', 'purgedReady', 'purgedDelayed', 'bytes'] as const;
+type Counts = { -readonly [C in (typeof COUNTS)[number] | 'wakeAt' | 'readySince']: CheckpointRow[C] };
+const NO_COUNTS: Readonly<Counts> = {
+  ...{ ready: 0, delayed: 0, leased: 0, purgedReady: 0, purgedDelayed: 0 },
+  ...{ bytes: 0, wakeAt: null, readySince: null },
+};
 
 function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string][] {
   const faults = COUNTS.filter((name) => log[name] !== found[name]).map((name): [Rule, string] => [

@@ -6,15 +6,17 @@
  */
 import assert from 'node:assert';
 import type { Clock } from '../api/environment.ts';
+import type { TopicCounts } from '../api/queue.ts';
 import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
-import { DELAYED_TIER, type DelayedRow, type TaskRow } from '../storage/tables.ts';
+import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';
 import type { Listeners, Scheduler } from './scheduling/scheduler.ts';
 import {
   advanceCursors,
   applyDelayedChange,
+  applyPurge,
   applyTaskChange,
   canAdvanceScan,
   countNameOf,
@@ -23,7 +25,7 @@ import { assertCheckpoint } from './state/invariants.ts';
 import { OpenTasks } from './state/open-tasks.ts';
 import { COUNT_NAMES } from './state/prefixes.ts';
 import type { RowChange, State, StateObserver } from './state/state.ts';
-import { isFailure, isSettled } from './state/task-row.ts';
+import { isFailure, isPurged, isSettled } from './state/task-row.ts';
 import { configOf, type Log, type Topic } from './state/topic.ts';
 import { UNRECORDED } from './util/deadlines.ts';
 
@@ -36,6 +38,10 @@ interface Parts extends Statistics {
 }
 
 type TaskChange = RowChange & { readonly table: 'task'; readonly after: TaskRow; readonly topic: Topic };
+
+/** Whether the sums of a topic's prefixes include this row. */
+const isCounted = <T extends Task>(topic: Topic, row: T | null): row is T =>
+  row !== null && !isSettled(row) && !isPurged(topic, row);
 
 export class DerivedState implements StateObserver {
   readonly #engine: Parts;
@@ -53,7 +59,7 @@ export class DerivedState implements StateObserver {
     if (table !== 'task' && table !== 'topic' && table !== 'prefix') return;
     assert(after !== null, 'a decision deleted a task, a topic or a prefix');
     if (table === 'task') this.#onTaskChanged(change as TaskChange);
-    else if (table === 'topic') state.undo.set(state.topic(after.topic), 'config', configOf(after));
+    else if (table === 'topic') this.#onTopicRowChanged(after);
     else {
       state.undo.record(() => state.prefixes.configure(after.prefix, before));
       state.prefixes.configure(after.prefix, after);
@@ -117,6 +123,24 @@ export class DerivedState implements StateObserver {
     Object.assign(log, { marks: scheduler.retention.storedMarks(log, env.now()) });
   }
 
+  #onTopicRowChanged(row: TopicRow): void {
+    const { state } = this.#engine;
+    const topic = state.topic(row.topic);
+    const { era } = topic;
+    state.undo.set(topic, 'config', configOf(row));
+    if (row.era === era) return;
+    const counts = topic.counts();
+    for (const log of topic.logs) applyPurge(state, log);
+    for (const name of ['ready', 'delayed', 'dead'] as const) this.#addToPrefixes(topic, name, -counts[name]);
+  }
+
+  #addToPrefixes(topic: Topic, name: keyof TopicCounts, amount: number): void {
+    topic.prefix.add(name, amount);
+    this.#engine.state.undo.record(() => {
+      if (!topic.isHandedOver) topic.prefix.add(name, -amount);
+    });
+  }
+
   #onTaskChanged(change: TaskChange): void {
     const { topic, before, after } = change;
     const { state, scheduler, env } = this.#engine;
@@ -146,8 +170,8 @@ export class DerivedState implements StateObserver {
   #replaceInTotals(log: Log, from: TaskRow | null, to: TaskRow | null): void {
     const { prefix } = log.topic;
     const isDead = log.tier === DEAD_TIER;
-    if (from !== null && !isSettled(from)) prefix.add(isDead ? 'dead' : countNameOf(from), -1);
-    if (to !== null && !isSettled(to)) prefix.add(isDead ? 'dead' : countNameOf(to), 1);
+    if (isCounted(log.topic, from)) prefix.add(isDead ? 'dead' : countNameOf(from), -1);
+    if (isCounted(log.topic, to)) prefix.add(isDead ? 'dead' : countNameOf(to), 1);
     if (from?.status === to?.status) return;
     if (from?.status === 'leased') this.#engine.leases.delete(log, from.id);
     if (to?.status === 'leased') this.#engine.leases.add(log, to);
@@ -171,11 +195,7 @@ export class DerivedState implements StateObserver {
     assert(row !== null);
     const topic = state.topic(row.topic);
     applyDelayedChange(state, topic.log(DELAYED_TIER), before, after);
-    const added = Number(after !== null) - Number(before !== null);
-    topic.prefix.add('delayed', added);
-    state.undo.record(() => {
-      if (!topic.isHandedOver) topic.prefix.add('delayed', -added);
-    });
+    this.#addToPrefixes(topic, 'delayed', Number(isCounted(topic, after)) - Number(isCounted(topic, before)));
     if (after !== null) state.undo.afterDecision(() => scheduler.addDelayed(topic, after.dueAt));
   }
 }

@@ -37,6 +37,7 @@ const found = async (path: string, repair = false) => {
 test.each([
   ['nothing', '', {}, {}],
   ['a count', 'UPDATE checkpoint SET leased = 4 WHERE tier = 5', { 'wrong-count': [1, 1] }, {}],
+  ['a count of purged tasks', 'UPDATE checkpoint SET purged_ready = 1 WHERE tier = 5', { 'wrong-count': [1, 1] }, {}],
   [
     'a cursor',
     'UPDATE checkpoint SET completion_cursor = 5, scan_cursor = 5 WHERE tier = 5',

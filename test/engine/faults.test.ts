@@ -85,6 +85,49 @@ test('a committed purge finishes, although the store refuses its next commit', a
   expect((await queue.topic('a')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 });
 });
 
+test('counts exclude the tasks of an interrupted purge, also after a restart', async () => {
+  const server = await started();
+  await server.queue.enqueue('p/a', [{ payload: 1 }, { payload: 2 }, { payload: 3 }, { payload: 4 }]);
+  await server.queue.enqueue('p/a', { payload: 5, delayMs: 60_000 });
+  const [dead, retried] = (await server.queue.lease({ max: 3 })).map(({ leaseId }) => ({ leaseId }));
+  await server.queue.settle({
+    nack: [
+      { ...dead!, dead: true },
+      { ...retried!, delayMs: 60_000 },
+    ],
+  });
+  server.store.failCommit(2);
+  await server.queue.purge('p/a');
+  await server.queue.enqueue('p/a', { payload: 6 });
+  const expectCounts = async (): Promise<void> => {
+    const infos = await Promise.all(['p/a', 'p/*'].map((name) => server.queue.topic(name)));
+    for (const { counts } of infos) expect(counts).toEqual({ ready: 1, delayed: 0, leased: 1, dead: 0 });
+  };
+  await expectCounts();
+  // A held `soon` keeps the next server's purge finisher from starting.
+  await server.start({ soon: () => {} });
+  expect(server.queue.status()).toMatchObject({ ready: 1, delayed: 0, leased: 1, dead: 0 });
+  await server.start();
+  await server.pass(1_000);
+  await expectCounts();
+});
+
+test('the commit after a rollback lists its rows in the order of their changes', async () => {
+  const server = await started();
+  const { queue, store } = server;
+  await queue.enqueue('a', [{ payload: 0 }, { payload: 1 }, { payload: 2 }]);
+  store.failCommit(1);
+  await expect(queue.lease({ max: 3 })).rejects.toEqual(unavailable);
+  const commit = store.commit.bind(store);
+  const ids: number[] = [];
+  store.commit = (changes, trimmed) => {
+    ids.push(...changes.flatMap(({ table, after }) => (table === 'task' ? after!.id : [])));
+    return commit(changes, trimmed);
+  };
+  await queue.lease({ max: 3 });
+  expect(ids).toEqual([0, 1, 2]);
+});
+
 test('the message ids of schedules and the outbox outlast the dedup window of a topic', async () => {
   const { queue } = await started();
   await queue.configure('a', { dedupWindowMs: 0 });

@@ -52,6 +52,8 @@ export const log = (topic: string, tier: number): CheckpointRow => ({
     ready: 4,
     delayed: 3,
     leased: 2,
+    purgedReady: 2,
+    purgedDelayed: 1,
   },
   ...{
     bytes: 2 ** 41,

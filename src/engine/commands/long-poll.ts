@@ -202,7 +202,7 @@ function readyByTier({ scheduler }: Engine, request: CheckedLease): readonly num
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
     let ready = 0;
     for (const topic of scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, left))
-      ready += topic.settings.ordered ? topic.counts().ready : topic.log(tier).ready;
+      ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);
   }

@@ -2,8 +2,8 @@
  * A purge cancels all waiting tasks of a topic, or of all topics below a prefix.
  *
  * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit of a
- * purge raises the era. From then on, workers get no task of an earlier era. `finishPurge` then cancels those tasks in
- * steps. If the server dies meanwhile, the next owner finishes the purge.
+ * purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them. `finishPurge` then
+ * cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
  *
  * A purge can also free message ids. Each id stores the generation of its topic, so raising the generation frees all ids
  * with one write.
@@ -17,6 +17,7 @@ import { known } from '../queries/topic-info.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { stepsOf } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
+import { isPurged } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
@@ -83,7 +84,7 @@ export async function finishPurge(engine: Engine, name: string): Promise<void> {
 }
 
 function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void {
-  const earlier = tasks.filter(({ topic, status, era }) => status === 'ready' && era < state.topic(topic).era);
+  const earlier = tasks.filter((task) => isPurged(state.topic(task.topic), task));
   forAll(earlier, (row) => end(state, row, 'cancelled', { reason: 'purged' }, env.now()));
 }
 

@@ -94,11 +94,11 @@ function readStats({ logs }: Topic, stats: TopicStats): void {
   stats.readySince = Number.POSITIVE_INFINITY;
   for (const log of logs) {
     if (log.tier === DEAD_TIER) {
-      stats.dead += log.ready;
+      stats.dead += log.ready - log.purgedReady;
       continue;
     }
-    stats.ready += log.ready;
-    stats.delayed += log.delayed;
+    stats.ready += log.ready - log.purgedReady;
+    stats.delayed += log.delayed - log.purgedDelayed;
     stats.leased += log.leased;
     stats.bytes += log.bytes;
     if (log.readySince !== null && log.readySince < stats.readySince) stats.readySince = log.readySince;

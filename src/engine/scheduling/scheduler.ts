@@ -126,7 +126,7 @@ export class Scheduler {
     const { allowed, nextAt } = topic.allowance(this.#env);
     if (allowed >= 1) {
       this.readyTopics.add(topic);
-      if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.counts().ready));
+      if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.readyRows));
       return;
     }
     this.readyTopics.delete(topic);

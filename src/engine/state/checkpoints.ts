@@ -8,16 +8,16 @@ import { OpenTasks } from './open-tasks.ts';
 import { addToCount } from './prefixes.ts';
 import type { CheckpointDraft, State } from './state.ts';
 import { blockOf, LARGE_ROW_BYTES } from './steps.ts';
-import { dueTime, inlineBytes, isOpen, isSettled, isUntouched, taskBytes } from './task-row.ts';
-import { type Log, taskIn } from './topic.ts';
+import { dueTime, inlineBytes, isOpen, isPurged, isSettled, isUntouched, taskBytes } from './task-row.ts';
+import { type Log, type Topic, taskIn } from './topic.ts';
 
 /** Updates a log after one of its tasks has changed. @param before null: the task is new */
 export function applyTaskChange(state: State, log: Log, before: TaskRow | null, after: TaskRow): void {
   assertTransition(log.nextId, before, after);
   const draft = state.edit(log);
   if (before === null) draft.nextId++;
-  else count(draft, before, -1);
-  count(draft, after, 1);
+  else count(draft, log.topic, before, -1);
+  count(draft, log.topic, after, 1);
   trackSize(draft, after, after.id);
   trackTimes(draft, before, after);
   trackOpen(state, log, before, after);
@@ -31,10 +31,12 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
   const draft = state.edit(log);
   if (before !== null) {
     draft.delayed--;
+    if (isPurged(log.topic, before)) draft.purgedDelayed--;
     draft.bytes -= taskBytes(before);
   }
   if (after !== null) {
     draft.delayed++;
+    if (isPurged(log.topic, after)) draft.purgedDelayed++;
     draft.bytes += taskBytes(after);
     draft.wakeAt = Math.min(draft.wakeAt ?? after.dueAt, after.dueAt);
     // Delayed tasks have no ids, so their size is tracked under the id 0.
@@ -43,6 +45,14 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
   if (draft.delayed > 0) return;
   draft.largeBytes = 0;
   draft.wakeAt = null;
+}
+
+/** Counts all waiting tasks of a log as purged, after its topic's era has risen. */
+export function applyPurge(state: State, log: Log): void {
+  if (log.ready + log.delayed === 0) return;
+  const draft = state.edit(log);
+  draft.purgedReady = log.ready;
+  draft.purgedDelayed = log.delayed;
 }
 
 /** Moves both cursors as far as the cached rows allow. */
@@ -66,10 +76,11 @@ export function canAdvanceScan(log: Log): boolean {
 export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
   row.status === 'leased' ? 'leased' : row.dueAt === null ? 'ready' : 'delayed';
 
-function count(draft: CheckpointDraft, row: TaskRow, by: 1 | -1): void {
+function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): void {
   if (isSettled(row)) return;
   addToCount(draft, countNameOf(row), by);
   if (row.status === 'ready') draft.bytes += by * taskBytes(row);
+  if (isPurged(topic, row)) draft[row.dueAt === null ? 'purgedReady' : 'purgedDelayed'] += by;
 }
 
 function trackSize(draft: CheckpointDraft, row: Task, id: number): void {

@@ -52,6 +52,9 @@ function cursorFault(before: Checkpoint, { trimmed, completionCursor, scanCursor
 function countFault(checkpoint: Checkpoint, open: number): string | null {
   const { tier, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes } = checkpoint;
   if (!(ready >= 0 && delayed >= 0 && leased >= 0 && bytes >= 0)) return 'a count is negative';
+  const { purgedReady, purgedDelayed } = checkpoint;
+  if (!(0 <= purgedReady && purgedReady <= ready && 0 <= purgedDelayed && purgedDelayed <= delayed))
+    return 'the counts of purged tasks do not match the waiting tasks';
   // The checkpoint of delayed tasks has neither ids nor open tasks.
   if (tier === DELAYED_TIER) return null;
   if (open > scanCursor - completionCursor) return 'more tasks are open than lie between the cursors';

@@ -9,6 +9,10 @@ export const GRACE_MS = 100;
 /** Whether the row is final: the task has ended, or has moved to another row. */
 export const isSettled = ({ status }: Task): boolean => status !== 'ready' && status !== 'leased';
 
+/** Whether a purge has ended the task, although its row is still ready. */
+export const isPurged = (topic: { readonly era: number }, { status, era }: Task): boolean =>
+  status === 'ready' && era < topic.era;
+
 /** Whether the task waits for its first lease in this log. */
 export const isUntouched = (row: TaskRow): boolean => row.status === 'ready' && row.leasedAt === null;
 

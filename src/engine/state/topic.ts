@@ -38,6 +38,8 @@ export class Log {
   readonly ready: number = 0;
   readonly delayed: number = 0;
   readonly leased: number = 0;
+  readonly purgedReady: number = 0;
+  readonly purgedDelayed: number = 0;
   readonly bytes: number = 0;
   readonly largeBytes: number = 0;
   readonly largeUntil: number = 0;
@@ -109,6 +111,8 @@ export class Log {
       ready: this.ready,
       delayed: this.delayed,
       leased: this.leased,
+      purgedReady: this.purgedReady,
+      purgedDelayed: this.purgedDelayed,
       bytes: this.bytes,
       largeBytes: this.largeBytes,
       largeUntil: this.largeUntil,
@@ -225,17 +229,23 @@ export class Topic {
     return log;
   }
 
+  /** The counts that callers see. They exclude purged tasks whose rows are not cancelled yet. */
   counts(): TopicCounts {
     const counts = { ready: 0, delayed: 0, leased: 0, dead: 0 };
     for (const log of this.logs) {
-      if (log.tier === DEAD_TIER) counts.dead += log.ready;
+      if (log.tier === DEAD_TIER) counts.dead += log.ready - log.purgedReady;
       else {
-        counts.ready += log.ready;
-        counts.delayed += log.delayed;
+        counts.ready += log.ready - log.purgedReady;
+        counts.delayed += log.delayed - log.purgedDelayed;
         counts.leased += log.leased;
       }
     }
     return counts;
+  }
+
+  /** The number of rows that leases can take. It includes purged tasks, which a lease cancels. */
+  get readyRows(): number {
+    return this.logs.reduce((sum, { tier, ready }) => sum + (tier < TIERS ? ready : 0), 0);
   }
 
   get unsettled(): number {
