@@ -79,7 +79,7 @@ async function buildCommonJs(): Promise<void> {
     input: Object.fromEntries(entries.map((entry) => [nameOf(entry), `src/${entry}.ts`])),
     platform: 'node',
     external: isExternal,
-    plugins: [gates(nameOf)],
+    plugins: [gates(nameOf), moduleUrls],
     output: {
       dir: CJS,
       format: 'cjs',
@@ -142,5 +142,16 @@ const gates = (nameOf: (entry: string) => string): Plugin => ({
     this.emitFile({ type: 'asset', fileName: 'package.json', source: '{ "type": "commonjs" }\n' });
   },
 });
+
+/** Points `import.meta.url` at the ES module of the same source, so that relative paths find the same files. */
+const moduleUrls: Plugin = {
+  name: 'module-urls',
+  transform(code, id) {
+    const twin = `../../${relative(join(root, 'src'), id)}`.replace(/\.ts$/, '.js');
+    return code.includes('import.meta.url')
+      ? { code: code.replaceAll('import.meta.url', `new URL('${twin}', import.meta.url).href`), map: null }
+      : null;
+  },
+};
 
 if (process.argv[1] === import.meta.filename) await build();

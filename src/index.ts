@@ -11,6 +11,7 @@ export {
   type SavedCopy,
   saveBackup,
 } from './open.ts';
+export { type Dashboard, type DashboardOptions, serveDashboard } from './serve-dashboard.ts';
 export {
   type Migration,
   type Snapshot,
