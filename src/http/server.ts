@@ -3,13 +3,13 @@ import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, ty
 import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
-import { COMPONENTS } from '../api/schemas/schema.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
 import { guardRequests } from './auth/request-guard.ts';
 import { Revocations } from './auth/revocations.ts';
 import { contextOf, Handshakes, httpsOptions, type ServerTls } from './auth/tls-handshakes.ts';
+import { addSchemas } from './compiled-schemas.ts';
 import { Presence } from './delivery/presence.ts';
 import { answerError, answersClientErrors, handleErrors } from './errors/handler.ts';
 import { metricsOf } from './observability/metrics.ts';
@@ -166,8 +166,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   skipClosedConnections(app);
   measureRequests(app, context);
   traceRequests(app);
-  for (const schema of COMPONENTS) app.addSchema(schema);
-  app.setValidatorCompiler(validatorCompiler(COMPONENTS));
+  addSchemas(app);
   handleErrors(app, log);
   readsJson(app);
   // Without this, Node would answer `100 Continue` before the request is admitted.
