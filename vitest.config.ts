@@ -1,21 +1,33 @@
+import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
 import { defineConfig } from 'vitest/config';
 
-// The fast project runs in about five minutes; `slow` holds what kills processes, crawls, or waits for real time.
-// Slow files run one after the other and after all fast ones, so that their timing isn't disturbed. Forks, not
-// threads: better-sqlite3 is native code, and a test that takes its process down should take no other along.
+const BUILT = ['test/support/build.ts'];
 /** Several Cassandra nodes and servers at once, nodes that are killed and paused: `npm run test:all -- cluster`. */
 const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
-
-const BUILT = ['test/support/build.ts'];
-const SEEDED = ['test/support/seed.ts'];
 /** These install and start servers that speak S3 and SQS. */
 const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
+const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
 
-const SIDE_BY_SIDE = {
+/** Matches code that observes its whole process: events, memory, process metrics, global tracers, or all instances of a class. */
+const PROCESS_WIDE = /process\.(on|once|memoryUsage)\(|node:v8|processMetrics|startSdk|spyOn\(\w+\.prototype/;
+/** Each of these files gets a new process, so that no earlier file can influence it. */
+const ISOLATED = readdirSync(join(import.meta.dirname, 'test'), { recursive: true, encoding: 'utf8' })
+  .map((name) => `test/${name.replaceAll('\\', '/')}`)
+  .filter((path) => path.endsWith('.test.ts'))
+  .filter((path) => PROCESS_WIDE.test(readFileSync(join(import.meta.dirname, path), 'utf8')));
+
+const COMMON = {
+  // Not threads: better-sqlite3 is native code, and a crash in it would end the whole run.
   pool: 'forks',
   globalSetup: BUILT,
-  setupFiles: SEEDED,
+  setupFiles: ['test/support/setup.ts'],
+  experimental: { fsModuleCache: true },
+};
+
+const PARALLEL = {
+  ...COMMON,
   // Vitest leaves one core to itself, which on two cores means no parallelism; most tests wait for the disk.
   maxWorkers: Math.max(2, availableParallelism() - 1),
   sequence: { groupOrder: 0 },
@@ -23,70 +35,31 @@ const SIDE_BY_SIDE = {
   hookTimeout: 60_000,
 };
 
-export default defineConfig({
-  test: {
-    projects: [
-      {
-        test: {
-          ...SIDE_BY_SIDE,
-          name: 'fast',
-          include: ['test/**/*.test.ts'],
-          exclude: ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS],
-        },
-      },
-      { test: { ...SIDE_BY_SIDE, name: 'aws', include: AWS } },
-      {
-        test: {
-          name: 'dashboard',
-          include: ['test/dashboard/**/*.test.ts'],
-          pool: 'forks',
-          globalSetup: BUILT,
-          setupFiles: SEEDED,
-          sequence: { groupOrder: 1 },
-          testTimeout: 60_000,
-          hookTimeout: 60_000,
-        },
-      },
-      {
-        test: {
-          name: 'slow',
-          include: ['test/slow/**/*.test.ts'],
-          exclude: CLUSTER,
-          pool: 'forks',
-          globalSetup: BUILT,
-          setupFiles: SEEDED,
-          fileParallelism: false,
-          sequence: { groupOrder: 2 },
-          testTimeout: 600_000,
-          hookTimeout: 300_000,
-        },
-      },
-      {
-        test: {
-          name: 'package',
-          include: ['test/package/**/*.test.ts'],
-          pool: 'forks',
-          globalSetup: BUILT,
-          setupFiles: SEEDED,
-          fileParallelism: false,
-          sequence: { groupOrder: 4 },
-          testTimeout: 600_000,
-          hookTimeout: 900_000,
-        },
-      },
-      {
-        test: {
-          name: 'cluster',
-          include: CLUSTER,
-          pool: 'forks',
-          globalSetup: BUILT,
-          setupFiles: SEEDED,
-          fileParallelism: false,
-          sequence: { groupOrder: 3 },
-          testTimeout: 600_000,
-          hookTimeout: 300_000,
-        },
-      },
-    ],
-  },
+/** For tests that kill processes or wait for real time. Their files run one at a time, so that nothing disturbs their timing. */
+const serial = (groupOrder: number) => ({
+  ...COMMON,
+  fileParallelism: false,
+  sequence: { groupOrder },
+  testTimeout: 600_000,
+  hookTimeout: 300_000,
 });
+
+const projects = [
+  // These files share their processes, because importing the server takes longer than most files' tests.
+  { ...PARALLEL, name: 'fast', isolate: false, include: ['test/**/*.test.ts'], exclude: [...NOT_FAST, ...ISOLATED] },
+  { ...PARALLEL, name: 'fast-isolated', include: ISOLATED, exclude: NOT_FAST },
+  { ...PARALLEL, name: 'aws', include: AWS },
+  {
+    ...COMMON,
+    name: 'dashboard',
+    include: ['test/dashboard/**/*.test.ts'],
+    sequence: { groupOrder: 1 },
+    testTimeout: 60_000,
+    hookTimeout: 60_000,
+  },
+  { ...serial(2), name: 'slow', include: ['test/slow/**/*.test.ts'], exclude: CLUSTER },
+  { ...serial(3), name: 'cluster', include: CLUSTER },
+  { ...serial(4), name: 'package', include: ['test/package/**/*.test.ts'], hookTimeout: 900_000 },
+];
+
+export default defineConfig({ test: { projects: projects.map((test) => ({ test })) } });

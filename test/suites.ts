@@ -50,7 +50,11 @@ const MUTANTS_IN_CI = [
 /** CI runs the same tests each time: lists and seeds are fixed. To add a suite, add a line. A command that exits with 77 counts as skipped. */
 export const SUITES: readonly Suite[] = [
   { name: 'check', minutes: 1, short: 'npm run check' },
-  { name: 'fast', minutes: 7, short: 'vitest run --project fast --project aws --project dashboard' },
+  {
+    name: 'fast',
+    minutes: 7,
+    short: 'vitest run --project fast --project fast-isolated --project aws --project dashboard',
+  },
   {
     name: 'slow',
     minutes: 9,
