@@ -3,13 +3,14 @@
  *
  * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a ping.
  */
-import { Agent, buildConnector } from 'undici';
+import { Agent, buildConnector, type Dispatcher } from 'undici';
 import { type Environment, whenOver } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
+import { LongPollPool } from './long-poll-pool.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
 import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
 
@@ -39,7 +40,7 @@ export class Peers {
   readonly #env: Pick<Environment, 'timer'>;
   readonly #tls: TlsSource;
   /** The connection pools, by the name of the peer and then by method. */
-  readonly #agents = new Map<string, Map<string, Agent>>();
+  readonly #agents = new Map<string, Map<string, Agent | LongPollPool>>();
   readonly #log: QueueLogger;
   /** The TLS failures that were already logged. Without this set, each ping would log one again. */
   readonly #loggedFaults = new Set<string>();
@@ -76,16 +77,19 @@ export class Peers {
     const cancel = whenOver(this.#env, timeoutMs, signal, () => ending.abort());
     const exchange = async () => {
       const { origin, pathname } = new URL(address);
-      const agent = this.#agentOf(name, method === 'share' ? String(args[0]) : method);
-      const { statusCode, body } = await agent.request({
-        origin,
-        path: `${pathname.replace(/\/$/, '')}${PEER_PATH}/${method}`,
-        method: 'POST',
-        headers: { 'content-type': PEER_CONTENT_TYPE, authorization: `Bearer ${secret}` },
-        body: sent,
-        signal: ending.signal,
-      });
-      return { status: statusCode, body: await body.bytes() };
+      const pool = this.#poolOf(name, origin, method === 'share' ? String(args[0]) : method);
+      const send = async (dispatcher: Dispatcher, signal: AbortSignal | null = null) => {
+        const { statusCode, body } = await dispatcher.request({
+          origin,
+          path: `${pathname.replace(/\/$/, '')}${PEER_PATH}/${method}`,
+          method: 'POST',
+          headers: { 'content-type': PEER_CONTENT_TYPE, authorization: `Bearer ${secret}` },
+          body: sent,
+          signal,
+        });
+        return { status: statusCode, body: await body.bytes() };
+      };
+      return pool instanceof LongPollPool ? pool.use(ending.signal, send) : send(pool, ending.signal);
     };
     let response: Awaited<ReturnType<typeof exchange>>;
     try {
@@ -123,23 +127,26 @@ export class Peers {
     await Promise.all(agents.map((agent) => agent.destroy()));
   }
 
-  #agentOf(name: string, method: string): Agent {
-    const byMethod = this.#agents.get(name) ?? new Map<string, Agent>();
-    const known = byMethod.get(method);
+  #poolOf(name: string, origin: string, method: string): Agent | LongPollPool {
+    const byMethod = this.#agents.get(name) ?? new Map<string, Agent | LongPollPool>();
+    const key = `${method} ${origin}`;
+    const known = byMethod.get(key);
     if (known !== undefined) return known;
-    const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
-    const agent = new Agent({
+    // Disables undici's time-outs, because each call has its own.
+    const options = {
       connect: connectorOf(this.#tls),
-      // In a bounded pool, the long polls of one key would block those of all other keys. Long polls need no bound here:
-      // each ends with a client's request, and this server limits those requests.
-      connections: isLongPoll ? null : POOL_CONNECTIONS,
       keepAliveMaxTimeout: IDLE_MS,
-      // Disables undici's time-outs, because each call has its own.
       headersTimeout: 0,
       bodyTimeout: 0,
-    });
-    this.#agents.set(name, byMethod.set(method, agent));
-    return agent;
+    };
+    // In a bounded pool, the long polls of one key would block those of all other keys. Long polls need no bound here:
+    // each ends with a client's request, and this server limits those requests.
+    const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
+    const pool = isLongPoll
+      ? new LongPollPool(origin, options)
+      : new Agent({ ...options, connections: POOL_CONNECTIONS });
+    this.#agents.set(name, byMethod.set(key, pool));
+    return pool;
   }
 
   #logTlsFault(address: string, code: string): void {

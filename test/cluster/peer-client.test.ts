@@ -1,5 +1,6 @@
 /** Calls between servers over TLS, through real sockets, each showing a certificate to the other. */
 import { once } from 'node:events';
+import { createServer as createHttpServer } from 'node:http';
 import { type AddressInfo, createServer as listen } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
@@ -69,4 +70,31 @@ test('a call to a peer that never answers ends at its time-out, with an unknown 
   await once(silent, 'connection');
   await env.advance(2_000);
   expect(await ended).toMatchObject({ name: 'PeerUnreachableError', wasSent: true });
+});
+
+test('aborted long polls open no further connections, and an answered one keeps its connection', async () => {
+  const POLLS = 20;
+  const seen = { connections: 0, requests: 0, closed: 0 };
+  const server = createHttpServer((_request, response) => {
+    if (++seen.requests > POLLS) response.end(toWire([]));
+  });
+  server.on('connection', (socket) => {
+    seen.connections++;
+    socket.on('close', () => seen.closed++);
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const calls = new Peers(systemEnvironment(), {}, silentLogger);
+  onTestFinished(async () => {
+    await calls.close();
+    server.close();
+  });
+  const peer = { name: 'other', address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, secret: '' };
+  const aborts = Array.from({ length: POLLS }, () => new AbortController());
+  const polls = Promise.allSettled(aborts.map(({ signal }) => calls.call(peer, 'ready', [], 60_000, signal)));
+  await expect.poll(() => seen.requests, { timeout: 30_000 }).toBe(POLLS);
+  for (const abort of aborts) abort.abort();
+  await polls;
+  await expect.poll(() => seen.closed, { timeout: 30_000 }).toBe(POLLS);
+  for (let call = 0; call < 3; call++) await calls.call(peer, 'ready', [], 60_000);
+  expect(seen.connections).toBe(POLLS + 1);
 });
