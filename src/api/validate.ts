@@ -44,7 +44,7 @@ export function checkTask(
   settings: TopicSettings,
   now: number,
   path: string,
-  maxBytes: number = PAYLOAD_BYTES,
+  maxBytes: number,
 ): CheckedTask {
   if (typeof input !== 'object' || input === null || Array.isArray(input)) {
     throw invalid(path, input, 'a task object', '{"payload": {"url": "https://example.org/"}}');
@@ -200,11 +200,21 @@ export function checkSchedule(
   input: ScheduleInput,
   settings: TopicSettings,
   now: number,
+  maxPayloadBytes: number,
 ): ScheduleDefinition {
   checkFields(input, '', 'a schedule', SCHEDULE_FIELDS, '"pattern"');
   const { topic, pattern, timeZone = 'UTC', catchUpMs, paused = false, ...taskInput } = input;
   timetableOf(pattern, timeZone);
-  const task = checkTask(taskInput, settings, now, '');
+  const task = checkTask(taskInput, settings, now, '', maxPayloadBytes);
+  const bytes = typeof task.payload === 'string' ? utf8Bytes(task.payload) : task.payload.byteLength;
+  if (bytes > PAYLOAD_BYTES) {
+    const rule = `a schedule's payload holds at most ${PAYLOAD_BYTES} bytes (a task's holds more), but this one has ${bytes}`;
+    throw refused(
+      '/payload',
+      `${rule}; for example: store the data elsewhere, and schedule its address`,
+      'payload-too-large',
+    );
+  }
   for (const own of Object.keys(input.metadata ?? {})) {
     if (own.startsWith(OWN_METADATA)) {
       throw invalid(`/metadata/${own}`, own, `a name that does not begin with ${OWN_METADATA}`, '"traceparent"');

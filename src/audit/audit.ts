@@ -8,7 +8,7 @@
 import { timetableOf } from '../api/cron.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
-import { parseSettings } from '../core/settings.ts';
+import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
@@ -24,6 +24,7 @@ import {
   type MessageRow,
   type Rows,
 } from '../storage/tables.ts';
+import { type Gap, GapFinder } from './gaps.ts';
 import { type AuditReport, type Fault, Findings, type Rules } from './report.ts';
 
 /** docs/audit.md explains these rules. */
@@ -35,7 +36,7 @@ export const RULES = {
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
   'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
   'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
-  'unreadable-settings': ['disorder', 'the settings of a topic cannot be read'],
+  'unreadable-settings': ['disorder', 'the settings of a topic or prefix cannot be read'],
   'unreadable-schedule': ['disorder', 'the pattern or the time zone of a schedule cannot be read, so it does not run'],
   'cursor-order': ['disorder', 'the order trimmed ≤ completion ≤ scan ≤ next id is broken'],
   'wrong-cursor': ['disorder', 'a cursor has passed a task that waits or is leased'],
@@ -65,7 +66,7 @@ type Tally = {
   /** The id of the first task that was never leased. `unsettled` is that of the first unsettled task. Null: there is none. */
   readonly untouched: number | null;
   readonly unsettled: number | null;
-  readonly gap: readonly [from: number, to: number] | null;
+  readonly gap: Gap | null;
 };
 
 class StoreAudit {
@@ -88,16 +89,22 @@ class StoreAudit {
     }
     await this.#findMissingCheckpoints();
     for await (const page of this.#pages('message')) await this.#checkMessages(page);
-    for await (const { topic, settings } of this.#all('topic')) {
-      const fault = faultOf(() => parseSettings(settings));
-      if (fault !== null) this.#report('unreadable-settings', { topic }, fault, 'set them again');
-    }
+    for await (const row of this.#all('topic')) await this.#checkSettings('topic', row.topic, row);
+    for await (const row of this.#all('prefix')) await this.#checkSettings('prefix', row.prefix, row);
     for await (const { name, topic, pattern, timeZone } of this.#all('schedule')) {
       const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
       if (fault !== null) this.#report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
     }
     const { description } = this.#store;
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
+  }
+
+  /** Checks the settings of a topic or prefix. A repair replaces unreadable ones, because a quarantined topic accepts none. */
+  async #checkSettings<T extends 'topic' | 'prefix'>(table: T, name: string, before: Rows[T]): Promise<void> {
+    if (parseSettings(before.settings) !== null) return;
+    this.#report('unreadable-settings', { topic: name }, 'a repair pauses it; then set its settings again', null);
+    const after = { ...before, version: before.version + 1, settings: JSON.stringify(FALLBACK_SETTINGS) };
+    await this.#repair({ table, before, after } as Change);
   }
 
   /** Checks that each active log has an index entry. A later repair of a checkpoint updates the index by itself. */
@@ -179,23 +186,16 @@ class StoreAudit {
     await (tier === DELAYED_TIER ? this.#checkDelayed(row) : this.#checkLog(row));
   }
 
-  async #count({ topic, tier, trimmed, scanCursor, nextId }: CheckpointRow): Promise<Tally> {
+  async #count(log: CheckpointRow): Promise<Tally> {
+    const { topic, tier } = log;
     const tally: Counts = { ...NO_COUNTS };
     let untouched: number | null = null;
     let unsettled: number | null = null;
-    let gap: Tally['gap'] = null;
-    let end = trimmed;
-    const { segmentSize } = this.#store;
-    const expect = (id: number): void => {
-      // Retention may have caused a gap that lies below the scan cursor, and begins at `trimmed` or at a segment boundary.
-      const isDeleted = id <= scanCursor && end > 0 && (end === trimmed || end % segmentSize === 0);
-      if (id > end && !isDeleted) gap ??= [end, id];
-    };
+    const gaps = new GapFinder(log, this.#store.segmentSize);
     for (let id = 0; ; ) {
       const rows = await this.#store.readRange('task', { topic, tier, id }, PAGE);
       for (const row of rows) {
-        expect(row.id);
-        end = Math.max(end, row.id + 1);
+        gaps.add(row);
         if (isSettled(row)) continue;
         unsettled ??= row.id;
         if (isUntouched(row)) untouched ??= row.id;
@@ -210,10 +210,7 @@ class StoreAudit {
       }
       for (const { dueAt } of await this.#purgedAmong(rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
       await this.#checkTasks(rows);
-      if (rows.length < PAGE) {
-        expect(nextId);
-        return { counts: tally, end, untouched, unsettled, gap };
-      }
+      if (rows.length < PAGE) return { counts: tally, end: gaps.end, untouched, unsettled, gap: gaps.finish() };
       id = rows.at(-1)!.id + 1;
     }
   }

@@ -132,6 +132,15 @@ const UNITS: Partial<Record<keyof Values, string>> = {
 /** Returns the description of a setting with its unit added, for APIs that take plain numbers. */
 export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
-/** Parses stored settings, and fills in the defaults. */
-export const parseSettings = (text: string | null): TopicSettings =>
-  text === null ? DEFAULT_SETTINGS : { ...DEFAULT_SETTINGS, ...(JSON.parse(text) as Partial<TopicSettings>) };
+/** The settings that take the place of unreadable ones. The lost settings may have had limits, so no task is leased. */
+export const FALLBACK_SETTINGS = { paused: true } as const;
+
+/** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object. */
+export function parseSettings(text: string): Partial<TopicSettings> | null {
+  try {
+    const value: unknown = JSON.parse(text);
+    return typeof value === 'object' && !Array.isArray(value) ? value : null;
+  } catch {
+    return null;
+  }
+}

@@ -9,6 +9,7 @@ import type { Clock } from '../api/environment.ts';
 import type { TopicCounts } from '../api/queue.ts';
 import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
+import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';
@@ -21,7 +22,7 @@ import {
   canAdvanceScan,
   countNameOf,
 } from './state/checkpoints.ts';
-import { assertCheckpoint } from './state/invariants.ts';
+import { assertCheckpoint, invariant } from './state/invariants.ts';
 import { OpenTasks } from './state/open-tasks.ts';
 import { COUNT_NAMES } from './state/prefixes.ts';
 import type { RowChange, State, StateObserver } from './state/state.ts';
@@ -91,6 +92,7 @@ export class DerivedState implements StateObserver {
     for (const name of COUNT_NAMES) topic.prefix.add(name, counts[name]);
     try {
       for (const log of topic.logs) this.#onLogLoaded(log, open);
+      invariant(topic.own !== FALLBACK_SETTINGS, { topic: topic.name }, 'its settings are not a JSON object');
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }

@@ -28,13 +28,17 @@ import { TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
+import { DecisionTooLargeError, MIN_RESERVED_BYTES } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
+import { STEP_BYTES } from './state/steps.ts';
 import type { Repairs, Suspect } from './suspect.ts';
 import { timedStore } from './timed-store.ts';
 
 /** The number of read rounds that most decisions stay within (topic, message ids, tasks, content). Later rounds yield. */
 const USUAL_LOADS = 4;
+/** The maximum bytes of large rows that one decision may load. Only a bug reaches it, and then fails one call instead of the heap. */
+const MAX_DECISION_BYTES = 32 * STEP_BYTES;
 /** After an outage of the store or a failover, no lease runs out for this long. */
 const LEASE_GRACE_MS = 10_000;
 const DEFAULT_IDLE_TOPICS = 10_000;
@@ -62,7 +66,8 @@ export interface EngineOptions
 }
 
 export class Engine {
-  readonly store: Store;
+  /** The store, without its range reads. Those go through the loader, which bounds their bytes. */
+  readonly store: Omit<Store, 'readRange' | 'readDelayed'>;
   readonly env: EngineOptions;
   readonly state: State;
   readonly derived: DerivedState;
@@ -90,7 +95,8 @@ export class Engine {
       topicBytes = Number.POSITIVE_INFINITY,
     } = env;
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
-    this.store = timedStore(store, this.measures, env.monotonic);
+    const timed = timedStore(store, this.measures, env.monotonic);
+    this.store = timed;
     this.env = env;
     const derived = new DerivedState(this, on);
     const residents = new Residents({ shards: store.shards, cacheBytes, idleTopics }, (topic) =>
@@ -101,8 +107,8 @@ export class Engine {
     this.derived = derived;
     this.state = state;
     this.scheduler = new Scheduler(state.topics, new Retention(state, store), env, { ...on, woken });
-    this.loader = new Loader({ store: this.store, state, owns: this.owns, onLoaded: derived.onLoaded.bind(derived) });
-    this.commits = new GroupCommit(this.store, state, env, {
+    this.loader = new Loader({ store: timed, state, owns: this.owns, onLoaded: derived.onLoaded.bind(derived) });
+    this.commits = new GroupCommit(timed, state, env, {
       beforeSend: () => this.scheduler.waiters.serve(),
       durable: (wasLate) => this.#onDurable(wasLate),
       rolledBack: (error, wasLate) => this.#onRolledBack(error, wasLate),
@@ -119,12 +125,18 @@ export class Engine {
    * @param decide runs again after each cache miss, and after the store has written its large content. Each aborted run is
    * rolled back. So it must change state only through `state`, and return its results instead of collecting them outside
    * @param needsCommit false: the answer reveals nothing, so the call need not wait for a remote store
-   * @throws the errors of `decide`, and those of `Store.read` and `Store.commit`
+   * @param maxBytes the maximum bytes of large rows to load
+   * @throws DecisionTooLargeError, the errors of `decide`, and those of `Store.read` and `Store.commit`
    */
-  async execute<A>(decide: () => A, needsCommit: (answer: A) => boolean = () => true): Promise<A> {
+  async execute<A>(
+    decide: () => A,
+    needsCommit: (answer: A) => boolean = () => true,
+    maxBytes = MAX_DECISION_BYTES,
+  ): Promise<A> {
     const { state, commits, loader } = this;
     let unpin: (() => void) | null = null;
     let releaseMemory: (() => void) | null = null;
+    let [reservedBytes, loadedBytes] = [0, 0];
     try {
       for (let loads = 1; ; loads++) {
         const answer = state.attempt(() => this.writeAhead.guard(decide, state));
@@ -139,17 +151,25 @@ export class Engine {
         if (answer.requests.some((request) => 'written' in request)) {
           releaseMemory?.();
           releaseMemory = null;
+          reservedBytes = 0;
         }
-        const reservation: Promise<() => void> | null =
-          releaseMemory === null ? loader.reserve(loader.largeBytesOf(answer.requests)) : null;
-        if (reservation !== null) {
-          // Unpins the cache while waiting. Otherwise no row that earlier calls load could be evicted.
+        const missingBytes = loader.largeBytesOf(answer.requests);
+        if (missingBytes > 0 && loadedBytes >= maxBytes)
+          throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
+        const neededBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
+        if (neededBytes >= MIN_RESERVED_BYTES && neededBytes > reservedBytes) {
+          // Holds nothing while waiting. Otherwise two calls could wait for each other, and the cache could evict no row.
           unpin?.();
-          unpin = null;
-          releaseMemory = await reservation;
+          releaseMemory?.();
+          [unpin, releaseMemory] = [null, null];
+          // Doubling bounds the number of these waits.
+          [reservedBytes, loadedBytes] = [Math.max(neededBytes, 2 * reservedBytes), 0];
+          releaseMemory = await loader.budget.rows.reserve(reservedBytes);
+          unpin = state.residents.cache.pin();
+        } else {
+          unpin ??= state.residents.cache.pin();
+          loadedBytes += await loader.load(answer.requests, maxBytes - loadedBytes);
         }
-        unpin ??= state.residents.cache.pin();
-        if (reservation === null) await loader.load(answer.requests);
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > USUAL_LOADS) await this.env.yieldToEventLoop?.();
       }
@@ -164,6 +184,33 @@ export class Engine {
       releaseMemory?.();
       this.writeAhead.end(decide);
     }
+  }
+
+  /**
+   * Decides a caller's list of items. That takes one decision, unless the items need more than `STEP_BYTES` of large rows. Then
+   * it takes several, each with its own commit.
+   * @param decide returns one result for each item of a step. `offset` is the index of the step's first item
+   * @throws the errors of `execute`. If an earlier step is durable by then, QueueError `outcome-unknown` takes their place
+   */
+  async executeInSteps<I, R>(
+    items: readonly I[],
+    decide: (step: readonly I[], offset: number) => readonly R[],
+  ): Promise<R[]> {
+    const results: R[] = [];
+    let size = items.length;
+    do {
+      const offset = results.length;
+      const step = items.slice(offset, offset + size);
+      try {
+        results.push(
+          ...(await this.execute(() => decide(step, offset), undefined, step.length > 1 ? STEP_BYTES : undefined)),
+        );
+      } catch (error) {
+        if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);
+        else throw offset === 0 ? error : new QueueError('outcome-unknown', undefined, [], error);
+      }
+    } while (results.length < items.length);
+    return results;
   }
 
   /** Like `execute`, for one step of long work. It first yields to a busy event loop, so that client calls go first (Q10). */

@@ -1,29 +1,37 @@
 /**
  * The loader reads the rows of a cache miss from the store into memory. Calls that miss the same topic, or the front of the same
- * log, share one read. Each read of tasks is bounded in rows and in bytes (Q10).
+ * log, share one read.
+ *
+ * Only the loader can read ranges of tasks. It bounds each read of tasks or content in rows and in bytes (Q10).
  */
 import { QueueError } from '../core/errors.ts';
-import { delayedPage, type Store } from '../storage/store.ts';
+import { type DelayedPage, delayedPage, type Store } from '../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type TaskRow } from '../storage/tables.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
-import type { KeysRequest, LoadRequest, RangeRequest } from './state/cache-miss.ts';
+import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey } from './state/cache-miss.ts';
 import { openRangesOf } from './state/open-tasks.ts';
+import { ReadBudget, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
-import { largeBytesOf, rowsWithinBytes, STEP_BYTES, stepSize } from './state/steps.ts';
+import { LARGE_ROW_BYTES, largeBytesAt, largeBytesOf, rowsWithinBytes, STEP, withinBytes } from './state/steps.ts';
 import { isSettled } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
-import { Semaphore } from './util/semaphore.ts';
 
 /** The maximum number of tasks to read ahead in a log. It is lower if the cache cannot hold that many for each active topic. */
 const READ_AHEAD = 200;
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
-/**
- * The maximum bytes of large rows that calls have loaded and not yet committed. Topic loads have their own budget of this size.
- */
-const LARGE_LOADS_BYTES = 8 * STEP_BYTES;
-/** The smallest load that reserves memory. Smaller loads skip the semaphore, so they never wait behind large ones. */
-const MIN_RESERVED_BYTES = 256 * 1024;
+
+/** The tasks of a range of ids. The next range begins at `to`. */
+interface TaskRange {
+  readonly rows: readonly TaskRow[];
+  readonly to: number;
+}
+
+/** The bytes of large rows that one `load` has read so far, and its limit. */
+interface LoadedBytes {
+  bytes: number;
+  readonly maxBytes: number;
+}
 
 interface LoaderContext {
   readonly store: Store;
@@ -37,18 +45,21 @@ export class Loader {
   readonly #context: LoaderContext;
   /** The reads in flight, by topic name, prefix or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
-  readonly #callBudget = new Semaphore(LARGE_LOADS_BYTES);
-  /**
-   * Limits topic loads. Separate from `#callBudget`: a call may hold that one while it loads a topic, so sharing could deadlock.
-   */
-  readonly #topicBudget = new Semaphore(LARGE_LOADS_BYTES);
+  readonly budget = new ReadBudget();
 
   constructor(context: LoaderContext) {
     this.#context = context;
   }
 
-  async load(requests: readonly LoadRequest[]): Promise<void> {
-    await Promise.all(mergedByTable(requests).map((request) => this.#load(request)));
+  /**
+   * Loads the rows of a cache miss.
+   * @param maxBytes no further read by key begins once this many bytes are loaded. The decision then misses again
+   * @returns the bytes of the large rows that were read
+   */
+  async load(requests: readonly LoadRequest[], maxBytes = Number.POSITIVE_INFINITY): Promise<number> {
+    const loaded = { bytes: 0, maxBytes };
+    await Promise.all(mergedByTable(requests).map((request) => this.#load(request, loaded)));
+    return loaded.bytes;
   }
 
   /** Loads many topics with few reads. It joins reads in flight, because with two reads the older result could arrive last. */
@@ -57,51 +68,70 @@ export class Loader {
     await Promise.all([loading, ...names.map((name) => this.#share(name, () => loading))]);
   }
 
+  /** Reads the tasks of a log from an id on, past the cache. It reads at most `count` ids, and fewer if their rows are large. */
+  readTasks(log: CheckpointRow, from: number, count: number, pool = this.budget.rows): Promise<TaskRange> {
+    const { topic, tier } = log;
+    const to = from + Math.min(count, rowsWithinBytes(log, from));
+    return withReserved(pool, (to - from) * largeBytesAt(log, from), async () => {
+      const rows = await this.#context.store.readRange('task', { topic, tier, id: from }, to - from);
+      return { rows: rows.filter(({ id }) => id < to), to };
+    });
+  }
+
+  /** Reads at most `count` delayed tasks of a topic, past the cache. It reads fewer if their rows are large. */
+  readDelayed(log: Log, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
+    const limit = Math.min(count, rowsWithinBytes(log, 0));
+    const read = () => delayedPage(this.#context.store, from, limit);
+    return withReserved(this.budget.rows, limit * log.largeBytesAt(0), read);
+  }
+
   /** Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end. */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
-    const count = stepSize(log, 0);
-    const reservation = this.reserve(count * log.largeBytesAt(0));
-    const release = reservation === null ? null : await reservation;
-    try {
-      const { rows, next } = await delayedPage(this.#context.store, from, count);
-      return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
-    } finally {
-      release?.();
-    }
+    const { rows, next } = await this.readDelayed(log, from, STEP);
+    return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
   }
 
   /** An upper bound for the size of the large rows that these requests will load. */
   largeBytesOf(requests: readonly LoadRequest[]): number {
-    const { topics } = this.#context.state;
     let bytes = 0;
     for (const request of requests) {
       if ('log' in request) bytes += this.#countToRead(request) * request.log.largeBytesAt(request.from);
-      else if ('table' in request && request.table === 'task')
-        for (const key of request.keys) bytes += largeBytesOf(topics, key);
-      else if ('table' in request && request.table === 'delayed')
-        for (const { topic } of request.keys) bytes += largeBytesOf(topics, { topic, tier: DELAYED_TIER, id: 0 });
+      else if ('table' in request) for (const key of request.keys) bytes += this.#largeBytesOfKey(request.table, key);
     }
     return bytes;
   }
 
-  /** Waits until a call may load this many bytes of large rows. @returns the release function. Null: the load is small */
-  reserve(bytes: number): Promise<() => void> | null {
-    return bytes < MIN_RESERVED_BYTES ? null : this.#callBudget.reserve(bytes);
+  #largeBytesOfKey(table: CachedTable, key: object): number {
+    const { topics } = this.#context.state;
+    if (table === 'task') return largeBytesOf(topics, key as KeyOf<'task'>);
+    if (table === 'content') return (key as SizedContentKey).bytes;
+    if (table !== 'delayed') return 0;
+    return largeBytesOf(topics, { topic: (key as KeyOf<'delayed'>).topic, tier: DELAYED_TIER, id: 0 });
   }
 
-  async #load(request: LoadRequest): Promise<unknown> {
+  async #load(request: LoadRequest, loaded: LoadedBytes): Promise<unknown> {
     if ('written' in request) return request.written;
     if ('topic' in request) return this.#share(request.topic, () => this.#loadTopics([request.topic]));
-    if ('log' in request) return this.#share(request.log, () => this.#loadRange(request));
+    if ('table' in request) return this.#loadKeys(request, loaded);
+    return this.#share(request.log, () => this.#loadRange(request, loaded));
+  }
+
+  /** Reads rows by their keys. Large rows take several reads, each within `STEP_BYTES`. */
+  async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
-    this.#checkOwner(table, keys[0]!);
-    return this.#read(
-      () => store.read(table, keys),
-      (rows) => {
-        for (const [index, key] of keys.entries()) state.residents.cache.adopt(table, key, rows[index] ?? null);
-      },
-    );
+    for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
+      const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key));
+      from += step.length;
+      this.#checkOwner(table, step[0]!);
+      await this.#read(
+        () => store.read(table, step),
+        (rows) => {
+          for (const [index, key] of step.entries())
+            loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
+        },
+      );
+    }
   }
 
   /** Joins a read that is in flight, or starts one. If the shared read fetches too little, the decision misses again. */
@@ -140,7 +170,7 @@ export class Loader {
     return Math.min(Math.max(limit, readAhead), rowsWithinBytes(log, from), log.nextId - from);
   }
 
-  async #loadRange(request: RangeRequest): Promise<void> {
+  async #loadRange(request: RangeRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { log, from } = request;
     const [topic, tier, count] = [log.topic.name, log.tier, this.#countToRead(request)];
@@ -150,7 +180,7 @@ export class Loader {
       (rows) => {
         const byId = new Map(rows.map((row) => [row.id, row]));
         for (let id = from; id < from + count; id++)
-          state.residents.cache.adopt('task', { topic, tier, id }, byId.get(id) ?? null);
+          loaded.bytes += sizeIfLarge(state.residents.cache.adopt('task', { topic, tier, id }, byId.get(id) ?? null));
       },
     );
   }
@@ -211,25 +241,21 @@ export class Loader {
 
   /** Reads the open tasks of a log page by page, and keeps them without their content. */
   async #readOpen(checkpoint: CheckpointRow): Promise<readonly TaskRow[]> {
-    const { topic, tier, largeBytes, largeUntil } = checkpoint;
     const open: TaskRow[] = [];
     for (const range of openRangesOf(checkpoint)) {
       for (let id = range.from; id < range.to; ) {
-        const rowBytes = id < largeUntil ? largeBytes : 0;
-        const count = Math.min(READ_AHEAD, range.to - id, Math.max(1, Math.floor(STEP_BYTES / rowBytes)));
-        const release = rowBytes === 0 ? null : await this.#topicBudget.reserve(count * rowBytes);
-        try {
-          const rows = await this.#context.store.readRange('task', { topic, tier, id }, count);
-          id += count;
-          for (const row of rows) if (row.id < id && !isSettled(row)) open.push({ ...row, ...NO_CONTENT });
-        } finally {
-          release?.();
-        }
+        const count = Math.min(READ_AHEAD, range.to - id);
+        const { rows, to } = await this.readTasks(checkpoint, id, count, this.budget.topics);
+        for (const row of rows) if (!isSettled(row)) open.push({ ...row, ...NO_CONTENT });
+        id = to;
       }
     }
     return open;
   }
 }
+
+const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
+  entry !== null && entry.bytes > ROW_BYTES + LARGE_ROW_BYTES ? entry.bytes : 0;
 
 const NO_CONTENT = { payload: 'null', metadata: null, history: null, progress: null } as const;
 

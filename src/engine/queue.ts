@@ -101,7 +101,7 @@ export class EngineQueue extends QueueBase implements Queue {
   /** Starts the queue on a store. The queue closes the store when it stops. */
   static async start(store: Store, env: EngineOptions, log: QueueLogger): Promise<EngineQueue> {
     const queue = new EngineQueue(store, env, log);
-    await refreshPrefixes(queue.#engine);
+    await refreshPrefixes(queue.#engine, log);
     const all = Array.from({ length: store.shards }, (_, shard) => shard);
     await queue.loadShards(all.filter((shard) => store.owns?.(shard) ?? true));
     for (const service of queue.#services.all) service.start();
@@ -181,7 +181,7 @@ export class EngineQueue extends QueueBase implements Queue {
           return [];
         }
         if (tasks.length === 0 && this.#stopped !== null && !signal?.aborted) throw new QueueError('shutting-down');
-        return readLarge(this.#engine.store, tasks);
+        return readLarge(this.#engine, tasks);
       }),
     );
   }
@@ -189,7 +189,7 @@ export class EngineQueue extends QueueBase implements Queue {
   /** Like `lease`, but an interrupt only ends the wait. The call keeps the tasks that it has leased. */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
-      return readLarge(this.#engine.store, await leaseOrWait(this.#engine, checkLease(request), interrupt));
+      return readLarge(this.#engine, await leaseOrWait(this.#engine, checkLease(request), interrupt));
     });
   }
 

@@ -135,15 +135,18 @@ export async function delayedPage(store: Store, from: KeyOf<'delayed'>, limit: n
   return { rows, next: rows.length < limit ? null : delayedAfter(rows.at(-1)!) };
 }
 
+/** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */
+export const SCHEDULES_PER_READ = 16;
+
 /** Yields all pages of `readPage`. */
 export async function* pagesOf<T extends Paged>(
-  store: Store,
+  store: Pick<Store, 'readPage' | 'shards'>,
   table: T,
   shard = 0,
 ): AsyncGenerator<readonly Listed[T][]> {
   // The engine loads a page's topics together. On a shared store, pages are small, so calls during a failover wait
   // less.
-  const limit = store.shards > 1 ? 100 : 1_000;
+  const limit = table === 'schedule' ? SCHEDULES_PER_READ : store.shards > 1 ? 100 : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
     const page: readonly Listed[T][] = await store.readPage(table, shard, after, limit);
     yield page;

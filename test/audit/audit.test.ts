@@ -64,6 +64,12 @@ test.each([
     { 'missing-tasks': [1, 0], 'wrong-count': [2, 2] },
     { 'missing-tasks': [1, 0] },
   ],
+  [
+    'settings',
+    "INSERT INTO topic VALUES ('t', 1, '{', 0, 0, 0); INSERT INTO prefix VALUES ('*', 1, 'null', 0)",
+    { 'unreadable-settings': [2, 2] },
+    {},
+  ],
   ['a large payload', 'DELETE FROM content', { 'missing-content': [1, 0] }, { 'missing-content': [1, 0] }],
 ])('%s', async (_what, sql, faults, left) => {
   const path = await worked();
@@ -96,4 +102,23 @@ test('a task whose message id went to another task is not reported when that id 
   await queue.stop();
   new Database(path).exec("DELETE FROM message WHERE key = 'mm'").close();
   expect(await found(path)).toEqual({});
+});
+
+test.each([
+  ['whole settled segments', 'id >= 10 AND id < 20', false],
+  ['the start of a settled segment', 'id >= 10 AND id < 14', false],
+  ['the start of a segment with a leased task', 'id >= 20 AND id < 23', true],
+  ['the start of the segment of the scan cursor', 'id >= 30 AND id < 32', true],
+])('the audit tells the retention from a loss: %s', async (_what, deleted, isLost) => {
+  const path = tempFile();
+  const options = { segmentSize: 10 };
+  const env = { ...systemEnvironment(), soon: setImmediate };
+  const queue = await EngineQueue.start(opened(path, options), env, silentLogger);
+  await queue.enqueue('t', Array(35).fill({ payload: 1 }));
+  const tasks = await queue.lease({ max: 35, leaseMs: 600_000 });
+  await queue.settle({ ack: tasks.filter((_, id) => id !== 0 && id !== 25).map(({ leaseId }) => ({ leaseId })) });
+  await queue.stop();
+  new Database(path).exec(`DELETE FROM task WHERE ${deleted}`).close();
+  const { rules } = await auditStore(opened(path, options));
+  expect(rules.map(({ rule }) => rule)).toEqual(isLost ? ['missing-tasks'] : []);
 });

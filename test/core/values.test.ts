@@ -260,7 +260,7 @@ describe('limits', () => {
   });
 });
 
-test('settings that were never set have their defaults', () => {
-  expect(parseSettings(null)).toBe(DEFAULT_SETTINGS);
-  expect(parseSettings('{"leaseMs": 7}')).toEqual({ ...DEFAULT_SETTINGS, leaseMs: 7 });
+test('stored settings must be a JSON object', () => {
+  expect(parseSettings('{"leaseMs": 7}')).toEqual({ leaseMs: 7 });
+  for (const text of ['', '{', 'null', '[]', '7']) expect(parseSettings(text)).toBeNull();
 });

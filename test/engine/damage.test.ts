@@ -32,3 +32,21 @@ test.each<[string, Partial<CheckpointRow>]>([
   await server.pass(3_600_000);
   expect(await server.store.readRange('task', key, 10)).toEqual(rows);
 });
+
+test.each(['{', 'null'])('the stored settings %s quarantine their topic, and pause their prefix', async (settings) => {
+  const server = await started();
+  for (const topic of ['a', 'b', 'p/c']) await server.queue.enqueue(topic, { payload: topic });
+  const row = { version: 1, settings, generation: 0 };
+  await server.store.commit(
+    [
+      { table: 'topic', before: null, after: { ...row, topic: 'a', era: 0, purging: 0 } },
+      { table: 'prefix', before: null, after: { ...row, prefix: 'p/*' } },
+    ],
+    [],
+  );
+  const queue = await server.start();
+  expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
+  await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
+  await queue.resume('p/*');
+  expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'p/c' }]);
+});

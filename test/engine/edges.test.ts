@@ -131,3 +131,37 @@ test('settings that conflict with a prefix do not prevent a pause, and blockedUn
   const blocked = queue.configure('b', { blockedUntil: Number.MAX_SAFE_INTEGER });
   await expect(blocked).rejects.toMatchObject({ code: 'invalid-input' });
 });
+
+test.each([
+  [{}, 300_000, "a schedule's payload holds at most 262144 bytes"],
+  [{ maxPayloadBytes: 1_024 }, 2_000, 'the limit of 1024'],
+])('a schedule is refused if it or its tasks cannot hold the payload', async (options, bytes, rule) => {
+  const queue = await new Server().start(options);
+  const input = { topic: 'a', pattern: '* * * * *', payload: new Uint8Array(bytes) };
+  const refusal = { code: 'payload-too-large', detail: expect.stringContaining(rule) };
+  await expect(queue.setSchedule('s', input)).rejects.toMatchObject(refusal);
+});
+
+test('topics whose delayed tasks are due together share their commits, also on a busy server', async () => {
+  // Each turn of the event loop has time for only a few topics, and a commit uses up its turn.
+  let [work, turn] = [0, null as Promise<void> | null];
+  const { server } = await started();
+  const topics = Array.from({ length: 200 }, (_, index) => `t${index}`);
+  await Promise.all(topics.map((topic) => server.queue.enqueue(topic, { payload: 1, delayMs: 1_000 })));
+  await server.queue.stop();
+  const yieldToEventLoop = () => {
+    turn ??= new Promise<void>((resolve) => setImmediate(resolve)).then(() => {
+      [work, turn] = [0, null];
+    });
+    return ++work > 100 ? turn : null;
+  };
+  const queue = await server.start({ soon: setImmediate, yieldToEventLoop });
+  const commit = server.store.commit.bind(server.store);
+  server.store.commit = (changes, trimmed) => {
+    work += 100;
+    return commit(changes, trimmed);
+  };
+  await server.pass(2_000);
+  await expect.poll(() => queue.status().ready, { timeout: 30_000 }).toBe(topics.length);
+  expect(server.store.commits).toBeLessThan(20);
+});

@@ -68,7 +68,8 @@ test('a lease beside a purge goes on to another topic, long before the purge is 
   await queue.enqueue('b', { payload: 'other' });
   void queue.purge('a');
   expect(await queue.lease()).toMatchObject([{ payload: 'other' }]);
-  expect(queue.status().ready).toBeGreaterThan(0);
+  // Unlike counts, cursors include the purged tasks whose rows are not cancelled yet.
+  expect((await queue.cursors('a')).priorities[0]!.ready).toBeGreaterThan(0);
 });
 
 test('a waiting lease ends purged tasks in steps, and fails if the commit is refused', async () => {

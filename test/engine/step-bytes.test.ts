@@ -1,5 +1,5 @@
 /** On Cassandra, the row of a task includes its payload. So the engine must bound the bytes that it reads at once (Q10). */
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { TaskInput } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
@@ -9,15 +9,25 @@ import { Server } from './support/server.ts';
 const MB = 1_000_000;
 const payload = new Uint8Array(MB / 4);
 
-/** Keeps payloads in their rows, and records how many bytes of them are being read at the same time. */
-function inlineStore(server: Server) {
+const sizeOf = (row: object | null): number => {
+  const { payload, value } = (row ?? {}) as { payload?: string; value?: string };
+  return (payload ?? value ?? '').length;
+};
+
+/**
+ * Records how many bytes of payloads are being read at the same time, and the most that were read between two commits.
+ * @param isInline whether payloads stay in their tasks' rows, as on Cassandra
+ */
+function meteredStore(server: Server, isInline: boolean) {
   const store = new MemoryStore(server.tables, server.clock.environment.now);
-  const load = { bytes: 0, peakBytes: 0 };
+  const load = { bytes: 0, peakBytes: 0, uncommitted: 0, peakUncommitted: 0 };
   const metered =
     <A extends unknown[]>(read: (...args: A) => Promise<readonly (object | null)[]>) =>
     async (...args: A) => {
       const rows = await read(...args);
-      const bytes = rows.reduce((sum, row) => sum + (row && 'payload' in row ? (row.payload as string).length : 0), 0);
+      const bytes = rows.reduce((sum, row) => sum + sizeOf(row), 0);
+      load.uncommitted += bytes;
+      load.peakUncommitted = Math.max(load.peakUncommitted, load.uncommitted);
       load.bytes += bytes;
       load.peakBytes = Math.max(load.peakBytes, load.bytes);
       for (let turn = 0; turn < 10; turn++) await null;
@@ -25,11 +35,16 @@ function inlineStore(server: Server) {
       return rows;
     };
   const [read, readRange] = [metered(store.read.bind(store)), metered(store.readRange.bind(store))];
-  return { store: Object.assign(store, { largeBytes: Number.POSITIVE_INFINITY, read, readRange }), load };
+  const commit: typeof store.commit = (changes, trimmed) => {
+    load.uncommitted = 0;
+    return MemoryStore.prototype.commit.call(store, changes, trimmed);
+  };
+  const largeBytes = isInline ? Number.POSITIVE_INFINITY : store.largeBytes;
+  return { store: Object.assign(store, { largeBytes, read, readRange, commit }), load };
 }
 
-async function start(server: Server) {
-  const { store, load } = inlineStore(server);
+async function start(server: Server, isInline = true) {
+  const { store, load } = meteredStore(server, isInline);
   const env = { ...server.clock.environment, soon: queueMicrotask, cacheBytes: MB };
   return { queue: await EngineQueue.start(store, env, silentLogger), load };
 }
@@ -63,4 +78,76 @@ test('one call acknowledges many large tasks in several steps', async () => {
   const { queue, load } = await start(server);
   expect((await queue.settle({ ack })).ack).toEqual(ack.map((item) => ({ ...item, ok: true })));
   expect(load.peakBytes).toBeLessThan(5 * MB);
+});
+
+describe.each([
+  ['in their rows', true],
+  ['in rows of their own', false],
+])('with payloads %s', (_where, isInline) => {
+  const TASKS = 200;
+  const inputs = Array.from({ length: TASKS }, (_, index) => ({ payload, messageId: `m${index}` }));
+  const leaseAll = async (queue: EngineQueue) => {
+    const leases = [];
+    while (leases.length < TASKS)
+      leases.push(...(await queue.lease({ max: TASKS })).map(({ leaseId }) => ({ leaseId })));
+    return leases;
+  };
+  /** Stores 50 MB of tasks, and starts a server that has none of them in its cache. */
+  async function restarted<T>(prepare: (queue: EngineQueue) => Promise<T>) {
+    const server = new Server();
+    const { queue } = await start(server, isInline);
+    const ids = (await queue.enqueue('a', inputs)).map(({ id }) => id!);
+    const prepared = await prepare(queue);
+    await queue.stop();
+    const next = await start(server, isInline);
+    next.load.uncommitted = next.load.peakUncommitted = 0;
+    return { ...next, ids, prepared };
+  }
+
+  test('one call replaces many large tasks in several steps', async () => {
+    const { queue, load } = await restarted(async () => {});
+    const results = await queue.enqueue(
+      'a',
+      inputs.map(({ messageId }, index) => ({ messageId, payload: index, onDuplicate: 'replace' })),
+    );
+    expect(results).toMatchObject(inputs.map(() => ({ replaced: true })));
+    expect(load.peakUncommitted).toBeLessThan(20 * MB);
+    expect((await queue.lease({ max: TASKS })).map((task) => task.payload)).toEqual([...inputs.keys()]);
+  });
+
+  test('one call releases many large tasks with new payloads in several steps', async () => {
+    const { queue, load, prepared } = await restarted(leaseAll);
+    const { release } = await queue.settle({ release: prepared.map((lease) => ({ ...lease, payload: 1 })) });
+    expect(release).toMatchObject(prepared.map(() => ({ ok: true })));
+    expect(load.peakUncommitted).toBeLessThan(20 * MB);
+  });
+
+  test('a redrive by ids works in several steps, and keeps its limit', async () => {
+    const { queue, load, ids } = await restarted(async (queue) =>
+      queue.settle({ nack: (await leaseAll(queue)).map((lease) => ({ ...lease, dead: true })) }),
+    );
+    expect(await queue.redrive('a', { ids, limit: 150 })).toEqual({ redriven: 150, refused: [] });
+    expect(load.peakUncommitted).toBeLessThan(20 * MB);
+  });
+
+  test.each(['oldest', 'newest'] as const)(
+    'concurrent lists share a budget, and miss no task (%s first)',
+    async (order) => {
+      const { queue, load, ids } = await restarted(async () => {});
+      const list = async () => {
+        const found = [];
+        for (
+          let page = await queue.tasks('a', { order });
+          ;
+          page = await queue.tasks('a', { order, after: page.after })
+        ) {
+          found.push(...page.tasks.map(({ id }) => id));
+          if (page.after === undefined) return found;
+        }
+      };
+      for (const found of await Promise.all(Array.from({ length: 20 }, list)))
+        expect(found).toEqual(order === 'oldest' ? ids : ids.toReversed());
+      expect(load.peakBytes).toBeLessThan(40 * MB);
+    },
+  );
 });

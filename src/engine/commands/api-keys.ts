@@ -12,7 +12,7 @@ export const KEYS_VERSION = { id: '' };
 const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(forCallers(error)));
 
-export async function keysIn(store: Store): Promise<readonly KeyRow[]> {
+export async function keysIn(store: Pick<Store, 'readPage' | 'shards'>): Promise<readonly KeyRow[]> {
   const keys: KeyRow[] = [];
   for await (const page of pagesOf(store, 'apiKey')) {
     for (const { id, value } of page) if (id !== KEYS_VERSION.id) keys.push(JSON.parse(value) as KeyRow);

@@ -9,7 +9,7 @@ import { timetableOf } from '../../api/cron.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import type { ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary, TaskInput } from '../../api/queue.ts';
 import { checkSchedule, checkScheduleName, checkScheduleTopic, scheduleNotFound } from '../../api/validate.ts';
-import { SCHEDULE_PAGE } from '../../core/bounds.ts';
+import { PAYLOAD_BYTES, SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
@@ -23,16 +23,15 @@ import {
   stateOf,
 } from '../../core/schedule.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
-import { pagesOf } from '../../storage/store.ts';
+import { pagesOf, SCHEDULES_PER_READ } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
+import { withReserved } from '../state/read-budget.ts';
 import { decode, metadataOf } from '../state/task-content.ts';
 import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
 
 /** The number of upcoming firings in the description of a schedule. */
 const NEXT = 3;
-/** The number of schedules in one read of a listing. Kept low, because each row has a payload. */
-const ROWS_PER_READ = 50;
 
 export async function setSchedule(
   engine: Engine,
@@ -44,7 +43,7 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkScheduleTopic(input);
   const settings = await settingsOf(engine, topic);
-  const definition = checkSchedule(name, input, settings, env.now());
+  const definition = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
   // Enqueues due firings first, so that they still use the old definition.
   await fire(engine, name, log);
   const row = await engine.execute(() => {
@@ -85,8 +84,9 @@ export async function schedules(
   const page: ScheduleSummary[] = [];
   for (let isMore = true; isMore && page.length < limit; ) {
     if (page.length > 0) await engine.topicScan.pause();
-    const count = Math.min(ROWS_PER_READ, limit - page.length);
-    const rows = await engine.store.readPage('schedule', 0, page.at(-1) ?? after, count);
+    const count = Math.min(SCHEDULES_PER_READ, limit - page.length);
+    const read = () => engine.store.readPage('schedule', 0, page.at(-1) ?? after, count);
+    const rows = await withReserved(engine.loader.budget.rows, count * PAYLOAD_BYTES, read);
     page.push(...rows.map(summaryOf));
     isMore = rows.length === count;
   }

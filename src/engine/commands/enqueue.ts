@@ -64,15 +64,16 @@ export async function enqueue(
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
   let isStoreFull: boolean | undefined;
-  const results = await engine.execute(() => {
+  const results = await engine.executeInSteps(copies, (step, offset) => {
     const topic = state.topic(name);
     tasks ??= copies.map((input, index) => check(input, index, key, topic.settings, now, engine.maxPayloadBytes));
-    needMessages(engine, name, tasks);
+    const checked = tasks.slice(offset, offset + step.length);
+    needMessages(engine, name, checked);
     // Checked only once. Otherwise a task's own pre-written payload could fill the store, and the rerun would refuse it.
     isStoreFull ??= engine.store.isFull();
     const call = { topic, now, uids, isStoreFull, tenant: options.tenant };
-    return forAll(tasks, (task, index) =>
-      task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, index),
+    return forAll(checked, (task, index) =>
+      task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index),
     );
   });
   count(engine.counters, results);

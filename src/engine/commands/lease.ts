@@ -20,7 +20,7 @@ import { damageError, type State } from '../state/state.ts';
 import { rowsWithinBytes, STEP } from '../state/steps.ts';
 import { contentOf, decode, metadataOf } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { isRetry, successor, taskBytes } from '../state/task-row.ts';
+import { inlineBytes, isRetry, successor, taskBytes } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
@@ -50,7 +50,7 @@ interface Call {
   readonly ended: Topic[];
   /** The number of settled tasks that the scan cursors have skipped. */
   skipped: number;
-  /** The total bytes of the leased tasks, and of the large tasks in `misses`. */
+  /** The total bytes of the leased and the ended tasks, and of the large tasks in `misses`. */
   bytes: number;
   readonly misses: LoadRequest[];
   /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
@@ -225,13 +225,15 @@ const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
   row.era < era || (row.expiresAt !== null && row.expiresAt <= now);
 
 /** Ends all stale tasks that are cached among the next `STEP` ids. */
-function endStale({ state }: Engine, { ended, now }: Call, log: Log, from: number): void {
+function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
+  const { ended, now } = call;
   const cached = Array.from({ length: STEP }, (_, index) => taskIn(log, from + index) ?? []).flat();
   const stale = cached.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
   forAll(stale, (row) => {
     if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
     else expire(state, row, now);
     ended.push(log.topic);
+    call.bytes += inlineBytes(row);
   });
 }
 

@@ -35,7 +35,15 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   if (ids !== undefined) {
     checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');
     for (let at = 0; at < ids.length && tally.redriven < limit; at += STEP) {
-      await step(engine, tally, limit, () => forAll(ids.slice(at, at + STEP), (id) => letterOf(engine, name, id)));
+      await engine.executeInSteps(ids.slice(at, at + STEP), (some) => {
+        redriveSome(
+          engine,
+          tally,
+          limit,
+          forAll(some, (id) => letterOf(engine, name, id)),
+        );
+        return some;
+      });
     }
     return tally;
   }
@@ -46,7 +54,7 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
     (reason === undefined || reasonKind(task.reason) === reason);
   for (const topic of isOfPrefix ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
-      await step(engine, tally, limit, () => state.all('task', places).filter(matches));
+      await engine.step(() => redriveSome(engine, tally, limit, state.all('task', places).filter(matches)));
       if (tally.redriven === limit) return tally;
     }
   }
@@ -54,25 +62,23 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
 }
 
 /**
- * Redrives some dead letters in one decision. Refusals do not count towards the limit, or they would hide later letters.
- * @param letters returns each dead letter, or the refusal for its id
+ * Redrives some dead letters in the running decision. Refusals do not count towards the limit, or they would hide later letters.
+ * @param letters each dead letter, or the refusal for its id
  */
-async function step(engine: Engine, tally: Tally, limit: number, letters: () => readonly Letter[]): Promise<void> {
-  const { state, env } = engine;
-  const { redriven, refused } = await engine.execute(() => {
-    const now = env.now();
-    const checked = forAll(letters(), (one) => ('code' in one ? one : (refusalToRedrive(state, one, now) ?? one)));
-    const [tasks, refused] = [new Map<string, AnyTask>(), [] as Refusal[]];
-    for (const one of checked) {
-      if (tally.redriven + tasks.size === limit) break;
-      if ('code' in one) refused.push(one);
-      else tasks.set(one.uid, one);
-    }
-    forAll([...tasks.values()], (task) => requeue(state, task, now));
-    return { redriven: tasks.size, refused };
+function redriveSome({ state, env }: Engine, tally: Tally, limit: number, letters: readonly Letter[]): void {
+  const now = env.now();
+  const checked = forAll(letters, (one) => ('code' in one ? one : (refusalToRedrive(state, one, now) ?? one)));
+  const [tasks, refused] = [new Map<string, AnyTask>(), [] as Refusal[]];
+  for (const one of checked) {
+    if (tally.redriven + tasks.size === limit) break;
+    if ('code' in one) refused.push(one);
+    else tasks.set(one.uid, one);
+  }
+  forAll([...tasks.values()], (task) => requeue(state, task, now));
+  state.undo.afterDecision(() => {
+    tally.redriven += tasks.size;
+    tally.refused.push(...refused.slice(0, REFUSALS_SHOWN - tally.refused.length));
   });
-  tally.redriven += redriven;
-  tally.refused.push(...refused.slice(0, REFUSALS_SHOWN - tally.refused.length));
 }
 
 function letterOf({ state, env }: Engine, name: string, id: string): Letter {

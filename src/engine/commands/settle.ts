@@ -13,7 +13,7 @@ import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { refusalOf } from '../../core/quota.ts';
-import type { TaskRow } from '../../storage/tables.ts';
+import { contentBytes, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { assertLease, type LeasedRow } from '../state/invariants.ts';
@@ -91,13 +91,19 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
 function settleStep(engine: Engine, items: readonly Item[]) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
-  const step = withinBytes(sorted, ({ token }) => largeBytesOf(state.topics, token.place));
+  const step = withinBytes(sorted, (item) => bytesToLoad(state, item));
   state.need(
     'task',
     step.map(({ token }) => token.place),
   );
   const now = env.now();
   return { sorted, answers: forAll(step, (item) => settleOne(engine, item, now)) };
+}
+
+/** An upper bound for the large rows of an item: its task, and the stored payload that the item replaces. */
+function bytesToLoad(state: State, { token: { place }, input }: Item): number {
+  const replaced = 'payload' in input ? (state.peek('task', place)?.payload ?? null) : null;
+  return largeBytesOf(state.topics, place) + (isContentRef(replaced) ? contentBytes(replaced) : 0);
 }
 
 /** Sorts the items of ordered topics by their tasks. So a call never completes a task after failing an earlier one. */

@@ -32,14 +32,16 @@ export async function deadLetterSummary(
 }
 
 /** Groups the newest dead letters of a topic by their reason. */
-async function lettersOf({ store, topicScan }: Engine, topic: Topic): Promise<DeadLetterSummary> {
-  const { completionCursor, nextId, ready } = topic.log(DEAD_TIER);
+async function lettersOf({ loader, topicScan }: Engine, topic: Topic): Promise<DeadLetterSummary> {
+  const log = topic.log(DEAD_TIER).toRow();
+  const { completionCursor, nextId, ready, purgedReady } = log;
   const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
-  for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; id += STEP) {
+  for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; ) {
     await topicScan.pause();
-    const rows = await store.readRange('task', { topic: topic.name, tier: DEAD_TIER, id }, Math.min(STEP, nextId - id));
-    for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era && row.id < id + STEP)) {
+    const { rows, to } = await loader.readTasks(log, id, Math.min(STEP, nextId - id));
+    id = to;
+    for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era)) {
       const reason = reasonKind(row.reason);
       const count = (groups.get(reason)?.count ?? 0) + 1;
       const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt };
@@ -47,7 +49,7 @@ async function lettersOf({ store, topicScan }: Engine, topic: Topic): Promise<De
       read++;
     }
   }
-  return { dead: ready, read, groups: [...groups.values()] };
+  return { dead: ready - purgedReady, read, groups: [...groups.values()] };
 }
 
 /** Merges summaries that cover different topics. */

@@ -11,11 +11,11 @@ import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, TIERS } from '../../core/bounds.ts
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
-import { delayedPage, type Store } from '../../storage/store.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { STEP } from '../state/steps.ts';
+import { withReserved } from '../state/read-budget.ts';
+import { rowsWithinBytes, STEP } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
@@ -60,10 +60,20 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
     ...{ topic, ...(state === undefined ? {} : { state }), text: String(contains).toLowerCase(), preview, limit },
     ...{ found: new Map(), foundBytes: 0, readRows: 0, readBytes: 0 },
   };
+  return withReserved(engine.loader.budget.pages, ANSWER_BYTES, () => collect(engine, page, order, start));
+}
+
+async function collect(
+  engine: Engine,
+  page: Page,
+  order: ListRequest['order'],
+  start: Cursor | null,
+): Promise<TaskPage> {
+  const { topic, state } = page;
   for (const log of topic.logs.toSorted((a, b) => rankOf(a.tier) - rankOf(b.tier))) {
     const rank = rankOf(log.tier);
     if ((start !== null && rank < start.rank) || !mayHave(log, state)) continue;
-    const reader = readerOf(engine.store, log, order, state);
+    const reader = readerOf(engine, log, order, state);
     const at = await fill(engine, page, reader, rank === start?.rank ? start.at : reader.first);
     if (at !== null) return { tasks: [...page.found.values()], after: `${rank}-${at}` };
   }
@@ -83,6 +93,8 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   const isFiltered = page.state !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= ROWS_PER_PAGE || page.readBytes >= BYTES_PER_PAGE) return at;
+    // While other lists wait for memory, a page ends after one read of a log. So long searches cannot hold them up.
+    if (at !== from && engine.loader.budget.pages.isContended) return at;
     // An unfiltered list usually needs only `limit` rows. The step grows when the page has skipped many rows.
     const count = isFiltered ? STEP : Math.min(STEP, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
@@ -185,7 +197,12 @@ interface Reader {
 }
 
 /** Creates the reader of a log. It stays within the log's ids, even if the caller's cursor lies outside of them. */
-function readerOf(store: Store, log: Log, order: ListRequest['order'], state: ListRequest['state']): Reader {
+function readerOf(
+  { store, loader }: Engine,
+  log: Log,
+  order: ListRequest['order'],
+  state: ListRequest['state'],
+): Reader {
   const { tier, nextId } = log;
   const topic = log.topic.name;
   if (tier === DELAYED_TIER) {
@@ -194,7 +211,7 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
       const [dueAt, uid = ''] = at.split('.');
       const first = log.wakeAt ?? 0;
       const from = Number(dueAt) < first ? { topic, dueAt: first, uid: '' } : { topic, dueAt: Number(dueAt), uid };
-      const { rows, next } = await delayedPage(store, from, count);
+      const { rows, next } = await loader.readDelayed(log, from, count);
       return { rows, next: next && `${next.dueAt}.${next.uid}` };
     };
     return { first: '0', read, after };
@@ -203,27 +220,34 @@ function readerOf(store: Store, log: Log, order: ListRequest['order'], state: Li
   const [low, high] = [isUnsettled ? log.completionCursor : log.trimmed, state === 'leased' ? log.scanCursor : nextId];
   const size = store.segmentSize;
   const isHole = (id: number): boolean => log.holes?.has(Math.floor(id / size)) ?? false;
-  const between = async (from: number, to: number): Promise<readonly TaskRow[]> =>
-    from >= to ? [] : (await store.readRange('task', { topic, tier, id: from }, to - from)).filter(({ id }) => id < to);
+  const between = async (from: number, to: number) =>
+    from >= to ? { rows: [], to } : loader.readTasks(log.toRow(), from, to - from);
   if (order !== 'newest') {
     const read: Reader['read'] = async (at, count) => {
       let from = Math.max(low, Number(at));
       while (isHole(from)) from += size - (from % size);
-      const to = Math.min(high, from + count);
-      return { rows: await between(from, to), next: to < high ? String(to) : null };
+      const { rows, to } = await between(from, Math.min(high, from + count));
+      return { rows, next: to < high ? String(to) : null };
     };
     return { first: '0', read, after: (row) => String((row as TaskRow).id + 1) };
   }
   const read: Reader['read'] = async (at, count) => {
     let to = Math.min(high, Number(at));
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
-    const from = Math.max(low, to - count);
-    return { rows: (await between(from, to)).toReversed(), next: from > low ? String(from) : null };
+    // The range must fit into one read, because a shortened read would lack the newest tasks.
+    const from = Math.max(low, to - Math.min(count, rowsWithinBytes(log, Math.max(low, to - count))));
+    return { rows: (await between(from, to)).rows.toReversed(), next: from > low ? String(from) : null };
   };
   return { first: String(nextId), read, after: (row) => String((row as TaskRow).id) };
 }
 
-function readCursor(text: string | undefined): { readonly rank: number; readonly at: string } | null {
+/** Where a page begins: the rank of a log, and a position of its reader. */
+interface Cursor {
+  readonly rank: number;
+  readonly at: string;
+}
+
+function readCursor(text: string | undefined): Cursor | null {
   if (text === undefined) return null;
   const match = /^(\d{1,2})-(\d{1,15}(\.[0-9A-Z]{27})?)$/.exec(text);
   const rank = Number(match?.[1]);

@@ -13,7 +13,7 @@ import { SCANNER } from '../../core/bounds.ts';
 import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
-import { LARGE_ROW_BYTES, STEP, STEP_BYTES } from '../state/steps.ts';
+import { LARGE_ROW_BYTES, largeBytesAt, STEP, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import { forCallers } from '../store-errors.ts';
 import { NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
@@ -23,6 +23,8 @@ import type { Service, ServiceContext } from './service.ts';
 
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
+/** The maximum number of reads between the cursors of one log in one pass. So a long log cannot hold up the pass. */
+const READS_PER_LOG = 5;
 
 export class CompletionScanner implements Service {
   readonly #context: ServiceContext;
@@ -126,16 +128,10 @@ export class CompletionScanner implements Service {
 
   async *#openTasksOf(log: CheckpointRow): AsyncGenerator<TaskRow> {
     const { engine } = this.#context;
-    const { topic, tier, largeBytes, largeUntil } = log;
-    for (const { from, to } of openRangesOf(log)) {
-      for (let id = from; id < to; ) {
-        const rowBytes = id < largeUntil ? largeBytes : LARGE_ROW_BYTES;
-        const count = Math.min(STEP, to - id, Math.ceil(STEP_BYTES / rowBytes));
-        const rows = await engine.store.readRange('task', { topic, tier, id }, count);
-        yield* rows.filter((row) => row.id < to && isOpen(row));
-        id = rows.length < count ? to : rows.at(-1)!.id + 1;
-        await this.#spend(Math.ceil((count * rowBytes) / LARGE_ROW_BYTES));
-      }
+    for (const { from, to } of rangesToRead(log, engine.env.random)) {
+      const { rows } = await engine.loader.readTasks(log, from, to - from);
+      yield* rows.filter(isOpen);
+      await this.#spend(Math.ceil((to - from) * Math.max(1, largeBytesAt(log, from) / LARGE_ROW_BYTES)));
     }
   }
 
@@ -145,6 +141,23 @@ export class CompletionScanner implements Service {
     engine.counters.scannedRows += rows;
     return sleep((rows * 1000) / this.#options.rowsPerSecond);
   }
+}
+
+/**
+ * The ranges of a log that one pass reads, each within one step. Of a long log, these are the first range and a random sample.
+ * That suffices: one stalled task starts the lease reaper for all, and the completion cursor stops at a task that samples miss.
+ */
+function rangesToRead(log: CheckpointRow, random: () => number): readonly { from: number; to: number }[] {
+  const size = stepSize(log, log.completionCursor);
+  const ranges = openRangesOf(log).map((range) => ({ ...range, steps: Math.ceil((range.to - range.from) / size) }));
+  const total = ranges.reduce((sum, { steps }) => sum + steps, 0);
+  return Array.from({ length: Math.min(total, READS_PER_LOG) }, (_, read) => {
+    let step = read === 0 || total <= READS_PER_LOG ? read : 1 + Math.floor(random() * (total - 1));
+    let index = 0;
+    while (step >= ranges[index]!.steps) step -= ranges[index++]!.steps;
+    const from = ranges[index]!.from + step * size;
+    return { from, to: Math.min(from + size, ranges[index]!.to) };
+  });
 }
 
 const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));

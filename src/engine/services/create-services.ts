@@ -49,7 +49,9 @@ export function createServices(context: ServiceContext) {
   const periodic = {
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:
-      store.shards > 1 ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine))) : null,
+      store.shards > 1
+        ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
+        : null,
     // Closing the store ends `reclaim`, so the queue does not wait for it.
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
   };

@@ -28,9 +28,10 @@ export async function promoteDelayed(engine: Engine, topic: string): Promise<boo
 async function promotePage(engine: Engine, topic: string, run: DelayedRun): Promise<KeyOf<'delayed'> | null> {
   const { state, loader, env, scheduler } = engine;
   const { cursor } = run;
-  engine.commits.flush();
   const log = state.topics.get(topic)?.find(DELAYED_TIER);
   if (log === undefined) return null;
+  // An unconditional flush would cost one commit for each topic when many topics are due together.
+  if (state.hasChangesOf(log.topic)) engine.commits.flush();
   // No task is due before `wakeAt`. The cursor skips more deleted rows, but it is valid only if no new task lies before it.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;

@@ -2,12 +2,23 @@
  * The prefix refresher keeps a server's copy of the prefix settings current. The owner of shard 0 changes these settings and
  * tells its peers. A peer that misses the message finds the change here.
  */
+import type { QueueLogger } from '../../api/logger.ts';
+import { parseSettings } from '../../core/settings.ts';
 import { pagesOf } from '../../storage/store.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 
-export async function refreshPrefixes(engine: Engine): Promise<void> {
-  for await (const page of pagesOf(engine.store, 'prefix')) for (const row of page) await applyPrefix(engine, row);
+export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
+  for await (const page of pagesOf(engine.store, 'prefix')) {
+    for (const row of page) {
+      if (engine.state.prefixes.isNewer(row) && parseSettings(row.settings) === null)
+        log.error(
+          { prefix: row.prefix },
+          'paused a prefix whose settings are unreadable; set them again, and resume it',
+        );
+      await applyPrefix(engine, row);
+    }
+  }
 }
 
 /** Applies the settings of a prefix to its resident topics, unless this server has the same or newer settings. */

@@ -11,6 +11,11 @@ export type KeysRequest = {
   readonly [T in CachedTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] };
 }[CachedTable];
 
+/** The key of a row in the table `content`, with the size from its reference. The loader needs the size before the read. */
+export interface SizedContentKey extends KeyOf<'content'> {
+  readonly bytes: number;
+}
+
 /** Asks for `limit` consecutive tasks of a log. The loader may read more to save reads, or fewer to save memory. */
 export interface RangeRequest {
   readonly log: Log;

@@ -9,7 +9,7 @@ import assert from 'node:assert';
 import type { TopicCounts } from '../../api/queue.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { shardOf } from '../../core/message-keys.ts';
-import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
+import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings } from '../../core/settings.ts';
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
 /** The settings that were set on one topic or prefix. They override the inherited settings. */
@@ -19,7 +19,7 @@ export class SettingsLayer {
   #merged = DEFAULT_SETTINGS;
 
   constructor(json: string) {
-    this.own = JSON.parse(json) as Partial<TopicSettings>;
+    this.own = parseSettings(json) ?? FALLBACK_SETTINGS;
   }
 
   /** Merges the layer over inherited settings. The result is cached until those change. */

@@ -243,6 +243,11 @@ export class State {
     return this.#cache.hasChanges || this.#unsent.snapshots.size > 0;
   }
 
+  /** Whether a topic has changes that no commit has sent yet. A direct read of the store would miss them. */
+  hasChangesOf(topic: Topic): boolean {
+    return this.#unsent.topics.has(topic);
+  }
+
   /** Collects all changes since the previous commit. */
   takeCommit(): Commit {
     const { trimmed, snapshots, topics } = this.#unsent;

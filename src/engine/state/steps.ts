@@ -4,7 +4,7 @@
  * All rows of a step are in memory at the same time, and on Cassandra a row includes its payload. So a step is bounded both in
  * rows and in bytes. The checkpoint of a log says which ids may be large, before any row is read.
  */
-import type { KeyOf } from '../../storage/tables.ts';
+import type { CheckpointRow, KeyOf } from '../../storage/tables.ts';
 import type { Log, Topic } from './topic.ts';
 
 /** The maximum number of tasks in one step. */
@@ -14,12 +14,17 @@ export const STEP_BYTES = 4 * 1024 * 1024;
 /** The size above which a row counts as large, and its checkpoint tracks it. A full step of smaller rows takes less than 1 MB. */
 export const LARGE_ROW_BYTES = 4 * 1024;
 
+type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
+
+/** An upper bound for the size of the task with this id, and of all later ones. 0: these tasks are known to be small. */
+export const largeBytesAt = (log: RowSizes, id: number): number => (id < log.largeUntil ? log.largeBytes : 0);
+
 /** How many tasks of a log, starting at an id, fit into `STEP_BYTES`. Infinity: they are all small. */
-export const rowsWithinBytes = (log: Log, from: number): number =>
-  Math.max(1, Math.floor(STEP_BYTES / log.largeBytesAt(from)));
+export const rowsWithinBytes = (log: RowSizes, from: number): number =>
+  Math.max(1, Math.floor(STEP_BYTES / largeBytesAt(log, from)));
 
 /** How many tasks of a log, starting at an id, one step may read. */
-export const stepSize = (log: Log, from: number): number => Math.min(STEP, rowsWithinBytes(log, from));
+export const stepSize = (log: RowSizes, from: number): number => Math.min(STEP, rowsWithinBytes(log, from));
 
 /** An upper bound for the size of a task's row. 0: the row is small, or its topic is not resident. */
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>

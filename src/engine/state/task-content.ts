@@ -3,24 +3,33 @@
  * reference. So a change of the task does not write the content again, and only an answer that includes it reads it.
  */
 
+import type { Environment } from '../../api/environment.ts';
 import type { TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { type Store, StoreDamagedError } from '../../storage/store.ts';
 import {
   type Content,
   type ContentRow,
+  contentBytes,
   contentRef,
   isContentRef,
   type KeyOf,
   type Task,
 } from '../../storage/tables.ts';
+import type { SizedContentKey } from './cache-miss.ts';
+import { type ReadBudget, withReserved } from './read-budget.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
 
 interface Storage {
   readonly state: State;
-  readonly store: Store;
+  readonly store: Pick<Store, 'largeBytes'>;
 }
+
+const sized = (key: KeyOf<'content'>, reference: Content | null): SizedContentKey => ({
+  ...key,
+  bytes: contentBytes(reference),
+});
 
 /**
  * Stores a new payload or result.
@@ -34,7 +43,7 @@ export function storeContent({ state, store }: Storage, key: KeyOf<'content'>, v
 
 /** Like `storeContent`, but replaces the content that the task has. @param before the current value of the column */
 export function replaceContent(engine: Storage, key: KeyOf<'content'>, before: Content, value: Content): Content {
-  const row = isContentRef(before) ? engine.state.get('content', key) : null;
+  const row = isContentRef(before) ? engine.state.get('content', sized(key, before)) : null;
   const isLarge = value.length > engine.store.largeBytes;
   if (row === null) return storeContent(engine, key, value);
   engine.state.put('content', row, isLarge ? { ...row, version: row.version + 1, value } : null);
@@ -52,10 +61,10 @@ export function withOwnBytes<I>(input: I): I {
 
 /** A placeholder for a large payload in an answer. `readLarge` replaces it. */
 class Unread {
-  readonly key: KeyOf<'content'>;
+  readonly key: SizedContentKey;
 
-  constructor({ topic, uid }: Pick<ContentRow, 'topic' | 'uid'>, name: ContentRow['name']) {
-    this.key = { topic, uid, name };
+  constructor(task: Task, name: ContentRow['name']) {
+    this.key = sized({ topic: task.topic, uid: task.uid, name }, task[name]);
   }
 }
 
@@ -65,7 +74,7 @@ class Unread {
  */
 export function valueIn(state: State, task: Task, name: ContentRow['name']): Content | null {
   if (!isContentRef(task[name])) return task[name];
-  const row = state.get('content', { topic: task.topic, uid: task.uid, name });
+  const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
   if (row !== null) return row.value;
   // The task was cached, but has since been deleted from the store, because its retention was shortened.
   if (isSettled(task)) throw new QueueError('task-not-found');
@@ -88,17 +97,28 @@ export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string,
 
 type Answer = { readonly payload: unknown };
 
-/** Replaces the placeholders in answers with their payloads. It reads one at a time, so that other calls run in between. */
-export function readLarge<A extends Answer>(store: Store, answers: readonly A[]): readonly A[] | Promise<readonly A[]> {
-  const isComplete = !answers.some(({ payload }) => payload instanceof Unread);
-  return isComplete ? answers : fillIn(store, answers);
+interface Reader {
+  readonly store: Pick<Store, 'read'>;
+  readonly loader: { readonly budget: ReadBudget };
+  readonly env: Pick<Environment, 'yieldToEventLoop'>;
 }
 
-async function fillIn<A extends Answer>(store: Store, answers: readonly A[]): Promise<readonly A[]> {
+/** Replaces the placeholders in answers with their payloads. It reads one at a time, so that other calls run in between. */
+export function readLarge<A extends Answer>(
+  engine: Reader,
+  answers: readonly A[],
+): readonly A[] | Promise<readonly A[]> {
+  let bytes = 0;
+  for (const { payload } of answers) if (payload instanceof Unread) bytes += payload.key.bytes;
+  return bytes === 0 ? answers : withReserved(engine.loader.budget.rows, bytes, () => fillIn(engine, answers));
+}
+
+async function fillIn<A extends Answer>({ store, env }: Reader, answers: readonly A[]): Promise<readonly A[]> {
   const complete: A[] = [];
   for (const answer of answers) {
     const value = answer.payload;
     if (value instanceof Unread) {
+      await env.yieldToEventLoop?.();
       const [row] = await store.read('content', [value.key]);
       if (row == null) throw missing('payload', value.key.topic);
       complete.push({ ...answer, payload: decode(row.value) });

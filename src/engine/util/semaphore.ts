@@ -7,6 +7,11 @@ export class Semaphore {
     this.#free = budget;
   }
 
+  /** Whether a caller is waiting. */
+  get isContended(): boolean {
+    return this.#waiting.length > 0;
+  }
+
   /**
    * Waits until some of the budget is free. The last reservation may overdraw the budget, so no amount waits for ever.
    * @returns a function that releases the amount. Call it exactly once

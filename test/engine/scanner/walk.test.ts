@@ -81,3 +81,15 @@ test('the scanner recovers the timer of a delayed task in a topic that keeps cha
   }
   expect(server.queue.status()).toMatchObject({ delayed: 0, repairs: 1 });
 });
+
+test('a log with many leased tasks costs a pass a bounded number of rows', async () => {
+  const server = await serverWith(0);
+  const { queue } = server;
+  for (let call = 0; call < 4; call++) {
+    await queue.enqueue('t/0', Array(1_000).fill({ payload: 1 }));
+    await queue.lease({ max: 1_000, leaseMs: 3_600_000 });
+  }
+  await server.pass(30_000);
+  expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
+  expect(queue.status().scannedRows).toBe(2 + 1_000);
+});

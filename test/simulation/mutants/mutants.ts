@@ -308,8 +308,8 @@ export const MUTANTS: readonly Mutant[] = [
     'retries-lost',
     'a restart loses the tasks that wait for a retry',
     'src/engine/loader.ts',
-    'row.id < id && !isSettled(row)',
-    "row.id < id && row.status === 'leased'",
+    'if (!isSettled(row)) open.push',
+    "if (row.status === 'leased') open.push",
   ),
   one(
     'purge-given-up',

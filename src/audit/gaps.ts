@@ -1,0 +1,58 @@
+/**
+ * A gap is a range of ids without rows in a log. It is a loss unless the retention can have caused it.
+ *
+ * The retention deletes all ids below `trimmed`. Above it, it deletes only in segments that lie below the scan cursor and have no
+ * unsettled task. It deletes such a segment from its start, perhaps in several commits, and never does so with segment 0.
+ */
+import { isSettled } from '../engine/state/task-row.ts';
+import type { CheckpointRow, TaskRow } from '../storage/tables.ts';
+
+/** The missing ids from `from` up to, but excluding, `to`. */
+export type Gap = readonly [from: number, to: number];
+
+/** Finds the first gap of a log that is a loss. */
+export class GapFinder {
+  /** The id after the last row so far. */
+  end: number;
+  readonly #log: CheckpointRow;
+  readonly #segmentSize: number;
+  #lost: Gap | null = null;
+  /** The latest gap that the retention can have caused, provided that its last segment has no unsettled task. */
+  #doubtful: Gap | null = null;
+
+  constructor(log: CheckpointRow, segmentSize: number) {
+    this.#log = log;
+    this.#segmentSize = segmentSize;
+    this.end = log.trimmed;
+  }
+
+  /** Call it for each row of the log, in the order of their ids. */
+  add(row: TaskRow): void {
+    this.#skipTo(row.id);
+    this.end = Math.max(this.end, row.id + 1);
+    const gap = this.#doubtful;
+    if (gap !== null && !isSettled(row) && row.id < this.#segmentEnd(gap[1] - 1)) this.#lost ??= gap;
+  }
+
+  /** Returns the first loss, after all rows were added. Null: no row is lost. */
+  finish(): Gap | null {
+    this.#skipTo(this.#log.nextId);
+    return this.#lost;
+  }
+
+  #skipTo(to: number): void {
+    const from = this.end;
+    if (to <= from) return;
+    const { trimmed, completionCursor, scanCursor } = this.#log;
+    const size = this.#segmentSize;
+    const beginsSegment = from >= size && (from === trimmed || from % size === 0);
+    // The completion cursor points at an open task, unless it equals the scan cursor.
+    const hasOpenTask = from <= completionCursor && completionCursor < to;
+    if (beginsSegment && !hasOpenTask && this.#segmentEnd(to - 1) <= scanCursor) this.#doubtful = [from, to];
+    else this.#lost ??= [from, to];
+  }
+
+  #segmentEnd(id: number): number {
+    return id - (id % this.#segmentSize) + this.#segmentSize;
+  }
+}

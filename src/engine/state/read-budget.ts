@@ -1,0 +1,34 @@
+/**
+ * The read budget limits the bytes of large rows that calls have read from the store and still hold (Q10). It has one pool for
+ * each kind of read. A call takes the pools in the order of this class, so two calls cannot wait for each other.
+ */
+import { Semaphore } from '../util/semaphore.ts';
+import { STEP_BYTES } from './steps.ts';
+
+const POOL_BYTES = 8 * STEP_BYTES;
+/** The smallest read that reserves memory. Smaller reads skip the pool, so they never wait behind large ones. */
+export const MIN_RESERVED_BYTES = 256 * 1024;
+
+export class ReadBudget {
+  /** For the answers that lists collect over several reads. */
+  readonly pages = new Semaphore(POOL_BYTES);
+  /** For the rows that decisions, services and lists read. */
+  readonly rows = new Semaphore(POOL_BYTES);
+  /** For the open tasks that the load of a topic reads. */
+  readonly topics = new Semaphore(POOL_BYTES);
+}
+
+/** Runs a read while it holds this many bytes of a pool. */
+export async function withReserved<T>(pool: Semaphore, bytes: number, read: () => Promise<T>): Promise<T> {
+  const release = bytes < MIN_RESERVED_BYTES ? null : await pool.reserve(bytes);
+  try {
+    return await read();
+  } finally {
+    release?.();
+  }
+}
+
+/** A decision needs more bytes of large rows than it may load. `Engine.executeInSteps` then decides fewer items at once. */
+export class DecisionTooLargeError extends Error {
+  override readonly name = 'DecisionTooLargeError';
+}
