@@ -101,11 +101,26 @@ CREATE TABLE IF NOT EXISTS ebbmark.message (
   settled_at bigint,                   -- When the task ended. Null: it has not ended.
   keep_until bigint,                   -- The end of the dedup window. Then the store may delete the row. Null: never.
   generation bigint,                   -- The topic's generation at the enqueue. Rows of earlier ones do not count.
+  held_by text,                        -- The uid of an earlier task with this message id, which must end first. Null: there is none.
+  held_due_at bigint,                  -- When the held task is due, if the earlier one has ended by then. Null: at once.
   PRIMARY KEY ((topic, bucket), key)
 ) WITH comment = 'Leveled compaction: rows are read by key, and expire at different times. Grace of ten days: a free id must not be taken again. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000
   AND bloom_filter_fp_chance = 0.01;
+
+-- The receipt of each producer's last call in a shard. A retry of that call gets the same answer, and stores nothing.
+CREATE TABLE IF NOT EXISTS ebbmark.producer (
+  name text,                           -- A hash of the producer's id and of the prefixes of its API key.
+  shard bigint,                        -- The receipt covers the topics of this shard.
+  version bigint,                      -- 1 for a new row. Each change adds 1.
+  sequence bigint,                     -- The highest sequence number in the receipt.
+  keep_until bigint,                   -- The store may delete the row after this time.
+  value text,                          -- For each task its sequence number, a checksum and its result, as JSON.
+  PRIMARY KEY ((name), shard)
+) WITH comment = 'Leveled compaction: rows are overwritten, read by key, and expire. Grace of ten days: an old receipt must not come back.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
 
 -- Delayed tasks, by topic and due time. A task moves to the table task when it falls due or ends.
 CREATE TABLE IF NOT EXISTS ebbmark.delayed (

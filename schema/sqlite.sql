@@ -88,8 +88,21 @@ CREATE TABLE message (
   settled_at INTEGER,                  -- When the task ended. Null: it has not ended.
   keep_until INTEGER,                  -- The end of the dedup window. Then the store may delete the row. Null: never.
   generation INTEGER NOT NULL,         -- The topic's generation at the enqueue. Rows of earlier ones do not count.
+  held_by TEXT,                        -- The uid of an earlier task with this message id, which must end first. Null: there is none.
+  held_due_at INTEGER,                 -- When the held task is due, if the earlier one has ended by then. Null: at once.
   PRIMARY KEY (topic, key)
 ) STRICT;
+
+-- The receipt of each producer's last call in a shard. A retry of that call gets the same answer, and stores nothing.
+CREATE TABLE producer (
+  name TEXT NOT NULL,                  -- A hash of the producer's id and of the prefixes of its API key.
+  shard INTEGER NOT NULL,              -- The receipt covers the topics of this shard.
+  version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  sequence INTEGER NOT NULL,           -- The highest sequence number in the receipt.
+  keep_until INTEGER NOT NULL,         -- The store may delete the row after this time.
+  value TEXT NOT NULL,                 -- For each task its sequence number, a checksum and its result, as JSON.
+  PRIMARY KEY (name, shard)
+) STRICT, WITHOUT ROWID;
 
 -- Delayed tasks, by topic and due time. A task moves to the table task when it falls due or ends.
 CREATE TABLE delayed (
@@ -235,6 +248,9 @@ CREATE INDEX checkpoint_active ON checkpoint (topic, tier) WHERE trimmed < next_
 
 -- Message ids by the end of their dedup window, for their deletion.
 CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL;
+
+-- Receipts of producers by their end, for their deletion.
+CREATE INDEX producer_end ON producer (keep_until);
 
 -- Deletes the pieces of a deleted value.
 CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM piece WHERE name = old.value; END;

@@ -11,6 +11,7 @@ import type {
   EnqueueItem,
   LeasedTask,
   LeaseOptions,
+  Producer,
   QueueMethods,
   QueueStatus,
   Readiness,
@@ -18,6 +19,7 @@ import type {
   SettleOutcome,
   SettleRequest,
   TaskInput,
+  TopicTask,
 } from './types.ts';
 
 export type { CallMeasures, Distribution, QueueMeasures } from './histograms.ts';
@@ -31,6 +33,13 @@ export interface EnqueueOptions {
   readonly idempotencyKey?: string;
   /** The prefixes of the caller's API key, set by the HTTP server. When memory is short, large tenants are refused first. */
   readonly tenant?: readonly string[];
+}
+
+export interface EnqueueManyOptions extends Pick<EnqueueOptions, 'tenant'> {
+  /** Makes it safe to repeat the call, whole or in parts. */
+  readonly producer?: Producer | undefined;
+  /** The position of each task in the original call, set by a server that passes on a part of it. */
+  readonly positions?: readonly number[];
 }
 
 /** The result for one task. An `id` of null means that the queue refused this task. */
@@ -55,7 +64,7 @@ export type SettleResult = { readonly [Kind in keyof SettleRequest]-?: readonly 
 /** A consistent copy of the store, which the caller reads in chunks. */
 export type Backup = Snapshot;
 
-/** The three calls on the hot path. They are not generated from the table, because each layer handles their batches itself. */
+/** The calls on the hot path. They are not generated from the table, because each layer handles their batches itself. */
 export interface TaskFlow {
   /**
    * Enqueues tasks. The first task creates the topic. Resolves once the accepted tasks are on disk.
@@ -65,6 +74,14 @@ export interface TaskFlow {
    * @throws QueueError `store-unavailable`, `outcome-unknown`, `shutting-down`
    */
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
+  /**
+   * Enqueues up to 1,000 tasks, each into its own `topic`. The tasks of one topic keep their order.
+   *
+   * @returns one result for each task, in order. A refused task has the `id` null, and a `code` such as `topic-invalid`
+   * @throws QueueError `invalid-input` if the whole call is malformed. Nothing was written then
+   * @throws QueueError `sequence-reused`, `store-unavailable`, `outcome-unknown`, `shutting-down`
+   */
+  enqueueMany(tasks: readonly TopicTask[], options?: EnqueueManyOptions): Promise<readonly EnqueueResult[]>;
   /** Leases ready tasks, at most `max`. If none is ready, waits up to `waitMs`, and then returns an empty list. */
   lease(request?: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** Completes, fails, extends or releases leased tasks, or saves their progress. A refused item affects no other. */

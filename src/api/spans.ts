@@ -1,8 +1,16 @@
 /** OpenTelemetry spans for calls to an in-process queue. The caller is the HTTP server, or a program that embeds the queue. */
 import { SpanKind } from '@opentelemetry/api';
 import { parseLeaseToken } from '../core/lease-token.ts';
-import { type Outcome, received, type SettleName, sending, settling, tracerOfQueue } from '../telemetry/spans.ts';
-import type { EnqueueResult, LeasedTask, SettleRequest, SettleResult, TaskInput } from './queue.ts';
+import {
+  type Outcome,
+  received,
+  type SettleName,
+  sameTopic,
+  sending,
+  settling,
+  tracerOfQueue,
+} from '../telemetry/spans.ts';
+import type { EnqueueResult, LeasedTask, SettleRequest, SettleResult, TaskInput, TopicTask } from './queue.ts';
 
 const ENDINGS = ['ack', 'nack', 'release'] as const;
 
@@ -21,6 +29,17 @@ export function traceEnqueue<
     (carried) => enqueue((isBatch ? carried : carried[0]) as I),
     (answer) => enqueued(Array.isArray(answer) ? answer : [answer as EnqueueResult]),
   );
+}
+
+/** Like `traceEnqueue`, for tasks of many topics. */
+export function traceEnqueueMany(
+  tasks: readonly TopicTask[],
+  enqueue: (tasks: readonly TopicTask[]) => Promise<readonly EnqueueResult[]>,
+): Promise<readonly EnqueueResult[]> {
+  const by = tracerOfQueue();
+  if (by === null || !Array.isArray(tasks)) return enqueue(tasks);
+  const topic = sameTopic(tasks.map((task) => task?.topic));
+  return sending(by, { topic, tasks, isBatch: true, kindOtherwise: SpanKind.INTERNAL }, enqueue, enqueued);
 }
 
 export function traceLease(lease: () => Promise<readonly LeasedTask[]>): Promise<readonly LeasedTask[]> {

@@ -11,6 +11,8 @@ export type QueueMethods = {
 };
 
 export type TaskInput = Infer<typeof S.TaskInput>;
+export type TopicTask = Infer<typeof S.TopicTask>;
+export type Producer = Infer<typeof S.Producer>;
 export type OnDuplicate = Infer<typeof S.OnDuplicate>;
 export type EnqueueItem = Infer<typeof S.EnqueueItem>;
 export type TaskState = Infer<typeof S.TaskState>;

@@ -36,6 +36,7 @@ export interface CheckedTask {
   readonly expiresAt: number | null;
   readonly maxAttempts: number | null;
   readonly onDuplicate: OnDuplicate;
+  readonly maxDelayMs: number | null;
 }
 
 /** Validates a task, and converts it to the form that the engine stores. @throws QueueError if the task is invalid */
@@ -53,7 +54,8 @@ export function checkTask(
   const priority = input.priority ?? defaultPriority(settings);
   const fault = priorityFault(priority, settings);
   if (fault) throw invalid(`${path}/priority`, priority, fault, String(defaultPriority(settings)));
-  const dueAt = checkDue(input, now, path);
+  const maxDelayMs = optionalInteger(input.maxDelayMs, `${path}/maxDelayMs`, 0, DELAY_MS.max);
+  const dueAt = dueWithin(checkDue(input, now, path), now, maxDelayMs);
   const ttlMs = optionalInteger(input.ttlMs, `${path}/ttlMs`, 1, DELAY_MS.max);
   if (ttlMs !== null && dueAt !== null && dueAt >= now + ttlMs) throw ttlTooShort(path, ttlMs, dueAt - now);
   return {
@@ -65,8 +67,13 @@ export function checkTask(
     expiresAt: ttlMs === null ? null : now + ttlMs,
     maxAttempts: optionalInteger(input.maxAttempts, `${path}/maxAttempts`, MAX_ATTEMPTS.min, MAX_ATTEMPTS.max),
     onDuplicate: checkOnDuplicate(input.onDuplicate, `${path}/onDuplicate`),
+    maxDelayMs,
   };
 }
+
+/** Limits a due time to `maxDelayMs` after the task's first enqueue. */
+export const dueWithin = (dueAt: number | null, enqueuedAt: number, maxDelayMs: number | null): number | null =>
+  dueAt === null || maxDelayMs === null ? dueAt : Math.min(dueAt, enqueuedAt + maxDelayMs);
 
 /** The error for a task that would expire before it is due. */
 export const ttlTooShort = (path: string, ttlMs: number, delayMs: number): QueueError =>
@@ -88,8 +95,8 @@ export function checkDue(
 
 function checkOnDuplicate(value: unknown, path: string): OnDuplicate {
   if (value === undefined) return 'keep';
-  if (value === 'keep' || value === 'again' || value === 'replace') return value;
-  throw invalid(path, value, 'one of "keep", "again", "replace"', '"keep"');
+  if (value === 'keep' || value === 'again' || value === 'replace' || value === 'debounce') return value;
+  throw invalid(path, value, 'one of "keep", "again", "replace", "debounce"', '"keep"');
 }
 
 export function checkMessageId(value: unknown, path: string): string {

@@ -267,6 +267,8 @@ class StoreAudit {
         version: (row?.version ?? 0) + 1,
         ...settled,
         generation: row?.generation ?? 0,
+        heldBy: row?.heldBy ?? null,
+        heldDueAt: row?.heldDueAt ?? null,
       };
       const at = { topic: task.topic, tier: isDelayed(task) ? null : task.tier, uid: task.uid, key: after.key };
       this.#report('unfound-task', at, detail, null);

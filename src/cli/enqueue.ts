@@ -20,6 +20,7 @@ interface EnqueueFlags extends QueueOptions {
   readonly priority?: number;
   readonly messageId?: string;
   readonly delay?: number;
+  readonly maxDelay?: number;
   readonly ttl?: number;
   readonly metadata?: Readonly<Record<string, string>>;
   readonly runAt?: number;
@@ -56,8 +57,13 @@ export function addEnqueueCommand(program: Command, context: CliContext): void {
     .addOption(
       new Option(
         '--on-duplicate <what>',
-        'If the message id is taken: keep the old task (the default), enqueue it again if it has ended, or replace it.',
-      ).choices(['keep', 'again', 'replace']),
+        'If the message id is taken: keep the old task (the default), enqueue it again if it has ended, replace it while it waits, or debounce: do whichever of the two applies.',
+      ).choices(['keep', 'again', 'replace', 'debounce']),
+    )
+    .option(
+      '--max-delay <time>',
+      'With replace or debounce: start at the latest this long after the first enqueue.',
+      durationMs,
     )
     .option('--idempotency-key <key>', 'Repeating the command with the same key adds no second task.')
     .option('--metadata <name=value>', 'Metadata for the worker. Repeat it for more.', pair);
@@ -101,6 +107,7 @@ function restOf(options: EnqueueFlags): Omit<TaskInput, 'payload'> {
     ...(options.priority === undefined ? {} : { priority: options.priority }),
     ...(options.messageId === undefined ? {} : { messageId: options.messageId }),
     ...(options.delay === undefined ? {} : { delayMs: options.delay }),
+    ...(options.maxDelay === undefined ? {} : { maxDelayMs: options.maxDelay }),
     ...(options.runAt === undefined ? {} : { runAt: options.runAt }),
     ...(options.maxAttempts === undefined ? {} : { maxAttempts: options.maxAttempts }),
     ...(options.onDuplicate === undefined ? {} : { onDuplicate: options.onDuplicate }),

@@ -11,6 +11,7 @@ import {
 import { takesOptions } from '../api/operations/operation.ts';
 import type {
   Backup,
+  EnqueueManyOptions,
   EnqueueOptions,
   EnqueueResult,
   LeasedTask,
@@ -22,6 +23,7 @@ import type {
   TaskFlow,
   TaskInfo,
   TaskInput,
+  TopicTask,
 } from '../api/queue.ts';
 import { bytesConverter } from '../api/schemas/bytes.ts';
 import { traitsOf } from '../api/schemas/schema.ts';
@@ -80,6 +82,10 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
       if (results.length !== tasks.length) throw error;
       return results;
     }
+  }
+
+  async enqueueMany(tasks: readonly TopicTask[], { producer }: EnqueueManyOptions = {}) {
+    return (await this.#call('enqueueMany', [{ tasks, producer }])).tasks as readonly EnqueueResult[];
   }
 
   /** Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased. */

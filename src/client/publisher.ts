@@ -235,7 +235,7 @@ class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
   }
 }
 
-const isRepeatable = ({ onDuplicate }: TaskInput): boolean => onDuplicate !== 'again';
+const isRepeatable = ({ onDuplicate }: TaskInput): boolean => onDuplicate !== 'again' && onDuplicate !== 'debounce';
 
 const mayHaveSucceeded = (error: unknown): boolean =>
   error instanceof ConnectionError

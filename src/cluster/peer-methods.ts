@@ -21,6 +21,7 @@ export const KEY_STORE_METHODS: Readonly<Record<keyof KeyStore, Traits>> = {
 
 const OTHER_METHODS = {
   enqueue: OPERATIONS.enqueue,
+  enqueueMany: OPERATIONS.enqueueMany,
   settle: OPERATIONS.settle,
   ready: { waits: 'waitMs' },
   prefix: {},

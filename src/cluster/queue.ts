@@ -38,6 +38,7 @@ import { Counters } from '../engine/counters.ts';
 import type { EngineOptions } from '../engine/engine.ts';
 import type { Suspect } from '../engine/suspect.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
+import { enqueueAtOwners } from './enqueue-many.ts';
 import { Leasing } from './lease-fan-out.ts';
 import { Membership } from './membership.ts';
 import { PeerHandler } from './peer-handler.ts';
@@ -140,6 +141,8 @@ export class ClusterQueue extends QueueBase implements Queue {
   enqueue(topic: string, input: never, options: EnqueueOptions = {}): Promise<never> {
     return this.#router.of(topic, 'enqueue', [topic, input, options]) as Promise<never>;
   }
+
+  enqueueMany: Queue['enqueueMany'] = (tasks, options = {}) => enqueueAtOwners(this.#router, tasks, options);
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#self.isStopped));

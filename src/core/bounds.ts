@@ -25,6 +25,9 @@ export const REASON_BYTES = 1024;
 export const HISTORY_ATTEMPTS = 20;
 
 export const ENQUEUE_TASKS = 1_000;
+export const PRODUCER_ID_CHARACTERS = 64;
+/** How long the store keeps the receipt of a producer's last call. A producer may retry that call for half of this time. */
+export const RECEIPT_MS = 86_400_000;
 export const LEASE_TASKS = 1_000;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;

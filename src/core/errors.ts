@@ -24,6 +24,7 @@ export const ERROR_CODES = {
   'task-settled': 'The task is already settled.',
   'task-leased': 'A worker holds a lease on the task.',
   'idempotency-key-reused': 'The Idempotency-Key was used before, for a call with other payloads.',
+  'sequence-reused': 'The producer has used this sequence number before, for another task or an earlier call.',
   'task-replaced': 'Another task has taken over the message id.',
   'lease-lost': 'The lease has ended: it ran out, or the task was settled or cancelled.',
   'lease-invalid': 'The server never gave out this lease id.',

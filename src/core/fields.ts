@@ -11,6 +11,7 @@ export const TASK_FIELDS: ReadonlySet<string> = new Set([
   'metadata',
   'maxAttempts',
   'onDuplicate',
+  'maxDelayMs',
 ]);
 
 /**

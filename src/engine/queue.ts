@@ -20,7 +20,7 @@ import type {
   ServerInfo,
   TaskInput,
 } from '../api/queue.ts';
-import { traceEnqueue, traceLease, traceSettle } from '../api/spans.ts';
+import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/spans.ts';
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
@@ -29,6 +29,7 @@ import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
 import { setScheduleTimers } from './commands/cron-schedules.ts';
 import { enqueue } from './commands/enqueue.ts';
+import { enqueueMany } from './commands/enqueue-many.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
@@ -170,6 +171,11 @@ export class EngineQueue extends QueueBase implements Queue {
       }, this.#engine.measures.enqueue),
     );
   }
+
+  enqueueMany: Queue['enqueueMany'] = (input, options = {}) =>
+    traceEnqueueMany(input, (tasks) =>
+      this.#run(() => enqueueMany(this.#engine, tasks, options), this.#engine.measures.enqueue),
+    );
 
   lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     return traceLease(() =>

@@ -31,9 +31,9 @@ const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => 
 export function taskText(topic: string, payload: TaskPayload, options: OutboxOptions = {}): string {
   checkTopic(topic);
   checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
-  if (options.onDuplicate === 'again') {
-    const rule = '`keep` or `replace`: the relay may repeat a call, and `again` would then start the task twice';
-    throw invalid('/onDuplicate', 'again', rule, '"keep"');
+  if (options.onDuplicate === 'again' || options.onDuplicate === 'debounce') {
+    const rule = '`keep` or `replace`: the relay may repeat a call, which would then start the task twice';
+    throw invalid('/onDuplicate', options.onDuplicate, rule, '"keep"');
   }
   const isBytes = payload instanceof Uint8Array;
   const size = isBytes ? payload.byteLength : Buffer.byteLength(jsonText(payload, '/payload'));

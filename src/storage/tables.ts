@@ -101,6 +101,22 @@ const DEFINITIONS = {
       settledAt: ['integer?', 'When the task ended. Null: it has not ended.'],
       keepUntil: ['integer?', 'The end of the dedup window. Then the store may delete the row. Null: never.'],
       generation: ['integer', "The topic's generation at the enqueue. Rows of earlier ones do not count."],
+      heldBy: ['text?', 'The uid of an earlier task with this message id, which must end first. Null: there is none.'],
+      heldDueAt: ['integer?', 'When the held task is due, if the earlier one has ended by then. Null: at once.'],
+    },
+  },
+  producer: {
+    about:
+      "The receipt of each producer's last call in a shard. A retry of that call gets the same answer, and stores nothing.",
+    key: ['name', 'shard'],
+    within: 0,
+    columns: {
+      name: ['text', "A hash of the producer's id and of the prefixes of its API key."],
+      shard: ['integer', 'The receipt covers the topics of this shard.'],
+      version: VERSION,
+      sequence: ['integer', 'The highest sequence number in the receipt.'],
+      keepUntil: ['integer', 'The store may delete the row after this time.'],
+      value: ['text', 'For each task its sequence number, a checksum and its result, as JSON.'],
     },
   },
   delayed: {
@@ -244,6 +260,7 @@ export interface ContentRow extends RowOf<'content'> {
 }
 export type CheckpointRow = RowOf<'checkpoint'>;
 export type MessageRow = RowOf<'message'>;
+export type ProducerRow = RowOf<'producer'>;
 export type TopicRow = RowOf<'topic'>;
 export type PrefixRow = RowOf<'prefix'>;
 export type PrefixCountRow = RowOf<'prefixCount'>;
@@ -279,6 +296,9 @@ export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = DEFINITION
 /** The name of a table or column in SQL and CQL: `messageId` becomes `message_id`. */
 export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 
+/** Whether the store itself deletes the rows of a table, some time after their `keepUntil`. */
+export const expires = (table: Table): table is 'message' | 'producer' => table === 'message' || table === 'producer';
+
 /** The tier of the checkpoint that counts a topic's delayed tasks. */
 export const DELAYED_TIER = DEAD_TIER + 1;
 
@@ -300,7 +320,7 @@ export const contentBytes = (content: Content | null): number =>
 
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
-  if (table === 'prefixCount' || table === 'scanner') return (key as KeyOf<'scanner'>).shard;
+  if (table === 'prefixCount' || table === 'scanner' || table === 'producer') return (key as KeyOf<'scanner'>).shard;
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey';
   return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }

@@ -53,7 +53,8 @@ export const callIn = <T>(of: Context, call: () => T): T =>
 
 /** The tasks of one publish call. */
 export interface Sending<T> {
-  readonly topic: string;
+  /** Null: the tasks have several topics. */
+  readonly topic: string | null;
   readonly tasks: readonly T[];
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
@@ -75,7 +76,7 @@ export function sending<T extends { readonly metadata?: Metadata }, R>(
 ): Promise<R> {
   const own = tasks.flatMap((task) => creationContextOf(task?.metadata ?? {}) ?? []);
   const isCreation = own.length < tasks.length;
-  const span = by.startSpan(`send ${topic}`, {
+  const span = by.startSpan(topic === null ? 'send' : `send ${topic}`, {
     kind: isCreation ? SpanKind.PRODUCER : kindOtherwise,
     attributes: attributesOf('send', 'send', topic, isBatch ? tasks.length : null),
     links: own.map((of) => ({ context: of })),
@@ -250,5 +251,5 @@ function linkTo({ id, metadata }: Carried): Link[] {
   return of === null ? [] : [{ context: of, attributes: { 'messaging.message.id': id } }];
 }
 
-const sameTopic = (topics: readonly string[]): string | null =>
+export const sameTopic = (topics: readonly string[]): string | null =>
   topics.length > 0 && topics.every((topic) => topic === topics[0]) ? topics[0]! : null;

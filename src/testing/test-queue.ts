@@ -147,6 +147,7 @@ export class TestQueue extends QueueBase implements Queue {
     return this.#change(this.#queue.enqueue(topic, input, options));
   }
 
+  enqueueMany: Queue['enqueueMany'] = (tasks, options) => this.#change(this.#queue.enqueueMany(tasks, options));
   lease: Queue['lease'] = (request) => this.#queue.lease(request);
   settle: Queue['settle'] = (request) => this.#change(this.#queue.settle(request));
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = (ids) => this.#change(this.#queue.endLeasesOfKeys(ids));

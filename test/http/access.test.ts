@@ -57,10 +57,12 @@ let made = 0;
 
 const PATTERN = '0 0 1 1 *';
 const scheduleFor = (topic: string) => ({ topic, pattern: PATTERN, payload: 2 });
+const taskFor = (topic: string) => ({ tasks: [{ topic, payload: 1 }] });
 const ackFor = async (topic: string) => ({ ack: leasesOf(await server.queue.lease({ topics: [topic] })) });
 
 const KEYED: Readonly<Record<string, Keyed>> = {
   enqueue: ['POST /v1/topics/{topic}/tasks', ['produce'], 201, FORBIDDEN, { tasks: [{ payload: 1 }] }],
+  enqueueMany: ['POST /v1/tasks', ['produce'], 200, [200, { tasks: [{ id: null, code: 'forbidden' }] }], taskFor],
   tasks: ['GET /v1/topics/{topic}/tasks', ROLES, 200, NO_TOPIC],
   task: ['GET /v1/topics/{topic}/tasks/{id}', ROLES, 200, NO_TASK],
   cancel: ['DELETE /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN],

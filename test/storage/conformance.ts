@@ -229,7 +229,18 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
   return {
     task: task(topic, 1, { dueAt: 1_700_000_000_003 }),
     delayed: delayed(topic),
-    message: { ...message('m1'), settledAt: 1_700_000_000_000, keepUntil: 1_900_000_000_000 },
+    message: {
+      ...message('m1'),
+      ...{ settledAt: 1_700_000_000_000, keepUntil: 1_900_000_000_000, heldBy: common.uid, heldDueAt: 7 },
+    },
+    producer: {
+      name: randomUUID(),
+      shard: 3,
+      version: 2,
+      sequence: 2 ** 50,
+      keepUntil: 1_900_000_000_000,
+      value: '[]',
+    },
     content: { topic, uid: common.uid, name: 'result', version: 1, value: '"large"' },
     checkpoint: log(topic, 5),
     topic: { topic, version: 2, settings: '{"paused":true}', era: 4, purging: 1, generation: 2 },

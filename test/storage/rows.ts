@@ -38,7 +38,7 @@ export const task = (topic: string, id: number, changed: Partial<TaskRow> = {}):
 export const delayed = (topic: string): DelayedRow => ({ ...common, topic, dueAt: 1_800_000_000_000 });
 export const message = (key: string): MessageRow => ({
   ...{ topic: `message ${randomUUID()}`, key, version: 1, uid: common.uid, place: '5.17' },
-  ...{ settledAt: null, keepUntil: null, generation: 3 },
+  ...{ settledAt: null, keepUntil: null, generation: 3, heldBy: null, heldDueAt: null },
 });
 export const log = (topic: string, tier: number): CheckpointRow => ({
   ...{

@@ -13,8 +13,8 @@ function isDeduplicated(
   options?: { idempotencyKey?: string },
 ): boolean {
   const tasks = [input].flat();
-  // With `again`, a retry would enqueue the task a second time if a worker has completed it meanwhile.
-  if (tasks.some((task) => task?.onDuplicate === 'again')) return false;
+  // With these two, a retry would enqueue the task a second time if a worker has taken it meanwhile.
+  if (tasks.some((task) => task?.onDuplicate === 'again' || task?.onDuplicate === 'debounce')) return false;
   return options?.idempotencyKey !== undefined || tasks.every((task) => task?.messageId !== undefined);
 }
 
@@ -28,6 +28,15 @@ export const TASK_OPERATIONS = {
     params: [TOPIC], headers: S.EnqueueHeaders, body: S.EnqueueBody, output: S.EnqueueAnswer,
     errors: ['topic-invalid', 'payload-too-large', 'idempotency-key-reused', 'topic-full', 'store-full', 'outcome-unknown'],
     route: 'custom', scope: 'custom', writes: true, repeatable: isDeduplicated,
+  },
+  enqueueMany: {
+    summary: 'Enqueue tasks into many topics',
+    description:
+      'Answers once all accepted tasks are on disk, with one result for each task in the same order. Check the `id` of each: null means that the task was refused, and the status is 200 even if all were. The tasks of one topic keep their order. After `outcome-unknown`, some tasks may be stored; `producer` makes the retry safe.',
+    http: 'POST /v1/tasks', tag: 'tasks', roles: ['produce'], budget: 'enqueue',
+    body: S.EnqueueManyBody, output: S.EnqueueAnswer, errors: ['sequence-reused', 'outcome-unknown'],
+    route: 'custom', scope: 'custom', writes: true,
+    repeatable: (tasks: TaskInput[], options?: { producer?: unknown }) => options?.producer !== undefined || isDeduplicated('', tasks),
   },
   tasks: {
     summary: 'List the tasks of a topic',

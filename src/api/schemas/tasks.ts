@@ -1,6 +1,14 @@
 /** The schemas of tasks: input, state and lists. */
-import { DELAY_MS, ENQUEUE_TASKS, MAX_ATTEMPTS, MESSAGE_ID_BYTES, PAGE_TASKS, WAIT_MS } from '../../core/bounds.ts';
-import { pageRequest, Refusal, TaskId } from './common.ts';
+import {
+  DELAY_MS,
+  ENQUEUE_TASKS,
+  MAX_ATTEMPTS,
+  MESSAGE_ID_BYTES,
+  PAGE_TASKS,
+  PRODUCER_ID_CHARACTERS,
+  WAIT_MS,
+} from '../../core/bounds.ts';
+import { pageRequest, Refusal, TaskId, TOPIC } from './common.ts';
 import {
   Component,
   Count,
@@ -75,27 +83,64 @@ export const taskContent = {
 };
 
 export const OnDuplicate = OneOf(
-  ['keep', 'again', 'replace'],
-  'What happens if the topic already has a task with this `messageId`. `keep` leaves the old task unchanged. `again` adds a new task if the old one is settled. `replace` gives the old task this payload, metadata, priority and `ttlMs`, if it still waits. Default: `keep`.',
+  ['keep', 'again', 'replace', 'debounce'],
+  'What happens if the topic already has a task with this `messageId`. `keep` leaves the old task unchanged. `again` adds a new task if the old one is settled. `replace` gives the old task this payload, metadata, priority and `ttlMs`, if it still waits. `debounce` replaces a waiting task, and otherwise adds a new one, which starts only after a running one has ended. Default: `keep`.',
 );
+
+const taskFields = {
+  ...taskContent,
+  messageId: Optional(
+    Text(
+      'Your own id for the task, at most 2,048 bytes. A topic has only one task with this id, until `dedupWindowMs` after that task is settled.',
+      { minLength: 1, maxLength: MESSAGE_ID_BYTES, examples: ['https://example.org/'] },
+    ),
+  ),
+  ...timing,
+  onDuplicate: Optional(OnDuplicate),
+  maxDelayMs: Optional(
+    Within(
+      { min: 0, max: DELAY_MS.max },
+      'With `replace` or `debounce`: the task is due at most this many milliseconds after its first enqueue, however often it is replaced. Default: no limit.',
+      60_000,
+    ),
+  ),
+};
 
 export const TaskInput = Component(
   'TaskInput',
-  Strict(
-    {
-      ...taskContent,
-      messageId: Optional(
-        Text(
-          'Your own id for the task, at most 2,048 bytes. A topic has only one task with this id, until `dedupWindowMs` after that task is settled.',
-          { minLength: 1, maxLength: MESSAGE_ID_BYTES, examples: ['https://example.org/'] },
-        ),
-      ),
-      ...timing,
-      onDuplicate: Optional(OnDuplicate),
-    },
-    undefined,
-    { ...requiring('payload'), examples: [{ payload: PAYLOAD }] },
-  ),
+  Strict(taskFields, undefined, { ...requiring('payload'), examples: [{ payload: PAYLOAD }] }),
+);
+
+const TOPIC_TASK = { topic: 'crawl/example.org', payload: PAYLOAD };
+
+export const TopicTask = Component(
+  'TopicTask',
+  Strict({ topic: TOPIC.schema, ...taskFields }, undefined, { ...requiring('payload'), examples: [TOPIC_TASK] }),
+);
+
+export const Producer = Strict(
+  {
+    id: Text('A random id. A producer has one call in flight at a time; use several ids for parallel calls.', {
+      pattern: `^[\\x21-\\x7e]{1,${PRODUCER_ID_CHARACTERS}}$`,
+      title: `1 to ${PRODUCER_ID_CHARACTERS} visible ASCII characters`,
+      examples: ['6f1c1f0e-8c3a-4b52-9d0e-2f7a51c4b9e3'],
+    }),
+    sequence: Within(
+      { min: 0, max: Number.MAX_SAFE_INTEGER - ENQUEUE_TASKS },
+      'The number of the first task. The other tasks count on from it, and the next call begins after the last of them.',
+      0,
+    ),
+  },
+  'Makes it safe to retry the call for twelve hours, whole or in parts: a task with the same number gets the same result, and is stored once.',
+);
+
+export const EnqueueManyBody = Strict(
+  {
+    tasks: List(TopicTask, undefined, { minItems: 1, maxItems: ENQUEUE_TASKS, examples: [[TOPIC_TASK]] }),
+    producer: Optional(Producer),
+  },
+  undefined,
+  { examples: [{ tasks: [TOPIC_TASK] }] },
 );
 
 export const EnqueueBody = Strict(
@@ -172,7 +217,7 @@ export const TaskInfo = Component(
       'The result, if it is bytes. `result` is absent then.',
     ),
     enqueuedAt: Time(),
-    dueAt: Nullable(Time('When a delayed task can be leased.')),
+    dueAt: Nullable(Time('When a delayed task can be leased. Null for a debounced task that waits for a running one.')),
     expiresAt: Nullable(Time()),
     leaseUntil: Nullable(Time()),
     settledAt: Nullable(Time()),

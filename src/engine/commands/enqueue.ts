@@ -1,7 +1,8 @@
 /** Enqueue appends tasks to a topic. Each task is deduplicated by its message id (Q6), and accepted or refused on its own. */
 
+import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
-import { type CheckedTask, checkCount, checkTask, ttlTooShort } from '../../api/validate.ts';
+import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
@@ -13,22 +14,22 @@ import { DELAYED_TIER, type KeyOf, type MessageRow } from '../../storage/tables.
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { replaceContent, storeContent, withOwnBytes } from '../state/task-content.ts';
-import { type AnyTask, idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
+import { storeContent, withOwnBytes } from '../state/task-content.ts';
+import { idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import {
   end,
   expire,
-  isDelayed,
+  HELD,
   isPastRetention,
-  move,
   place,
   pointByUid,
   resolvePointer,
   stateOf,
   tierIn,
 } from '../state/transitions.ts';
+import { replace } from './replace.ts';
 
 /**
  * The client numbers its tasks under one idempotency key. An enqueue prefetches the message rows of this many next
@@ -36,10 +37,10 @@ import {
  */
 const IDS_AHEAD = 32;
 
-type Checked = CheckedTask | QueueError;
+export type Checked = CheckedTask | QueueError;
 
-/** The values that all tasks of one call share. */
-interface Call {
+/** The values that the tasks of one call and topic share. */
+export interface Call {
   readonly topic: Topic;
   readonly now: number;
   /** The uid of each task that a run has inserted, by its index in the call. */
@@ -76,32 +77,38 @@ export async function enqueue(
       task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index),
     );
   });
-  count(engine.counters, results);
+  countResults(engine.counters, results);
   return results;
 }
 
-function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number): EnqueueResult {
+/** Decides on one valid task. @param index the task's position in the call */
+export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number): EnqueueResult {
   const { topic, now, uids } = call;
   const { messageId } = task;
   const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
+  const isDebounced = task.onDuplicate === 'debounce' && message !== null && message.generation >= topic.generation;
+  let heldBy = isDebounced ? message.heldBy : null;
   if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
     const known = {
       id: idWithMessage(message.uid, messageId),
       deduplicated: true,
       settled: message.settledAt !== null,
     };
-    if (task.onDuplicate !== 'replace') return known;
-    const waiting = known.settled ? null : resolvePointer(engine.state, topic, message.key, message.uid);
-    if (waiting?.status !== 'ready') return { ...known, replaced: false };
-    const fault = replace(engine, call, waiting, task, index);
-    return fault === null ? { ...known, replaced: true } : refusal(fault);
+    if (task.onDuplicate !== 'replace' && !isDebounced) return known;
+    const earlier = known.settled ? null : resolvePointer(engine.state, topic, message.key, message.uid);
+    if (earlier?.status === 'ready') {
+      const fault = replace(engine, call, message, earlier, task, index);
+      return fault === null ? { ...known, replaced: true } : refusal(fault);
+    }
+    if (!isDebounced) return { ...known, replaced: false };
+    heldBy = earlier?.status === 'leased' ? earlier.uid : null;
   }
   const noRoom = call.isStoreFull
     ? new QueueError('store-full')
-    : (quotaRefusal(topic, task) ?? memoryRefusal(engine, call, task));
+    : (quotaRefusal(topic, task) ?? memoryRefusal(engine, call, task, heldBy !== null));
   if (noRoom !== null) return refusal(noRoom);
   uids[index] ??= engine.env.ulid(now);
-  return { id: insert(engine, topic, task, uids[index], message, now), deduplicated: false };
+  return { id: insert(engine, call, task, uids[index], message, heldBy), deduplicated: false };
 }
 
 /**
@@ -119,7 +126,7 @@ function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[
   state.need('message', ids.map(keyOf));
 }
 
-function count(counters: Counters, results: readonly EnqueueResult[]): void {
+export function countResults(counters: Counters, results: readonly EnqueueResult[]): void {
   for (const result of results) {
     if ('code' in result) counters.refused += Number(result.code === 'topic-full' || result.code === 'store-full');
     else if (result.deduplicated) counters.deduplicated++;
@@ -128,7 +135,7 @@ function count(counters: Counters, results: readonly EnqueueResult[]): void {
 }
 
 /** Returns the error of an invalid task instead of throwing it, so that the other tasks of the call are still enqueued. */
-function check(
+export function check(
   input: TaskInput,
   index: number,
   key: string | null,
@@ -146,17 +153,23 @@ function check(
   }
 }
 
-/** Creates the task's rows. @param message the row of an earlier task with the same message id @returns the task's id */
+/**
+ * Creates the task's rows.
+ * @param message the row of an earlier task with the same message id
+ * @param heldBy the uid of a task that must end before this one starts
+ * @returns the task's id
+ */
 function insert(
   engine: Engine,
-  topic: Topic,
+  { topic, now }: Call,
   task: CheckedTask,
   uid: string,
   message: MessageRow | null,
-  now: number,
+  heldBy: string | null,
 ): string {
   const { state } = engine;
-  const { payload, metadata, priority, messageId, expiresAt, maxAttempts, dueAt } = task;
+  const { payload, metadata, priority, messageId, expiresAt, maxAttempts } = task;
+  const dueAt = heldBy === null ? task.dueAt : HELD;
   const placed = place(
     state,
     topic,
@@ -192,6 +205,8 @@ function insert(
       settledAt: null,
       keepUntil: null,
       generation: topic.generation,
+      heldBy,
+      heldDueAt: heldBy === null ? null : task.dueAt,
     });
   }
   return taskIdOf(placed);
@@ -202,7 +217,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   const row = state.get('message', key);
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
-  // The earlier task may be expired or purged although its row is still ready. `again` and `replace` must see it as ended.
+  // The earlier task may be expired or purged although its row is still ready. The other modes must see it as ended.
   const task = resolvePointer(state, topic, row.key, row.uid);
   if (task?.status !== 'ready') return row;
   const shown = stateOf(topic, task, now);
@@ -229,46 +244,21 @@ function isDuplicate(
   if (generation < topic.generation && !isFiringId(messageId)) return false;
   if (settledAt === null) return true;
   const windowMs = dedupWindowOf(messageId, topic.settings);
-  return onDuplicate !== 'again' && (windowMs === null || now < settledAt + windowMs);
-}
-
-/**
- * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay unless the caller sets one.
- * @returns the reason for a refusal. Null: the task was replaced
- */
-function replace(
-  engine: Engine,
-  { topic, now, isStoreFull }: Call,
-  known: AnyTask,
-  task: CheckedTask,
-  index: number,
-): QueueError | null {
-  const { metadata, priority, expiresAt } = task;
-  const dueAt = task.dueAt ?? (isDelayed(known) ? known.dueAt : null);
-  if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
-    return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
-  const noMemory = engine.memory.refusalOfPriority(topic, known.priority, priority);
-  if (noMemory !== null) return noMemory;
-  const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
-  if (after > before) {
-    const others = { tasks: 0, bytes: topic.waitingBytes - before };
-    const full = isStoreFull ? new QueueError('store-full') : refusalOf(topic.settings, others, after);
-    if (full !== null) return full;
-  }
-  const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
-  const payload = replaceContent(engine, key, known.payload, task.payload);
-  const to = dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt };
-  move(engine.state, known, to, { payload, metadata, priority, expiresAt }, now);
-  return null;
+  return onDuplicate !== 'again' && onDuplicate !== 'debounce' && (windowMs === null || now < settledAt + windowMs);
 }
 
 /** Returns an error if the memory budget has no room for the task. Only a task that makes a log active needs room. */
-function memoryRefusal({ memory }: Engine, { topic, tenant }: Call, task: CheckedTask): QueueError | null {
+function memoryRefusal(
+  { memory }: Engine,
+  { topic, tenant }: Call,
+  task: CheckedTask,
+  isHeld: boolean,
+): QueueError | null {
   if (!memory.isTight) return null;
   const hasLog = topic.find(tierIn(topic, task.priority))?.isActive;
   const delayed = topic.find(DELAYED_TIER)?.delayed ?? 0;
   // The budget already counts a log for each delayed task, up to the number of tiers.
-  const isCounted = task.dueAt === null ? hasLog : delayed >= (hasLog ? 1 : TIERS);
+  const isCounted = task.dueAt === null && !isHeld ? hasLog : delayed >= (hasLog ? 1 : TIERS);
   return isCounted ? null : memory.refusalOfTopic(tenant);
 }
 
@@ -279,8 +269,6 @@ function quotaRefusal(topic: Topic, { payload, metadata, messageId }: CheckedTas
   const { ready, delayed } = topic.counts();
   return refusalOf(topic.settings, { tasks: ready + delayed, bytes: topic.waitingBytes }, size);
 }
-
-const refusal = ({ code, detail }: QueueError): EnqueueResult => ({ id: null, deduplicated: false, code, detail });
 
 function checkIdempotencyKey(key: string | undefined): string | null {
   if (key === undefined) return null;

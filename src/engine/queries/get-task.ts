@@ -12,7 +12,7 @@ import type { State } from '../state/state.ts';
 import { decode, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
-import { find, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
+import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 import { largeRead } from './decode-budget.ts';
 
 /** The maximum size of payload, progress and result that is decoded without waiting for the `largeRead` limiter. */
@@ -87,7 +87,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
     progress: decode(task.progress),
     result: decode(task.result),
     enqueuedAt: task.enqueuedAt,
-    dueAt: state === 'delayed' ? task.dueAt : null,
+    dueAt: state === 'delayed' && !isHeld(task) ? task.dueAt : null,
     expiresAt: task.expiresAt,
     leaseUntil: state === 'leased' ? task.leaseUntil : null,
     settledAt: isSettled ? task.changedAt : null,

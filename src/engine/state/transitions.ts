@@ -22,6 +22,14 @@ export type Destination = { readonly tier: number } | { readonly dueAt: number }
 
 export const isDelayed = (task: AnyTask): task is DelayedRow => !('tier' in task);
 
+/**
+ * The due time of a held task: a debounced task that waits until an earlier one with its message id has ended. No real delay
+ * reaches this time, the end of the year 9999.
+ */
+export const HELD = 253_402_300_799_999;
+
+export const isHeld = (task: AnyTask): boolean => task.dueAt === HELD;
+
 /** The columns that a task keeps when it moves. */
 export type Content = Omit<Task, 'topic' | 'version' | 'status' | 'leaseId' | 'worker' | 'leasedAt' | 'leaseUntil'>;
 
@@ -188,8 +196,8 @@ export const isByUid = ({ key, uid }: MessageRow): boolean => key === uidKey(uid
 export function pointByUid(state: State, task: AnyTask, settledAt: number | null): void {
   const { topic, uid } = task;
   const keepUntil = settledAt === null ? null : task.keepUntil;
-  const row = { topic, key: uidKey(uid), uid, place: placeOf(task), version: 1, settledAt, keepUntil, generation: 0 };
-  state.put('message', null, row);
+  const row = { topic, key: uidKey(uid), uid, place: placeOf(task), version: 1, settledAt, keepUntil };
+  state.put('message', null, { ...row, generation: 0, heldBy: null, heldDueAt: null });
 }
 
 function settlePointers(state: State, task: AnyTask, now: number): void {
@@ -204,6 +212,21 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
     const keepUntil = windowMs === null ? null : Math.max(settledAt + windowMs, foundUntil);
     state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
   }
+  releaseHeld(state, task, now);
+}
+
+/** Gives the task that was held by an ended task its own due time. */
+function releaseHeld(state: State, ended: AnyTask, now: number): void {
+  if (ended.messageId === null) return;
+  const message = state.get('message', { topic: ended.topic, key: messageIdKey(ended.messageId) });
+  if (message?.heldBy !== ended.uid) return;
+  const topic = state.topic(ended.topic);
+  const held = message.settledAt === null ? resolvePointer(state, topic, message.key, message.uid) : null;
+  state.put('message', message, changed(message, { heldBy: null, heldDueAt: null }));
+  // A purge cancels a task of an earlier era where it is.
+  if (held === null || !isHeld(held) || held.era < topic.era) return;
+  const dueAt = message.heldDueAt ?? now;
+  move(state, held, dueAt > now ? { dueAt } : { tier: tierIn(topic, held.priority) }, {}, now);
 }
 
 /** Returns the current row of the task with this id. @throws QueueError `task-not-found` */

@@ -8,6 +8,7 @@
  * The column `scope` in the table of operations selects the rule for each operation.
  */
 import { randomUUID } from 'node:crypto';
+import { enqueueInParts, refusal } from '../../api/enqueue-parts.ts';
 import {
   type Implementations,
   invoke,
@@ -89,6 +90,18 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
     this.#checkWritable(topic);
     return this.#queue.enqueue(topic, tasks, { ...options, tenant: this.#prefixes });
   }
+
+  enqueueMany: TopicQueue['enqueueMany'] = (tasks, options) =>
+    enqueueInParts(
+      tasks,
+      { ...options, tenant: this.#prefixes },
+      (topic) => mayUse(this.#prefixes, topic),
+      (isInside, part, ofPart) => {
+        if (isInside) return this.#queue.enqueueMany(part, ofPart);
+        const forbidden = refusal(outsidePrefixes('topics', this.#prefixes));
+        return part.map(() => forbidden);
+      },
+    );
 
   async lease(request: LeaseRequest = {}) {
     return this.#queue.lease({ ...request, topics: this.#narrow(request.topics) });

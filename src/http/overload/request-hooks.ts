@@ -112,7 +112,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 function budgetOf({ routeOptions: { config }, params }: FastifyRequest): Budget | undefined {
   if (config.access !== 'servers') return config.budget;
   const { method } = params as { readonly method: string };
-  return method === 'enqueue' || method === 'ready' ? 'publish' : undefined;
+  return method === 'enqueue' || method === 'enqueueMany' || method === 'ready' ? 'publish' : undefined;
 }
 
 /** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */

@@ -32,7 +32,7 @@ export const handlersOf = (app: App, context: RouteContext, queue: Queue, keys: 
   ...serverHandlers(app, queue),
 });
 
-const taskHandlers: HandlersOf<'enqueue' | 'tasks' | 'cancelTasks'> = {
+const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks' | 'cancelTasks'> = {
   async enqueue({ admission, headers, caller: { queue } }, _reply, topic, { tasks: inputs }) {
     admission.enqueues(inputs.length);
     const idempotencyKey = headers['idempotency-key'] as string | undefined;
@@ -45,6 +45,12 @@ const taskHandlers: HandlersOf<'enqueue' | 'tasks' | 'cancelTasks'> = {
     );
     throwIfAllRefused(tasks);
     return { tasks };
+  },
+
+  async enqueueMany({ admission, headers, caller: { queue } }, _reply, { tasks, producer }) {
+    admission.enqueues(tasks.length);
+    const trace = contextOfHeaders(headers);
+    return { tasks: await queue.enqueueMany(trace === null ? tasks : carrying(tasks, trace), { producer }) };
   },
 
   async tasks({ caller: { queue }, query }, _reply, topic, request) {

@@ -6,6 +6,7 @@
  *     task          topic, segment | tier, id      a segment is a fixed range of ids, in all tiers
  *     checkpoint    topic, 0       | tier          tier -1 holds the row of the table `topic`
  *     message       topic, bucket  | key
+ *     producer      name           | shard
  *     delayed       topic, 0       | due_at, uid
  *     prefix        0              | prefix
  *     prefix_count  prefix         | shard
@@ -45,6 +46,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   task: { name: 'task', partition: OF_TOPIC, within: ['tier'], order: ['id'] },
   checkpoint: { name: 'checkpoint', partition: OF_TOPIC, within: [], order: ['tier'] },
   message: { name: 'message', partition: ['topic', 'bucket'], within: [], order: ['key'] },
+  producer: { name: 'producer', partition: ['name'], within: [], order: ['shard'] },
   delayed: { name: 'delayed', partition: OF_TOPIC, within: [], order: ['dueAt', 'uid'] },
   topic: { name: 'checkpoint', partition: OF_TOPIC, within: ['tier'], order: [] },
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },

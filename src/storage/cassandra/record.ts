@@ -4,7 +4,7 @@
  * of each column.
  */
 import type { TrimmedRange } from '../store.ts';
-import { type CheckpointRow, isActive, shardOfRow, TABLES, type Table } from '../tables.ts';
+import { type CheckpointRow, expires, isActive, shardOfRow, TABLES, type Table } from '../tables.ts';
 import { type Cells, columnsOf, contentText, isContent, type Row, type Value } from './layout.ts';
 
 /** The write's timestamp, in microseconds since 1970 (`Journal.nextTime`). */
@@ -33,13 +33,13 @@ export function pointerOf(before: CheckpointRow | null, after: CheckpointRow | n
 }
 
 /**
- * A row's key and its changed columns. For a message it returns all columns, because a TTL covers only the columns of
+ * A row's key and its changed columns. For an expiring row it returns all columns, because a TTL covers only the columns of
  * one write.
  * @param before null: the row is new
  */
 export function difference(table: Table, before: Row | null, after: Row): Cells {
   const cells: Record<string, Value> = {};
-  const isWhole = table === 'message';
+  const isWhole = expires(table);
   const { key } = TABLES[table];
   const [old, now] = [before as unknown as Cells | null, after as unknown as Cells];
   for (const column of Object.keys(columnsOf(table))) {

@@ -5,7 +5,7 @@
  * placeholder («marker» in the code): a live row with version 0. It expires when Cassandra may purge the tombstone. A `LIMIT`
  * therefore also bounds the tombstones of a read. See docs/adr/0006-tombstones-and-pointers.md.
  */
-import { snakeCase, type Table } from '../tables.ts';
+import { expires, snakeCase, TABLES, type Table } from '../tables.ts';
 import { columnsOf, computedOf, hasParts, layoutOf, STORED } from './layout.ts';
 import { GRACE_S } from './table-options.ts';
 
@@ -23,9 +23,9 @@ interface Statements {
   readonly all: string;
 }
 
-export const MESSAGE_VALUES = Object.keys(columnsOf('message')).filter(
-  (column) => column !== 'topic' && column !== 'key',
-);
+/** The columns of a table that are not part of its key. */
+export const valueColumns = (table: Table): readonly string[] =>
+  Object.keys(columnsOf(table)).filter((column) => !(TABLES[table].key as readonly string[]).includes(column));
 
 function statementsOf(keyspace: string, table: Table): Statements {
   const { partition, within, order } = layoutOf(table);
@@ -37,13 +37,12 @@ function statementsOf(keyspace: string, table: Table): Statements {
   const [part, noPart] = hasParts(table) ? [', part', ", ''"] : ['', ''];
   // Expiring rows use UPDATE. After an INSERT, the expired key would count as a tombstone for another grace period.
   const update = `UPDATE ${name} USING TIMESTAMP ? AND TTL`;
-  const message = `${update} ? SET ${MESSAGE_VALUES.map((column) => `${snakeCase(column)} = ?`)} WHERE ${place}${key}`;
+  const expiring = `${update} ? SET ${valueColumns(table).map((column) => `${snakeCase(column)} = ?`)} WHERE ${place}${key}`;
   const select = `SELECT ${columns}${part} FROM ${name} WHERE ${place}`;
   return {
-    insert:
-      table === 'message'
-        ? message
-        : `INSERT INTO ${name} (${written}${part}) VALUES (${written.map(() => '?')}${noPart}) USING TIMESTAMP ?`,
+    insert: expires(table)
+      ? expiring
+      : `INSERT INTO ${name} (${written}${part}) VALUES (${written.map(() => '?')}${noPart}) USING TIMESTAMP ?`,
     mark: `${update} ${MIN_TTL_S} SET version = 0 WHERE ${place}${key}${hasParts(table) ? " AND part = ''" : ''}`,
     delete: `DELETE FROM ${name} USING TIMESTAMP ? WHERE ${place}${key}`,
     select,

@@ -39,6 +39,11 @@ const OPTIONS: Readonly<Record<string, Options>> = {
     GRACE_S,
     'Leveled compaction: rows are read by key, and expire at different times. Grace of ten days: a free id must not be taken again. Do not raise it.',
   ],
+  producer: [
+    PURGING,
+    GRACE_S,
+    'Leveled compaction: rows are overwritten, read by key, and expire. Grace of ten days: an old receipt must not come back.',
+  ],
   checkpoint: OVERWRITTEN,
   prefix_count: OVERWRITTEN,
   scanner: OVERWRITTEN,

@@ -6,13 +6,13 @@
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { piecesOf } from '../pieces.ts';
 import type { TrimmedRange } from '../store.ts';
-import { snakeCase, type Table } from '../tables.ts';
+import { expires, snakeCase, type Table } from '../tables.ts';
 import type { ActiveLogs } from './active-logs.ts';
 import type { Cluster, Statement } from './client.ts';
 import { type Cells, columnsOf, computedOf, layoutOf, partitionName, placeOf, valueIn } from './layout.ts';
 import type { Write } from './record.ts';
 import { atMost, batched } from './request-limits.ts';
-import { EXPIRY_SLACK_S, MESSAGE_VALUES, MIN_TTL_S, type StatementsByTable, statementsIn } from './statements.ts';
+import { EXPIRY_SLACK_S, MIN_TTL_S, type StatementsByTable, statementsIn, valueColumns } from './statements.ts';
 
 /** The limits of one batch. A single row may exceed them. */
 const WRITE_ROWS = 100;
@@ -120,7 +120,7 @@ export class TableWriter {
     }
     const { table, cells } = write;
     const statements = this.#statements[table];
-    if (write.kind === 'row' && table !== 'message') {
+    if (write.kind === 'row' && !expires(table)) {
       const computed = computedOf(table).map((column) => valueIn(table, cells, column));
       const params = Object.keys(columnsOf(table)).map((column) => cells[column]);
       return [{ query: statements.insert, params: [...computed, ...params, time] }];
@@ -134,7 +134,7 @@ export class TableWriter {
       ];
     }
     const ttl = this.#secondsUntil(cells.keepUntil as number | null | undefined);
-    const values = MESSAGE_VALUES.map((column) => cells[column]);
+    const values = valueColumns(table).map((column) => cells[column]);
     return [{ query: statements.insert, params: [time, ttl, ...values, ...key] }];
   }
 

@@ -1,4 +1,4 @@
-/** Bulk deletes remove many rows with one statement, and check no versions: trimmed ranges of a log, and expired message ids. */
+/** Bulk deletes remove many rows with one statement, and check no versions: trimmed ranges of a log, and expired rows. */
 import type { Database, Statement } from 'better-sqlite3';
 import type { TrimmedRange } from '../store.ts';
 import { LIMIT } from './table-rows.ts';
@@ -9,16 +9,21 @@ export class BulkDeletes {
   readonly #tasks: Statement;
   readonly #content: Statement;
   readonly #messages: Statement;
+  readonly #producers: Statement;
 
   constructor(db: Database) {
     const inRange = 'FROM task WHERE topic = ? AND tier = ? AND id >= ? AND id < ?';
     const isLarge = "(substr(payload, 1, 1) = '#' OR substr(result, 1, 1) = '#')";
-    const expired = `SELECT topic, key FROM message WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`;
+    const expire = (table: string, key: string): Statement => {
+      const expired = `SELECT ${key} FROM ${table} WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`;
+      return db.prepare(`DELETE FROM ${table} WHERE (${key}) IN (${expired})`);
+    };
     this.#tasks = db.prepare(`DELETE ${inRange}`);
     this.#content = db.prepare(
       `DELETE FROM content WHERE (topic, uid) IN (SELECT topic, uid ${inRange} AND ${isLarge})`,
     );
-    this.#messages = db.prepare(`DELETE FROM message WHERE (topic, key) IN (${expired})`);
+    this.#messages = expire('message', 'topic, key');
+    this.#producers = expire('producer', 'name, shard');
     this.hasContent = db.prepare('SELECT 1 FROM content LIMIT 1').get() !== undefined;
   }
 
@@ -31,5 +36,10 @@ export class BulkDeletes {
   /** Deletes at most `limit` message ids whose dedup window is over. @returns how many it deleted */
   expireMessages(now: number, limit: number): number {
     return this.#messages.run(now, limit).changes;
+  }
+
+  /** Deletes at most `limit` expired receipts of producers. @returns how many it deleted */
+  expireProducers(now: number, limit: number): number {
+    return this.#producers.run(now, limit).changes;
   }
 }

@@ -75,6 +75,7 @@ export const INDEXES_AND_TRIGGERS: readonly (readonly [about: string, statement:
     'Message ids by the end of their dedup window, for their deletion.',
     'CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL',
   ],
+  ['Receipts of producers by their end, for their deletion.', 'CREATE INDEX producer_end ON producer (keep_until)'],
   [
     'Deletes the pieces of a deleted value.',
     'CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM piece WHERE name = old.value; END',

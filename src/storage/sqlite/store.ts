@@ -255,7 +255,9 @@ export class SqliteStore implements AuditableStore, Writes {
     const messages: RowChange[] = [];
     // Separates message rows from task rows, so that runs of each can share a statement.
     const others: RowChange[] = [];
+    let newProducers = 0;
     for (const change of changes) {
+      if (change.table === 'producer' && change.before === null) newProducers++;
       if (change.table === 'message') messages.push(change);
       else others.push(change.table === 'content' ? this.#ofContent(change) : change);
     }
@@ -264,6 +266,7 @@ export class SqliteStore implements AuditableStore, Writes {
     }
     for (const range of trimmed) this.#deletes.trim(range);
     if (messages.length > 0) this.#deletes.expireMessages(now, messages.length + EXTRA_EXPIRIES);
+    if (newProducers > 0) this.#deletes.expireProducers(now, 2 * newProducers);
     this.#commitTransaction();
     committed();
     this.commits++;
@@ -332,7 +335,7 @@ export class SqliteStore implements AuditableStore, Writes {
       space: () => space.now(),
       reclaim: async () => {
         await this.#flushIdleJournal();
-        await this.#expireAllMessages();
+        await this.#expireAll();
         await this.#large.sweep();
         await space.reclaim();
       },
@@ -354,12 +357,13 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#journalSeen = length;
   }
 
-  /** Deletes all expired message ids, which an idle store would keep for lack of commits. */
-  async #expireAllMessages(): Promise<void> {
+  /** Deletes all expired message ids and receipts, which an idle store would keep for lack of commits. */
+  async #expireAll(): Promise<void> {
     let deleted = TRIM_ROWS;
     while (deleted === TRIM_ROWS) {
       await this.whenIdle(() => {
         deleted = this.#deletes.expireMessages(this.now(), TRIM_ROWS);
+        deleted += this.#deletes.expireProducers(this.now(), TRIM_ROWS - deleted);
       });
     }
   }

@@ -1,0 +1,30 @@
+/** Takes the tasks of an `enqueueMany` call to the owners of their topics, with one call for each owner. */
+import { enqueueInParts } from '../api/enqueue-parts.ts';
+import type { EnqueueManyOptions, EnqueueResult, TopicTask } from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
+import { shardOf } from '../core/message-keys.ts';
+import type { Router } from './router.ts';
+
+/** @throws QueueError `outcome-unknown` if one of several parts fails, because the others may be stored */
+export function enqueueAtOwners(
+  router: Router,
+  tasks: readonly TopicTask[],
+  options: EnqueueManyOptions,
+): Promise<readonly EnqueueResult[]> {
+  return router.untilOwned('enqueueMany', [tasks, options], ({ members, store }) => {
+    const ownerOf = (topic: string): string => members.ownerOf(shardOf(topic, store.shards))?.name ?? 'nobody';
+    const owners = new Set(Array.isArray(tasks) ? tasks.map((task) => ownerOf(String(task?.topic))) : []);
+    const [owner = members.name] = owners;
+    if (owners.size <= 1) return router.named(owner, 'enqueueMany', [tasks, options]);
+    // Each part finds its owners again, so a part whose shard moves is repeated without the others.
+    return enqueueInParts(tasks, options, ownerOf, (_owner, part, ofPart) =>
+      enqueueAtOwners(router, part, ofPart).catch(unknownOutcome),
+    );
+  });
+}
+
+function unknownOutcome(error: unknown): never {
+  if (error instanceof QueueError && (error.code === 'invalid-input' || error.code === 'sequence-reused')) throw error;
+  const detail = 'A server has not confirmed its part of the tasks. A retry with the same `producer` is safe.';
+  throw new QueueError('outcome-unknown', detail, [], error);
+}

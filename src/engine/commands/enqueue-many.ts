@@ -1,0 +1,119 @@
+/** Enqueues tasks into many topics, all in one decision. With a producer, a receipt for each shard makes the call repeatable. */
+import { checkTaskList, refusal } from '../../api/enqueue-parts.ts';
+import type { EnqueueManyOptions, EnqueueResult, TaskInput, TopicTask } from '../../api/queue.ts';
+import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
+import { QueueError } from '../../core/errors.ts';
+import type { Payload } from '../../core/json.ts';
+import { messageIdKey, shardOf } from '../../core/message-keys.ts';
+import { checkTopic } from '../../core/names.ts';
+import type { Engine } from '../engine.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { damageError } from '../state/state.ts';
+import { withOwnBytes } from '../state/task-content.ts';
+import { type Checked, check, countResults, enqueueOne } from './enqueue.ts';
+import { checksumOf, Receipt, receiptName } from './receipts.ts';
+
+/** A task whose topic has a valid name. */
+interface Item {
+  readonly topic: string;
+  readonly shard: number;
+  readonly input: TaskInput;
+  /** The task's position in the producer's call, of which this call may be a part. */
+  readonly position: number;
+  /** The index of the task's result. */
+  readonly index: number;
+  /** Set by the first run that has the topic's settings. */
+  checked: Checked | null;
+}
+
+export async function enqueueMany(
+  engine: Engine,
+  tasks: readonly TopicTask[],
+  { producer, tenant, positions }: EnqueueManyOptions,
+): Promise<readonly EnqueueResult[]> {
+  checkTaskList(tasks);
+  const { state, store, env } = engine;
+  const name = producer === undefined ? null : receiptName(producer, tenant);
+  const results = new Array<EnqueueResult>(tasks.length);
+  const items: Item[] = [];
+  for (const [index, task] of tasks.entries()) {
+    const item = itemOf(task, index, positions?.[index] ?? index, store.shards);
+    if (item instanceof QueueError) results[index] = refusal(item);
+    else items.push(item);
+  }
+  // As in `enqueue`, these stay the same if the decision reruns.
+  const now = env.now();
+  const uids: string[] = [];
+  let isStoreFull: boolean | undefined;
+  const decideOn = ({ topic: topicName, position }: Item, task: Checked): EnqueueResult => {
+    const topic = state.topic(topicName);
+    if (task instanceof QueueError) return refusal(task);
+    if (topic.damage !== null) return refusal(damageError(topic));
+    isStoreFull ??= store.isFull();
+    return enqueueOne(engine, { topic, now, uids, isStoreFull, tenant }, task, position);
+  };
+  const answers = await engine.execute(() => {
+    const receipts = load(engine, items, name, now);
+    const answers = forAll(items, (item) => {
+      const { topic, input, position } = item;
+      item.checked ??= check(input, position, null, state.topic(topic).settings, now, engine.maxPayloadBytes);
+      const { checked } = item;
+      const receipt = receipts.get(item.shard);
+      if (receipt === undefined) return { result: decideOn(item, checked), isRepeat: false };
+      const { messageId } = input;
+      const checksum = checksumOf(topic, messageId, checked instanceof QueueError ? textOf(input) : checked.payload);
+      const sequence = producer!.sequence + position;
+      return receipt.once({ sequence, checksum, messageId }, () => decideOn(item, checked));
+    });
+    for (const receipt of receipts.values()) receipt.save();
+    return answers;
+  });
+  for (const [at, { index }] of items.entries()) results[index] = answers[at]!.result;
+  countResults(
+    engine.counters,
+    answers.filter(({ isRepeat }) => !isRepeat).map(({ result }) => result),
+  );
+  return results;
+}
+
+function itemOf(task: TopicTask, index: number, position: number, shards: number): Item | QueueError {
+  try {
+    const topic = checkTopic(task?.topic, `/tasks/${position}/topic`);
+    const { topic: _, ...input } = task;
+    return { topic, shard: shardOf(topic, shards), input: withOwnBytes(input), position, index, checked: null };
+  } catch (error) {
+    if (error instanceof QueueError) return error;
+    throw error;
+  }
+}
+
+/**
+ * Asks for the topics, message ids and receipts of a call together, so that one round of reads fetches them.
+ * @returns the receipts by shard. Empty: the call has no producer
+ * @throws CacheMiss
+ */
+function load({ state }: Engine, items: readonly Item[], name: string | null, now: number): Map<number, Receipt> {
+  const receipts = new Map<number, Receipt>();
+  const messages = items.flatMap(({ topic, input: { messageId } }) =>
+    typeof messageId === 'string' && messageId.length <= MESSAGE_ID_BYTES
+      ? [{ topic, key: messageIdKey(messageId) }]
+      : [],
+  );
+  const shards = name === null ? [] : [...new Set(items.map(({ shard }) => shard))];
+  const reads = [
+    () => forAll([...new Set(items.map(({ topic }) => topic))], (topic) => state.topic(topic)),
+    () => state.need('message', messages),
+    () => forAll(shards, (shard) => receipts.set(shard, new Receipt(state, { name: name!, shard }, now))),
+  ];
+  forAll(reads, (read) => void read());
+  return receipts;
+}
+
+/** The stored form of the payload of an invalid task. A retry may be valid, if the settings have changed meanwhile. */
+function textOf({ payload }: TaskInput): Payload {
+  try {
+    return payload instanceof Uint8Array ? payload : (JSON.stringify(payload) ?? '');
+  } catch {
+    return '';
+  }
+}

@@ -1,0 +1,128 @@
+/**
+ * A receipt records the results of a producer's last call in one shard. It makes retries safe without a row for each task (Q6).
+ *
+ * A producer numbers its tasks, and has one call in flight. The receipt is in the same commit as the tasks, and moves with their
+ * shard. So after a restart or a failover, the owner knows exactly which tasks it has. See docs/adr/0015-receipts-of-producers.md.
+ *
+ *     number of a task                    what the owner does
+ *     above the receipt's highest one     enqueues the task
+ *     in the receipt, same checksum       repeats the result
+ *     any other                           refuses the call: it is a late copy of an older call, or the producer has a bug
+ */
+import { createHash } from 'node:crypto';
+import { crc32 } from 'node:zlib';
+import { refusal } from '../../api/enqueue-parts.ts';
+import type { EnqueueResult, Producer } from '../../api/queue.ts';
+import { ENQUEUE_TASKS, PRODUCER_ID_CHARACTERS, RECEIPT_MS } from '../../core/bounds.ts';
+import { type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
+import type { Payload } from '../../core/json.ts';
+import { integer } from '../../core/numbers.ts';
+import type { KeyOf, ProducerRow } from '../../storage/tables.ts';
+import type { State } from '../state/state.ts';
+import { idWithMessage } from '../state/task-id.ts';
+
+/** One task of a call, as a receipt knows it. */
+export interface Numbered {
+  readonly sequence: number;
+  readonly checksum: number;
+  readonly messageId: string | undefined;
+}
+
+/** A result without the parts that can be long: the message id within the task's id, and the detail of a refusal. */
+type Outcome = string | { readonly code: string } | Extract<EnqueueResult, { id: string }>;
+type Entry = readonly [sequence: number, checksum: number, outcome: Outcome];
+
+const ID = new RegExp(`^[\\x21-\\x7e]{1,${PRODUCER_ID_CHARACTERS}}$`);
+
+/**
+ * Validates a producer, and returns the name of its receipts. Tenants that choose the same id get different names.
+ * @throws QueueError `invalid-input`
+ */
+export function receiptName(producer: Producer, tenant: readonly string[] | undefined): string {
+  const id = producer?.id;
+  if (typeof id !== 'string' || !ID.test(id))
+    throw invalid('/producer/id', id, `1 to ${PRODUCER_ID_CHARACTERS} visible ASCII characters`, 'randomUUID()');
+  integer(producer.sequence, '/producer/sequence', 0, Number.MAX_SAFE_INTEGER - ENQUEUE_TASKS);
+  return createHash('sha256')
+    .update(JSON.stringify([id, tenant]))
+    .digest('base64url')
+    .slice(0, 22);
+}
+
+/** Tells tasks apart that have the same number. Without it, a forked producer would lose its tasks silently. */
+export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
+  crc32(payload, crc32(`${topic}\n${String(messageId)}`));
+
+/** The receipt of one producer and shard, during one run of a decision. */
+export class Receipt {
+  readonly #state: State;
+  readonly #key: KeyOf<'producer'>;
+  readonly #now: number;
+  readonly #row: ProducerRow | null;
+  /** The highest number that the producer has used. */
+  readonly #highest: number;
+  #stored: ReadonlyMap<number, Entry> | null = null;
+  readonly #entries: Entry[] = [];
+  #hasChangedTasks = false;
+
+  /** @throws CacheMiss */
+  constructor(state: State, key: KeyOf<'producer'>, now: number) {
+    this.#state = state;
+    this.#key = key;
+    this.#now = now;
+    this.#row = state.get('producer', key);
+    this.#highest = this.#row !== null && now < this.#row.keepUntil ? this.#row.sequence : -1;
+  }
+
+  /**
+   * Returns the recorded result of a task, or records the result of `enqueue`. Call it in the order of the numbers.
+   * @throws QueueError `sequence-reused`
+   */
+  once(task: Numbered, enqueue: () => EnqueueResult): { readonly result: EnqueueResult; readonly isRepeat: boolean } {
+    const { sequence, checksum } = task;
+    if (sequence > this.#highest) {
+      const result = enqueue();
+      this.#hasChangedTasks ||= result.id !== null && (!result.deduplicated || result.replaced === true);
+      this.#entries.push([sequence, checksum, outcomeOf(result)]);
+      return { result, isRepeat: false };
+    }
+    this.#stored ??= new Map((JSON.parse(this.#row!.value) as Entry[]).map((entry) => [entry[0], entry]));
+    const entry = this.#stored.get(sequence);
+    if (entry?.[1] !== checksum) throw reused(sequence, this.#highest);
+    this.#entries.push(entry);
+    return { result: resultOf(entry[2], task), isRepeat: true };
+  }
+
+  /** Replaces the stored receipt, if the call had new numbers. */
+  save(): void {
+    const sequence = this.#entries.at(-1)?.[0] ?? -1;
+    // A call that has changed nothing creates no row. Otherwise refused calls could fill the store (Q10).
+    if (sequence <= this.#highest || (this.#row === null && !this.#hasChangedTasks)) return;
+    this.#state.put('producer', this.#row, {
+      ...this.#key,
+      version: (this.#row?.version ?? 0) + 1,
+      sequence,
+      keepUntil: this.#now + RECEIPT_MS,
+      value: JSON.stringify(this.#entries),
+    });
+  }
+}
+
+function outcomeOf(result: EnqueueResult): Outcome {
+  if (result.id === null) return { code: result.code };
+  const end = result.id.indexOf('~');
+  const id = end < 0 ? result.id : result.id.slice(0, end);
+  return result.deduplicated ? { ...result, id } : id;
+}
+
+function resultOf(outcome: Outcome, { messageId }: Numbered): EnqueueResult {
+  const result = typeof outcome === 'string' ? { id: outcome, deduplicated: false } : outcome;
+  if ('code' in result) return refusal(new QueueError(result.code as ErrorCode));
+  return messageId === undefined ? result : { ...result, id: idWithMessage(result.id, messageId) };
+}
+
+const reused = (sequence: number, highest: number): QueueError =>
+  new QueueError(
+    'sequence-reused',
+    `The producer has used the numbers up to ${highest}, and ${sequence} does not repeat a task of its last call; for example: {"sequence": ${highest + 1}}, or a new id for each process`,
+  );

@@ -1,0 +1,61 @@
+/** A replacement gives a waiting task the content of a later enqueue with the same message id: `replace` and `debounce`. */
+import { type CheckedTask, dueWithin, ttlTooShort } from '../../api/validate.ts';
+import { QueueError } from '../../core/errors.ts';
+import { refusalOf } from '../../core/quota.ts';
+import type { MessageRow, TaskRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { replaceContent } from '../state/task-content.ts';
+import type { AnyTask } from '../state/task-id.ts';
+import { changed, isUntouched, taskBytes } from '../state/task-row.ts';
+import type { Topic } from '../state/topic.ts';
+import { HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
+
+/**
+ * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay unless the caller sets one.
+ * @param index the position of `task` in its call, for errors
+ * @returns the reason for a refusal. Null: the task was replaced
+ */
+export function replace(
+  engine: Engine,
+  { topic, now, isStoreFull }: { readonly topic: Topic; readonly now: number; readonly isStoreFull: boolean },
+  message: MessageRow,
+  known: AnyTask,
+  task: CheckedTask,
+  index: number,
+): QueueError | null {
+  const { state } = engine;
+  const { metadata, priority, expiresAt } = task;
+  const dueAt = dueAfterReplacement(message, known, task, now);
+  if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
+    return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
+  const noMemory = engine.memory.refusalOfPriority(topic, known.priority, priority);
+  if (noMemory !== null) return noMemory;
+  const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
+  if (after > before) {
+    const others = { tasks: 0, bytes: topic.waitingBytes - before };
+    const full = isStoreFull ? new QueueError('store-full') : refusalOf(topic.settings, others, after);
+    if (full !== null) return full;
+  }
+  const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
+  const patch = { payload: replaceContent(engine, key, known.payload, task.payload), metadata, priority, expiresAt };
+  if (isHeld(known)) {
+    if (dueAt !== message.heldDueAt) state.put('message', message, changed(message, { heldDueAt: dueAt }));
+    move(state, known, { dueAt: HELD }, patch, now);
+  } else if (dueAt === null && keepsTurn(known, task)) state.put('task', known, changed<TaskRow>(known, patch));
+  else move(state, known, dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt }, patch, now);
+  return null;
+}
+
+/** When the replaced task is due. Null: now, because it has no delay or has waited for `maxDelayMs`. */
+function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedTask, now: number): number | null {
+  const current = isHeld(known) ? message.heldDueAt : isDelayed(known) ? known.dueAt : null;
+  const dueAt = dueWithin(task.dueAt ?? current, known.enqueuedAt, task.maxDelayMs);
+  return task.maxDelayMs !== null && dueAt !== null && dueAt <= now ? null : dueAt;
+}
+
+/** Whether a ready task stays in its row. At the end of a long log, a task that is replaced often would never reach a worker. */
+const keepsTurn = (known: AnyTask, { priority, onDuplicate, maxDelayMs }: CheckedTask): known is TaskRow =>
+  (onDuplicate === 'debounce' || maxDelayMs !== null) &&
+  !isDelayed(known) &&
+  isUntouched(known) &&
+  known.priority === priority;

@@ -1,0 +1,99 @@
+import { describe, expect, test } from 'vitest';
+import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
+import { ackAll, leasesOf, type TestQueue, testQueue } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
+
+const debounce = ({ queue }: TestQueue, payload: number, fields: Partial<TaskInput> = {}) =>
+  queue.enqueue('t', { payload, messageId: 'doc', onDuplicate: 'debounce', ...fields });
+const payloads = (tasks: readonly LeasedTask[]) => tasks.map(({ payload }) => payload);
+const leaseAll = (world: TestQueue) => world.lease({ max: 10, leaseMs: 3_600_000 });
+
+test('each burst runs once, with its last payload', async () => {
+  const world = await testQueue();
+  for (const burst of [10, 20]) {
+    for (const payload of [burst, burst + 1]) {
+      await debounce(world, payload, { delayMs: 1_000 });
+      await world.env.advance(900);
+      expect(await leaseAll(world)).toEqual([]);
+    }
+    await world.env.advance(200);
+    const tasks = await leaseAll(world);
+    expect(payloads(tasks)).toEqual([burst + 1]);
+    await ackAll(world.queue, tasks);
+  }
+});
+
+test('a task waits at most maxDelayMs, and then keeps its turn', async () => {
+  const world = await testQueue();
+  const timing = { delayMs: 1_000, maxDelayMs: 2_500 };
+  for (const payload of [1, 2, 3]) {
+    await debounce(world, payload, timing);
+    expect(await leaseAll(world)).toEqual([]);
+    await world.env.advance(900);
+  }
+  await world.queue.enqueue('t', { payload: 'later' });
+  await debounce(world, 4, timing);
+  expect(payloads(await leaseAll(world))).toEqual([4, 'later']);
+});
+
+describe('a task that is published while it runs', () => {
+  const endings = {
+    'is completed': ({ queue }: TestQueue, running: readonly LeasedTask[]) => ackAll(queue, running),
+    dies: ({ queue }: TestQueue, [task]: readonly LeasedTask[]) =>
+      queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true }] }),
+    'is cancelled': ({ queue }: TestQueue, [task]: readonly LeasedTask[]) => queue.cancel('t', task!.id),
+  };
+
+  test.each(Object.entries(endings))('runs once more after the running one %s', async (_, end) => {
+    const world = await testQueue({ path: tempFile() });
+    await debounce(world, 1);
+    const running = await leaseAll(world);
+    const next = await debounce(world, 2);
+    expect(await debounce(world, 3)).toMatchObject({ id: next.id, replaced: true });
+    await world.restart();
+    expect(await leaseAll(world)).toEqual([]);
+    expect(await world.queue.task('t', next.id!)).toMatchObject({ state: 'delayed', dueAt: null });
+    await end(world, running);
+    expect(await leaseAll(world)).toMatchObject([{ id: next.id, payload: 3 }]);
+  });
+
+  test('waits for the retries of the running one, and for its own delay', async () => {
+    const world = await testQueue();
+    await debounce(world, 1);
+    const running = await leaseAll(world);
+    await debounce(world, 2, { delayMs: 1_000 });
+    await debounce(world, 3, { delayMs: 5_000 });
+    await world.queue.settle({ release: leasesOf(running) });
+    const retried = await leaseAll(world);
+    expect(payloads(retried)).toEqual([1]);
+    await ackAll(world.queue, retried);
+    await world.env.advance(4_000);
+    expect(await leaseAll(world)).toEqual([]);
+    await world.env.advance(1_100);
+    expect(payloads(await leaseAll(world))).toEqual([3]);
+  });
+
+  test('still waits if the task before it in line was cancelled', async () => {
+    const world = await testQueue();
+    await debounce(world, 1);
+    const running = await leaseAll(world);
+    await world.queue.cancel('t', (await debounce(world, 2)).id!);
+    await debounce(world, 3);
+    expect(await leaseAll(world)).toEqual([]);
+    await ackAll(world.queue, running);
+    expect(payloads(await leaseAll(world))).toEqual([3]);
+  });
+
+  test('is cancelled by a purge', async () => {
+    const world = await testQueue();
+    await debounce(world, 1);
+    const running = await leaseAll(world);
+    const next = await debounce(world, 2);
+    await world.queue.purge('t');
+    await ackAll(world.queue, running);
+    expect(await world.queue.drained('t')).toBe(true);
+    expect(await world.queue.task('t', next.id!)).toMatchObject({ state: 'cancelled' });
+    await debounce(world, 3);
+    expect(payloads(await leaseAll(world))).toEqual([3]);
+  });
+});
