@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { CQL_TABLES } from '../src/storage/cassandra/cql-tables.ts';
+import { CQL_TABLES } from '../src/storage/cassandra/cql/schema.ts';
 import { createTable, type TableDefinition } from '../src/storage/create-table.ts';
 import { INDEXES_AND_TRIGGERS, SQL_TABLES } from '../src/storage/sqlite/format.ts';
 

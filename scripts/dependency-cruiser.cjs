@@ -15,7 +15,7 @@
 const NOT_OURS = 'node_modules';
 const OPEN = '^src/open\\.ts$';
 /** What an address and its settings may look like, which the program's settings have to know before a store is opened. */
-const ADDRESS = '^src/storage/cassandra/address\\.ts$';
+const ADDRESS = '^src/storage/cassandra/cql/address\\.ts$';
 const PORT = '^src/storage/store\\.ts$';
 /** The rows that pass through the port, and functions over their columns. */
 const TABLES = '^src/storage/(tables|row-accessors|checkpoint-walk)\\.ts$';
@@ -54,6 +54,13 @@ module.exports = {
       severity: 'error',
       from: { path: '^src/storage/([^/]+)/' },
       to: { path: '^src/storage/[^/]+/', pathNot: '^src/storage/$1/' },
+    },
+    {
+      name: 'only-cql-knows-the-driver',
+      comment: 'The Cassandra store and the cluster use the wide-column port, so the simulator can run them.',
+      severity: 'error',
+      from: { path: '^src/(cluster/|storage/cassandra/[^/]+$)' },
+      to: { path: ['^src/storage/cassandra/cql/', '/cassandra-driver/'] },
     },
     {
       name: 'api-is-above-storage',

@@ -16,7 +16,7 @@ import { offlineEngine } from './engine/offline.ts';
 import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import type { AuditableStore } from './storage/auditable-store.ts';
-import type { CassandraCredentials } from './storage/cassandra/address.ts';
+import type { CassandraCredentials } from './storage/cassandra/cql/address.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { openFile } from './storage/sqlite/open-file.ts';
@@ -135,9 +135,14 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');
     }
-    const [{ openKeyspace }, { ClusterQueue }] = await Promise.all([cassandraDriver(), import('./cluster/queue.ts')]);
-    const { tls, reachMs } = options;
-    return ClusterQueue.start(() => openKeyspace(cassandraOptions(options)), context, log, { tls, reachMs });
+    const [{ openKeyspace }, { ClusterQueue }, { HttpTransport }] = await Promise.all([
+      cassandraDriver(),
+      import('./cluster/queue.ts'),
+      import('./cluster/http-transport.ts'),
+    ]);
+    const transport = new HttpTransport(options.tls ?? {}, log);
+    const open = () => openKeyspace(cassandraOptions(options));
+    return ClusterQueue.start(open, { env: context, log, transport }, options.reachMs);
   }
   const store = new SqliteStore(pathOf(options.store), {
     now: environment.now,
@@ -153,7 +158,8 @@ const isCassandra = (address: string): boolean => address.startsWith('cassandra:
 /** Opens the tables of a store that no queue uses, for an audit. @throws StoreInUseError */
 export async function openTables(options: OpenOptions): Promise<AuditableStore> {
   if (isCassandra(options.store)) {
-    return (await import('./storage/cassandra/open-store.ts')).openIdleStore(cassandraOptions(options));
+    const { takeIdleKeyspace } = await import('./storage/cassandra/open-store.ts');
+    return takeIdleKeyspace(await (await cassandraDriver()).openKeyspace(cassandraOptions(options)));
   }
   return new SqliteStore(pathOf(options.store), options.migrate === undefined ? {} : { migrate: options.migrate });
 }
@@ -226,7 +232,7 @@ export const stageRestore = async (backup: string, store: string, options: CopyO
 export const compactStore = async (store: string): Promise<Compaction> => compactSqliteStore(filePathOf(store));
 
 /** Loaded only if needed, because the driver takes as long to load as everything else. */
-const cassandraDriver = () => import('./storage/cassandra/keyspace.ts');
+const cassandraDriver = () => import('./storage/cassandra/cql/connect.ts');
 
 const cassandraOptions = ({ store, cassandra, migrate, log }: OpenOptions) => ({
   address: store,

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Cluster } from '../../src/storage/cassandra/client.ts';
+import type { CqlClient } from '../../src/storage/cassandra/cql/client.ts';
 import { dockerFault, startContainer } from '../../test/support/cassandra/docker.ts';
 import { startCluster } from '../../test/support/cassandra/node.ts';
 import { built } from './build.ts';
@@ -11,7 +11,7 @@ import type { Stores } from './stores.ts';
 
 export interface CassandraStores extends Stores {
   /** Connects to the keyspace of an address from `fresh()`, with the same driver settings as the store. */
-  connect(address: string): Promise<Cluster>;
+  connect(address: string): Promise<CqlClient>;
 }
 
 /** The node's heap is small, because the node shares the machine with the benchmark. */
@@ -66,11 +66,14 @@ async function startOne(progress: (text: string) => void): Promise<{ readonly ho
   }
 }
 
-async function connect(address: string): Promise<Cluster> {
-  const client = await built<typeof import('../../src/storage/cassandra/client.ts')>('storage/cassandra/client.js');
-  const addresses =
-    await built<typeof import('../../src/storage/cassandra/address.ts')>('storage/cassandra/address.js');
-  return client.Cluster.connect(addresses.parseCassandraAddress(address), addresses.readAccess({}));
+async function connect(address: string): Promise<CqlClient> {
+  const client = await built<typeof import('../../src/storage/cassandra/cql/client.ts')>(
+    'storage/cassandra/cql/client.js',
+  );
+  const addresses = await built<typeof import('../../src/storage/cassandra/cql/address.ts')>(
+    'storage/cassandra/cql/address.js',
+  );
+  return client.CqlClient.connect(addresses.parseCassandraAddress(address), addresses.readAccess({}));
 }
 
 async function drop(address: string): Promise<void> {

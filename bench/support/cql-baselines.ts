@@ -3,7 +3,7 @@
  * new task, and the connection has the same driver settings as the store.
  */
 import { monotonicFactory } from 'ulid';
-import type { Cluster } from '../../src/storage/cassandra/client.ts';
+import type { CqlClient } from '../../src/storage/cassandra/cql/client.ts';
 import { PAYLOAD } from './payload.ts';
 import { together } from './rounds.ts';
 
@@ -16,7 +16,7 @@ export interface CqlBaselines {
   conditional(tasks: number): Promise<number>;
 }
 
-export async function cqlBaselines(cluster: Cluster): Promise<CqlBaselines> {
+export async function cqlBaselines(cluster: CqlClient): Promise<CqlBaselines> {
   const ulid = monotonicFactory();
   const payload = Buffer.from(JSON.stringify(PAYLOAD));
   const define = (name: string) =>

@@ -46,8 +46,7 @@ export const settingsBy = <S extends { readonly blockedUntil: number | null }>(c
     ? settings
     : { ...settings, blockedUntil: settings.blockedUntil - clock.now() + clock.monotonic() };
 
-export const pause = ({ timer }: Pick<Environment, 'timer'>, ms: number): Promise<void> =>
-  new Promise((resolve) => timer(ms, resolve));
+export { pause } from '../core/runtime.ts';
 
 /**
  * Calls back after `ms` milliseconds, or when the signal is aborted.

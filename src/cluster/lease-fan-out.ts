@@ -11,6 +11,7 @@ import { type Environment, pause, whenOver, within } from '../api/environment.ts
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ANSWER_BYTES, LEASE_TASKS, TIERS } from '../core/bounds.ts';
+import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
 
@@ -39,8 +40,6 @@ export interface LeaseHere {
   release(leaseIds: readonly string[]): void;
 }
 
-/** The duration of one long poll at a peer. */
-const WAIT_MS = 20_000;
 /** The minimum pause between two long polls of one watch. */
 const REPOLL_MS = 250;
 /** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
@@ -230,7 +229,12 @@ export class Leasing {
     for (let failures = 0; this.#watches.get(key) === watch; ) {
       const askedAt = this.#env.monotonic();
       try {
-        const counts = await source.ready({ ...request, max: LEASE_TASKS, waitMs: WAIT_MS, signal: ending.signal });
+        const counts = await source.ready({
+          ...request,
+          max: LEASE_TASKS,
+          waitMs: KNOBS.peerPollMs,
+          signal: ending.signal,
+        });
         failures = 0;
         const ready = counts.reduce((sum, count) => sum + count, 0);
         for (const wake of [...wakes].slice(0, ready)) {

@@ -9,15 +9,14 @@ import { type Environment, pause, within } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Readiness } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
-import type { TlsSource } from '../core/tls.ts';
-import type { ClusterCalls } from '../engine/engine.ts';
+import type { ClusterCalls, EngineOptions } from '../engine/engine.ts';
 import { EngineQueue } from '../engine/queue.ts';
 import { reasonOf } from '../engine/store-errors.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open-store.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
-import { Peers } from './peer-client.ts';
+import { Peers, type PeerTransport } from './peer-client.ts';
 import { ShardManager } from './shard-manager.ts';
 import { retryMs } from './triggered-job.ts';
 
@@ -35,8 +34,15 @@ export interface Session {
   readonly members: ShardManager;
 }
 
+/** All that a server takes from outside, apart from its database. The simulator passes in its own. */
+export interface ServerContext {
+  readonly env: Environment & Omit<EngineOptions, 'cluster'>;
+  readonly log: QueueLogger;
+  readonly transport: PeerTransport;
+}
+
 export class Membership {
-  readonly env: Environment;
+  readonly env: ServerContext['env'];
   readonly peers: Peers;
   /** Logs a throttled warning. */
   readonly warn: QueueLogger['warn'];
@@ -51,10 +57,10 @@ export class Membership {
   #isRejoining = false;
 
   /** @param cluster routes calls to a topic's owner. Schedules and the completion scanner use it to reach other servers */
-  constructor(env: Environment, log: QueueLogger, tls: TlsSource, cluster: ClusterCalls, onOwnersChanged: () => void) {
+  constructor({ env, log, transport }: ServerContext, cluster: ClusterCalls, onOwnersChanged: () => void) {
     // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
-    this.peers = new Peers(env, tls, log);
+    this.peers = new Peers(env, transport);
     this.warn = throttledWarnings(log, env.monotonic);
     this.#log = log;
     this.#cluster = cluster;
@@ -127,7 +133,7 @@ export class Membership {
 
   async #join(keyspace: Keyspace): Promise<void> {
     const store = await joinKeyspace(keyspace);
-    const context = { ...this.env, soon: setImmediate, cluster: this.#cluster };
+    const context = { ...this.env, cluster: this.#cluster };
     const queue = await EngineQueue.start(store, context, this.#log).catch((error: unknown) => {
       store.close().catch(() => {});
       throw error;

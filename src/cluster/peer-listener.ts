@@ -7,6 +7,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
+import type { PeerResponse } from './peer-client.ts';
 
 /** Starts the listener. @returns its URL, and a function that closes it */
 export async function listenForPeers(
@@ -34,18 +35,35 @@ async function answer(queue: PeerAnswers, request: IncomingMessage, response: Se
     ending.abort();
     if (!response.writableFinished) unsent();
   });
+  const method = request.url?.startsWith(`${PEER_PATH}/`) ? request.url.slice(PEER_PATH.length + 1) : null;
+  const secret = request.headers.authorization?.replace(/^Bearer /, '') ?? '';
+  const readBody = async () => Buffer.concat(await request.toArray());
+  const answer = await respond(queue, { method, secret, readBody, signal: ending.signal });
+  unsent = answer.unsent;
+  const type = answer.status === 200 ? PEER_CONTENT_TYPE : 'application/json';
+  if (response.destroyed) unsent();
+  else response.writeHead(answer.status, { 'content-type': type }).end(answer.body);
+}
+
+interface IncomingCall {
+  /** Null: the path is not that of a peer's call. */
+  readonly method: string | null;
+  readonly secret: string;
+  readBody(): Promise<Uint8Array>;
+  readonly signal: AbortSignal;
+}
+
+/** Authenticates a peer's call and answers it. Call `unsent` if the response cannot be sent. */
+export async function respond(
+  queue: PeerAnswers,
+  { method, secret, readBody, signal }: IncomingCall,
+): Promise<PeerResponse & { unsent(): void }> {
   try {
-    if (!request.url?.startsWith(`${PEER_PATH}/`)) throw new QueueError('not-found');
-    if (!queue.knows(request.headers.authorization?.replace(/^Bearer /, '') ?? '')) throw new QueueError('forbidden');
-    const body = Buffer.concat(await request.toArray());
-    const answer = await queue.answer(request.url.slice(PEER_PATH.length + 1), body, ending.signal);
-    unsent = answer.unsent;
-    if (response.destroyed) unsent();
-    else response.writeHead(200, { 'content-type': PEER_CONTENT_TYPE }).end(answer.body);
+    if (method === null) throw new QueueError('not-found');
+    if (!queue.knows(secret)) throw new QueueError('forbidden');
+    return { status: 200, ...(await queue.answer(method, await readBody(), signal)) };
   } catch (error) {
-    const known = error instanceof QueueError ? error : new QueueError('internal', undefined, [], error);
-    const { code, detail, issues } = known;
-    response.writeHead(500, { 'content-type': 'application/json' });
-    response.end(JSON.stringify({ code, detail, errors: issues }));
+    const { code, detail, issues } = error instanceof QueueError ? error : new QueueError('internal');
+    return { status: 500, body: Buffer.from(JSON.stringify({ code, detail, errors: issues })), unsent: () => {} };
   }
 }

@@ -3,10 +3,8 @@
  * in the table of operations says which owners answer a call, and `router.ts` reaches them.
  */
 
-import type { Environment } from '../api/environment.ts';
 import { Measures } from '../api/histograms.ts';
 import { Keyring } from '../api/keys.ts';
-import type { QueueLogger } from '../api/logger.ts';
 import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
@@ -30,17 +28,15 @@ import { shardOf } from '../core/message-keys.ts';
 import { isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
-import type { TlsSource } from '../core/tls.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
 import { Counters } from '../engine/counters.ts';
-import type { EngineOptions } from '../engine/engine.ts';
 import type { Suspect } from '../engine/suspect.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { enqueueAtOwners } from './enqueue-many.ts';
 import { Leasing } from './lease-fan-out.ts';
-import { Membership } from './membership.ts';
+import { Membership, type ServerContext } from './membership.ts';
 import { PeerHandler } from './peer-handler.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import { Router } from './router.ts';
@@ -58,13 +54,13 @@ export class ClusterQueue extends QueueBase implements Queue {
   #closeListener = (): void => {};
   #stopped: Promise<void> | null = null;
 
-  private constructor(env: Environment, log: QueueLogger, tls: TlsSource) {
+  private constructor(context: ServerContext) {
     super((name, args) => this.#dispatch(name, args));
-    this.#self = new Membership(env, log, tls, this, () => this.#leasing.changed());
+    this.#self = new Membership(context, this, () => this.#leasing.changed());
     this.#router = new Router(this.#self);
     this.#prefixCalls = prefixCalls(this.#router);
     this.peers = new PeerHandler(this.#self, this.#router, () => this.status(), this.#release);
-    this.#startedAt = env.now();
+    this.#startedAt = context.env.now();
     const here = {
       lease: (request: LeaseRequest, interrupt?: AbortSignal) =>
         this.#router.unlessMoved(() => this.#self.joined.queue.leaseUntil(request, interrupt)),
@@ -75,14 +71,13 @@ export class ClusterQueue extends QueueBase implements Queue {
     this.keys = new Keyring(sharedKeys(this.#self, this.#router), this.#self.env);
   }
 
-  /** Starts a queue on a keyspace, which it closes when it stops. @throws the errors of `open` */
-  static async start(
-    open: () => Promise<Keyspace>,
-    env: Environment & Pick<EngineOptions, 'maxPayloadBytes' | 'scanner'>,
-    log: QueueLogger,
-    { tls = {}, reachMs }: { readonly tls?: TlsSource | undefined; readonly reachMs?: number | undefined },
-  ): Promise<ClusterQueue> {
-    const queue = new ClusterQueue(env, log, tls);
+  /**
+   * Starts a queue on a keyspace, which it closes when it stops.
+   * @param reachMs see `Membership.start`
+   * @throws the errors of `open`
+   */
+  static async start(open: () => Promise<Keyspace>, context: ServerContext, reachMs?: number): Promise<ClusterQueue> {
+    const queue = new ClusterQueue(context);
     await queue.#self.start(open, reachMs);
     return queue;
   }

@@ -11,9 +11,9 @@
  *
  * The poll never waits for these jobs. A job may hang on a dead peer, and only a later poll can detect that death.
  */
-import { randomUUID } from 'node:crypto';
 import type { Environment } from '../api/environment.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
+import { KNOBS } from '../core/knobs.ts';
 import { PeriodicJob } from '../engine/services/periodic-job.ts';
 import type { Service } from '../engine/services/service.ts';
 import type { Server, View } from '../storage/cassandra/shard-table.ts';
@@ -29,7 +29,6 @@ const POLL_MS = 1_000;
 /** The delay before a poll that `refresh` requests. Requests that arrive meanwhile share that poll. */
 const REFRESH_MS = 50;
 const PING_MS = 1_000;
-const CLEAN_UP_MS = 60_000;
 /** How long a shard may lack a live owner before this server reports that it is not ready. */
 const ORPHANED_MS = 10_000;
 
@@ -37,7 +36,7 @@ const JOIN_FAILED =
   'failed to join the other servers, so this one owns no topics; will retry. Each server must reach the addresses of all others (--advertise)';
 
 export interface ShardManagerContext extends ShardMoverContext {
-  readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
+  readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random' | 'token'>;
   readonly peers: Peers;
   /** Runs when a shard has a new owner, or a suspect peer has recovered. */
   onOwnersChanged(): void;
@@ -48,7 +47,7 @@ export interface ShardManagerContext extends ShardMoverContext {
 export class ShardManager {
   readonly name: string;
   /** Peers must send this secret with each call. */
-  readonly secret = randomUUID();
+  readonly secret: string;
   readonly links: LinkMonitor;
   readonly detector: FailureDetector;
   readonly #context: ShardManagerContext;
@@ -74,6 +73,7 @@ export class ShardManager {
   constructor(context: ShardManagerContext) {
     const { store, env, peers, log } = context;
     this.name = store.shardTable.name;
+    this.secret = env.token();
     this.links = new LinkMonitor(this.name, env, peers, log);
     this.detector = new FailureDetector(this.name, env, peers, this.links);
     this.#context = context;
@@ -88,7 +88,9 @@ export class ShardManager {
       heartbeat: every(HEARTBEAT_MS, 'commit a heartbeat', () => store.heartbeat(HEARTBEAT_MS)),
       // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
       pinger: every(PING_MS, 'ping the peers', async () => void this.links.pingAll()),
-      journalCleaner: every(CLEAN_UP_MS, 'delete the journals of former servers', () => store.shardTable.cleanUp()),
+      journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', () =>
+        store.shardTable.cleanUp(),
+      ),
     };
     const job = (run: () => Promise<void>, line: string) =>
       new TriggeredJob(env, run, (error) => this.#fail(error, line));

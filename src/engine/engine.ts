@@ -8,11 +8,13 @@
  * A read waits for a commit too, because its answer may depend on a change that is not durable yet. Right before each commit,
  * the engine serves waiting lease calls. So a task that arrives while a worker waits is stored and leased in the same commit.
  */
+
 import type { Environment, ScannerOptions } from '../api/environment.ts';
 import { Measures } from '../api/histograms.ts';
 import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { Counters } from './counters.ts';
@@ -42,8 +44,6 @@ const MAX_DECISION_BYTES = 32 * STEP_BYTES;
 /** After an outage of the store or a failover, no lease runs out for this long. */
 const LEASE_GRACE_MS = 10_000;
 const DEFAULT_IDLE_TOPICS = 10_000;
-/** After a handover, the engine checks this many resident topics for eviction in each turn of the event loop. */
-const EVICTIONS_PER_TURN = 1_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic'> {
@@ -234,7 +234,7 @@ export class Engine {
   handOver(): void {
     const isLost = (shard: number): boolean => this.store.owns?.(shard) === false;
     for (const shard of this.loadedShards) if (isLost(shard)) this.loadedShards.delete(shard);
-    const eviction = this.state.residents.handOver(isLost, EVICTIONS_PER_TURN);
+    const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
       // A lease searches a limited number of topics. It may have seen only topics that are now evicted, and missed ready ones.

@@ -4,7 +4,9 @@
  *
  * Only the loader can read ranges of tasks. It bounds each read of tasks or content in rows and in bytes (Q10).
  */
+
 import { QueueError } from '../core/errors.ts';
+import { KNOBS } from '../core/knobs.ts';
 import { type DelayedPage, delayedPage, type Store } from '../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type TaskRow } from '../storage/tables.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
@@ -12,12 +14,10 @@ import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey } from './
 import { openRangesOf } from './state/open-tasks.ts';
 import { ReadBudget, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
-import { LARGE_ROW_BYTES, largeBytesAt, largeBytesOf, rowsWithinBytes, STEP, withinBytes } from './state/steps.ts';
+import { LARGE_ROW_BYTES, largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isSettled } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
 
-/** The maximum number of tasks to read ahead in a log. It is lower if the cache cannot hold that many for each active topic. */
-const READ_AHEAD = 200;
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
 
@@ -87,7 +87,7 @@ export class Loader {
 
   /** Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end. */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
-    const { rows, next } = await this.readDelayed(log, from, STEP);
+    const { rows, next } = await this.readDelayed(log, from, KNOBS.stepRows);
     return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
   }
 
@@ -166,7 +166,10 @@ export class Loader {
   #countToRead({ log, from, limit }: RangeRequest): number {
     const { cache, activeCount } = this.#context.state.residents;
     const rowBytes = ROW_BYTES + (log.largeBytesAt(from) || log.bytes / (log.ready + 1));
-    const readAhead = Math.min(READ_AHEAD, Math.floor(cache.maxBytes / 2 / Math.max(1, activeCount) / rowBytes));
+    const readAhead = Math.min(
+      KNOBS.readAheadTasks,
+      Math.floor(cache.maxBytes / 2 / Math.max(1, activeCount) / rowBytes),
+    );
     return Math.min(Math.max(limit, readAhead), rowsWithinBytes(log, from), log.nextId - from);
   }
 
@@ -244,7 +247,7 @@ export class Loader {
     const open: TaskRow[] = [];
     for (const range of openRangesOf(checkpoint)) {
       for (let id = range.from; id < range.to; ) {
-        const count = Math.min(READ_AHEAD, range.to - id);
+        const count = Math.min(KNOBS.readAheadTasks, range.to - id);
         const { rows, to } = await this.readTasks(checkpoint, id, count, this.budget.topics);
         for (const row of rows) if (!isSettled(row)) open.push({ ...row, ...NO_CONTENT });
         id = to;

@@ -18,6 +18,7 @@
  * After a time-out, a driver keeps the commit pending until it knows the outcome. A read fails with
  * `StoreUnavailableError`, or with `StoreDamagedError` if the stored data is invalid.
  */
+import { KNOBS } from '../core/knobs.ts';
 import type { CheckpointWalk } from './checkpoint-walk.ts';
 import type { KeyOf, Rows, Table } from './tables.ts';
 
@@ -144,9 +145,7 @@ export async function* pagesOf<T extends Paged>(
   table: T,
   shard = 0,
 ): AsyncGenerator<readonly Listed[T][]> {
-  // The engine loads a page's topics together. On a shared store, pages are small, so calls during a failover wait
-  // less.
-  const limit = table === 'schedule' ? SCHEDULES_PER_READ : store.shards > 1 ? 100 : 1_000;
+  const limit = table === 'schedule' ? SCHEDULES_PER_READ : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
     const page: readonly Listed[T][] = await store.readPage(table, shard, after, limit);
     yield page;

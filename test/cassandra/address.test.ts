@@ -2,7 +2,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { describeAddress, parseCassandraAddress, readAccess } from '../../src/storage/cassandra/address.ts';
+import { describeAddress, parseCassandraAddress, readAccess } from '../../src/storage/cassandra/cql/address.ts';
 
 describe('the address of a keyspace', () => {
   it('has defaults for everything but hosts and keyspace', () => {

@@ -1,6 +1,6 @@
 import cassandra from 'cassandra-driver';
 import { expect, test } from 'vitest';
-import { serializeRefreshes } from '../../src/storage/cassandra/control-connection.ts';
+import { serializeRefreshes } from '../../src/storage/cassandra/cql/control-connection.ts';
 
 test("two failures at once do not make the driver's control connection reconnect twice at a time", async () => {
   const client = new cassandra.Client({ contactPoints: ['127.0.0.1:1'], localDataCenter: 'none' });

@@ -1,6 +1,6 @@
 import type { Client, ExecutionOptions, Host, HostMap } from 'cassandra-driver';
 import { describe, expect, it } from 'vitest';
-import { RingOrderPolicy } from '../../src/storage/cassandra/coordinator-policy.ts';
+import { RingOrderPolicy } from '../../src/storage/cassandra/cql/coordinator-policy.ts';
 
 const host = (address: string, datacenter = 'dc1'): Host => ({ address, datacenter }) as unknown as Host;
 const HOSTS = ['c', 'a', 'e', 'b', 'd'].map((address) => host(address, address === 'e' ? 'dc2' : 'dc1'));

@@ -3,11 +3,11 @@ import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';
 
 /** A database clock whose monotonic time and node times the test controls. */
 function clockOf() {
-  const world = { ours: 1_000, nodes: [1_700_000_000_000], spreads: [] as number[] };
+  const world = { ours: 1_000, nodes: [1_700_000_000_000], spreads: [] as object[], tookMs: 0 };
   const clock = new DatabaseClock(
-    async () => world.nodes.map((theirs) => ({ theirs, ours: world.ours })),
-    (spreadMs) => world.spreads.push(spreadMs),
-    () => world.ours,
+    async () => world.nodes.map((theirs) => ({ theirs, sentAt: world.ours, answeredAt: world.ours + world.tookMs })),
+    { monotonic: () => world.ours, timer: () => () => {} },
+    { warn: (fields) => world.spreads.push(fields) },
   );
   const pass = async (ms: number, jumpMs = 0) => {
     world.ours += ms;
@@ -46,6 +46,14 @@ describe("the database's clock", () => {
     expect(clock.now()).toBe(before + 510);
   });
 
+  it('is not moved by a slow answer', async () => {
+    const { clock, world, pass } = clockOf();
+    await clock.measure();
+    world.tookMs = 3_500;
+    await pass(1_000);
+    expect([clock.isSure, clock.now()]).toEqual([true, 1_700_000_001_000]);
+  });
+
   it('accepts a jump only after three measurements that agree', async () => {
     const { clock, pass } = clockOf();
     await clock.measure();
@@ -70,6 +78,6 @@ describe("the database's clock", () => {
     world.nodes = [1_700_000_000_000, 1_700_000_000_100, 1_700_000_090_000];
     await clock.measure();
     expect(clock.now()).toBe(1_700_000_000_100);
-    expect(world.spreads).toEqual([90_000]);
+    expect(world.spreads).toEqual([{ spreadMs: 90_000 }]);
   });
 });

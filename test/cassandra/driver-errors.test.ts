@@ -1,6 +1,6 @@
 import cassandra from 'cassandra-driver';
 import { describe, expect, it } from 'vitest';
-import { storeError, verdictOf } from '../../src/storage/cassandra/driver-errors.ts';
+import { storeError, verdictOf } from '../../src/storage/cassandra/cql/driver-errors.ts';
 import { StoreDamagedError, StoreUnavailableError } from '../../src/storage/store.ts';
 
 const { errors, types } = cassandra;

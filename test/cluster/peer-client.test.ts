@@ -5,6 +5,7 @@ import { type AddressInfo, createServer as listen } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
+import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { Peers, PeerUnreachableError } from '../../src/cluster/peer-client.ts';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
 import { QueueError } from '../../src/core/errors.ts';
@@ -34,7 +35,7 @@ test('an invalid certificate is logged once, and the next connection uses a rene
   const told: unknown[] = [];
   const tell = (fields: object, message: string) => void told.push([fields, message]);
   let tls: TlsCredentials = {};
-  const calls = new Peers(systemEnvironment(), () => tls, { info: tell, warn: tell, error: tell });
+  const calls = new Peers(systemEnvironment(), new HttpTransport(() => tls, { info: tell, warn: tell, error: tell }));
   onTestFinished(() => calls.close());
   const call = () => calls.call(peer, 'look', [1], 30_000);
 
@@ -60,7 +61,7 @@ test('a call to a peer that never answers ends at its time-out, with an unknown 
   const silent = listen().listen(0, '127.0.0.1');
   await once(silent, 'listening');
   const env = manualEnvironment();
-  const calls = new Peers(env, {}, silentLogger);
+  const calls = new Peers(env, new HttpTransport({}, silentLogger));
   onTestFinished(async () => {
     await calls.close();
     silent.close();
@@ -83,7 +84,7 @@ test('aborted long polls open no further connections, and an answered one keeps 
     socket.on('close', () => seen.closed++);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const calls = new Peers(systemEnvironment(), {}, silentLogger);
+  const calls = new Peers(systemEnvironment(), new HttpTransport({}, silentLogger));
   onTestFinished(async () => {
     await calls.close();
     server.close();

@@ -1,8 +1,9 @@
 /** After a restart, the cache lacks the message rows. A command on many tasks must load these rows in batches. */
+
 import { afterEach, expect, test, vi } from 'vitest';
 import type { TaskInput } from '../../src/api/queue.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { State } from '../../src/engine/state/state.ts';
-import { STEP } from '../../src/engine/state/steps.ts';
 import { Server } from './support/server.ts';
 
 const TASKS = 1_000;
@@ -82,7 +83,7 @@ test('a waiting lease ends purged tasks in steps, and fails if the commit is ref
   store.failCommit(1);
   void Promise.allSettled([queue.purge('a'), queue.resume('a')]);
   await expect(leased).rejects.toMatchObject({ code: 'store-unavailable' });
-  expect(commit.mock.calls[0]![0].filter(({ table }) => table === 'task')).toHaveLength(STEP);
+  expect(commit.mock.calls[0]![0].filter(({ table }) => table === 'task')).toHaveLength(KNOBS.stepRows);
 });
 
 test('a lease that loads rows does not begin to wait after a stop', async () => {

@@ -1,7 +1,7 @@
 /** The shape of a setting, and the parsers of its values. */
 import { BlockList, isIP, isIPv6 } from 'node:net';
 import { QueueError } from '../../core/errors.ts';
-import { parseCassandraAddress } from '../../storage/cassandra/address.ts';
+import { parseCassandraAddress } from '../../storage/cassandra/cql/address.ts';
 
 /**
  * The result of parsing a setting: a value, or an error. `message` is the whole error text. `fault` replaces only the words "is

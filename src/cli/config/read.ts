@@ -1,6 +1,6 @@
 /** Reads and validates settings. A flag overrides the environment, which overrides the default. */
 import { QueueError } from '../../core/errors.ts';
-import { type CassandraCredentials, readAccess } from '../../storage/cassandra/address.ts';
+import { type CassandraCredentials, readAccess } from '../../storage/cassandra/cql/address.ts';
 import type { Setting, StoreAddress } from './parsers.ts';
 import {
   type CASSANDRA_SETTINGS,

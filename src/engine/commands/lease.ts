@@ -5,10 +5,12 @@
  * This is the first half of conditional-update preemption: the owner claims tasks in memory. A worker wins them only when the
  * commit succeeds, and that commit is a conditional update (`storage/cassandra/journal.ts`, or row versions on SQLite).
  */
+
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
 import { aheadWithin, roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -17,7 +19,7 @@ import { allowsPrefetch } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
-import { rowsWithinBytes, STEP } from '../state/steps.ts';
+import { rowsWithinBytes } from '../state/steps.ts';
 import { contentOf, decode, metadataOf } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { inlineBytes, isRetry, successor, taskBytes } from '../state/task-row.ts';
@@ -93,7 +95,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
   // A topic with many stale tasks loses its turn, so that the next run reaches other topics.
-  if (call.ended.length >= STEP) scheduler.readyTopics.countTurns(call.ended.at(-1)!, 1, state.undo);
+  if (call.ended.length >= KNOBS.stepRows) scheduler.readyTopics.countTurns(call.ended.at(-1)!, 1, state.undo);
   if (call.tasks.length > 0) return call.tasks;
   if (call.ended.length + call.skipped > 0) return null;
   checkNotAllDamaged(state, request);
@@ -126,7 +128,7 @@ function checkNotAllDamaged({ topics }: State, { names, prefixes }: CheckedLease
 }
 
 const isFull = ({ tasks, expected, bytes, ended, skipped, request }: Call): boolean =>
-  tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + skipped >= STEP;
+  tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + skipped >= KNOBS.stepRows;
 
 /** Throws all misses so far together, so that one round of reads serves all topics. @throws CacheMiss */
 function throwMisses({ misses }: Call): void {
@@ -224,10 +226,10 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
 const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
   row.era < era || (row.expiresAt !== null && row.expiresAt <= now);
 
-/** Ends all stale tasks that are cached among the next `STEP` ids. */
+/** Ends all stale tasks that are cached among the next `KNOBS.stepRows` ids. */
 function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
   const { ended, now } = call;
-  const cached = Array.from({ length: STEP }, (_, index) => taskIn(log, from + index) ?? []).flat();
+  const cached = Array.from({ length: KNOBS.stepRows }, (_, index) => taskIn(log, from + index) ?? []).flat();
   const stale = cached.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
   forAll(stale, (row) => {
     if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
@@ -253,8 +255,8 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
     // A cache miss would roll the scan cursor back. So commit a long advance first, which lets the cache evict those rows.
-    if (retry !== undefined && skipped >= Math.min(STEP, rowsWithinBytes(log, log.scanCursor - skipped))) {
-      call.skipped += STEP;
+    if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
+      call.skipped += KNOBS.stepRows;
       return null;
     }
     // Each read is longer than the one before while the reads find only settled or stale tasks.

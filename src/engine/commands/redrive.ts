@@ -4,6 +4,7 @@ import type { RedriveRequest, RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
 import { DEAD_TIER, ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { reasonKind } from '../../core/reason.ts';
@@ -12,7 +13,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { FRONT_TIER } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
-import { STEP, stepsOf } from '../state/steps.ts';
+import { stepsOf } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
 import { find, isByUid, isPastRetention, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
@@ -34,8 +35,8 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const tally: Tally = { redriven: 0, refused: [] };
   if (ids !== undefined) {
     checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');
-    for (let at = 0; at < ids.length && tally.redriven < limit; at += STEP) {
-      await engine.executeInSteps(ids.slice(at, at + STEP), (some) => {
+    for (let at = 0; at < ids.length && tally.redriven < limit; at += KNOBS.stepRows) {
+      await engine.executeInSteps(ids.slice(at, at + KNOBS.stepRows), (some) => {
         redriveSome(
           engine,
           tally,

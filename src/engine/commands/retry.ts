@@ -5,6 +5,7 @@
 
 import { type AttemptOutcome, withAttempt } from '../../core/attempt-history.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
@@ -16,8 +17,6 @@ import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /** The maximum back-off that a retry spends in its row. With more, it becomes a delayed task and frees the completion cursor. */
 const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
-/** The maximum number of retries that stay in their rows in one log. Each takes memory, so further retries move to new rows. */
-const MAX_RETRIES_IN_PLACE = 10_000;
 
 interface Failure {
   readonly outcome: AttemptOutcome;
@@ -74,7 +73,7 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { open, leased } = topic.log(row.tier);
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
-  const isCrowded = (open?.size ?? 0) - leased >= (memory.isTight ? 1 : MAX_RETRIES_IN_PLACE);
+  const isCrowded = (open?.size ?? 0) - leased >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
   const isLongBackoff = dueAt !== null && dueAt > now + MAX_BACKOFF_IN_PLACE_MS;
   if (!ordered && (priority !== row.priority || isCrowded || isLongBackoff)) {
     const to = dueAt === null ? { tier: priority === row.priority ? row.tier : tierIn(topic, priority) } : { dueAt };

@@ -2,9 +2,9 @@
 
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { reasonKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
-import { STEP } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { rankingBelow } from './rank-by-prefix.ts';
@@ -39,7 +39,7 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic): Promise<D
   let read = 0;
   for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; ) {
     await topicScan.pause();
-    const { rows, to } = await loader.readTasks(log, id, Math.min(STEP, nextId - id));
+    const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, nextId - id));
     id = to;
     for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era)) {
       const reason = reasonKind(row.reason);

@@ -9,13 +9,14 @@ import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPag
 import { invalidCursor } from '../../api/validate.ts';
 import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { withReserved } from '../state/read-budget.ts';
-import { rowsWithinBytes, STEP } from '../state/steps.ts';
+import { rowsWithinBytes } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
@@ -96,7 +97,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     // While other lists wait for memory, a page ends after one read of a log. So long searches cannot hold them up.
     if (at !== from && engine.loader.budget.pages.isContended) return at;
     // An unfiltered list usually needs only `limit` rows. The step grows when the page has skipped many rows.
-    const count = isFiltered ? STEP : Math.min(STEP, Math.max(page.limit + 1, page.readRows));
+    const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);

@@ -3,6 +3,7 @@
 import type { Blocker, Explanation, TaskInfo } from '../../api/queue.ts';
 import type { Limit } from '../../core/allowance.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { shellWord } from '../../core/shell-word.ts';
 import { duration } from '../../core/text.ts';
 import { DELAYED_TIER, type TaskRow } from '../../storage/tables.ts';
@@ -10,7 +11,6 @@ import { refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
 import { first } from '../scheduling/lease-index.ts';
 import { byOrder, waitsFor } from '../state/ordered-topics.ts';
-import { STEP } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isDelayed } from '../state/transitions.ts';
@@ -82,7 +82,7 @@ const runNow = (topic: string, id: string): string =>
 /** The first task that waits for its next attempt. In an ordered topic, it is among the first open tasks. */
 function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefined {
   const { tier, open } = logs.find((log) => log.tier < TIERS && log.delayed > 0)!;
-  const places = [...first(open ?? [], STEP)].map((id) => ({ topic: name, tier, id }));
+  const places = [...first(open ?? [], KNOBS.stepRows)].map((id) => ({ topic: name, tier, id }));
   return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 

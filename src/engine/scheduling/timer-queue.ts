@@ -1,16 +1,13 @@
 /** A timer queue runs any number of timers on one timer of the system. Each key has at most one timer, at its earliest time. */
+
 import TinyQueue from 'tinyqueue';
 import type { Environment } from '../../api/environment.ts';
+import { KNOBS } from '../../core/knobs.ts';
 
 interface Timer<K> {
   readonly at: number;
   readonly key: K;
 }
-
-/** At most this many timers fire in one turn of the event loop. */
-const TIMERS_PER_TURN = 1_000;
-/** The heap is rebuilt when its cancelled timers outnumber the live ones by this many. */
-const CANCELLED_TIMERS = 1_000;
 
 const byTime = <K>(a: Timer<K>, b: Timer<K>): number => a.at - b.at;
 
@@ -64,7 +61,7 @@ export class TimerQueue<K> {
   }
 
   #compact(): void {
-    if (this.#heap.length > 2 * this.#timers.size + CANCELLED_TIMERS) {
+    if (this.#heap.length > 2 * this.#timers.size + KNOBS.cancelledTimers) {
       this.#heap = new TinyQueue([...this.#timers.values()], byTime);
     }
   }
@@ -82,7 +79,7 @@ export class TimerQueue<K> {
     const due: K[] = [];
     for (let next = this.#heap.peek(); next !== undefined; next = this.#heap.peek()) {
       const isLive = this.#timers.get(next.key) === next;
-      if (isLive && (next.at > now || due.length === TIMERS_PER_TURN)) {
+      if (isLive && (next.at > now || due.length === KNOBS.timersPerTurn)) {
         this.#arm(next.at);
         break;
       }

@@ -7,13 +7,15 @@
  *
  * The walk only reports suspects, because the tables can be a second old. The owner of each topic decides, in `rescuer.ts`.
  */
+
 import type { ScannerOptions } from '../../api/environment.ts';
 import type { ScannerStatus } from '../../api/types.ts';
 import { SCANNER } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
-import { LARGE_ROW_BYTES, largeBytesAt, STEP, stepSize } from '../state/steps.ts';
+import { LARGE_ROW_BYTES, largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import { forCallers } from '../store-errors.ts';
 import { NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
@@ -67,7 +69,7 @@ export class CompletionScanner implements Service {
 
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
-    const { rows, next } = await store.checkpoints.page(progress.shard, after, STEP);
+    const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
     await this.#spend(rows.length);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
     const repairs = suspects.length === 0 ? NO_REPAIRS : sumOfRepairs(await this.#rescue(suspects));
@@ -121,7 +123,7 @@ export class CompletionScanner implements Service {
       if (task.id === log.completionCursor) isCursorStuck = false;
       if (isOverdue(dueTime(task), this.#context.engine.env.now())) stalledIds.push(task.id);
       // The rescuer starts the lease reaper for the rest.
-      if (stalledIds.length === STEP) break;
+      if (stalledIds.length === KNOBS.stepRows) break;
     }
     return { stalledIds, isCursorStuck };
   }

@@ -4,10 +4,11 @@
  * A log is not sorted by expiry. So the first run reads all waiting tasks in blocks, and records the earliest expiry of each
  * block. Later runs read only the blocks that are due.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
-import { blockOf, STEP, stepSize } from '../state/steps.ts';
+import { blockOf, stepSize } from '../state/steps.ts';
 import { dueTime, isUntouched } from '../state/task-row.ts';
 import { type Log, taskIn } from '../state/topic.ts';
 import { Deadlines, UNRECORDED } from '../util/deadlines.ts';
@@ -22,7 +23,7 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
     const expiries = log.expiries ?? (await engine.step(() => markAllBlocksDue(engine, log)));
     const isCurrent = (): boolean => state.topics.get(name) === topic && log.expiries === expiries;
     for (const block of expiries.due(env.now())) {
-      let progress: Progress | null = { from: block * STEP, earliest: Number.POSITIVE_INFINITY };
+      let progress: Progress | null = { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
       while (progress !== null) {
         const start: Progress = progress;
         progress = await engine.step(() => (isCurrent() ? expireStep(engine, log, expiries, block, start) : null));
@@ -32,7 +33,7 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
       if (!isCurrent()) return;
       state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
       // A short log keeps no blocks in memory: one block is cheap to read again.
-      if (log.nextId - log.scanCursor <= STEP) state.undo.set(log, 'expiries', null);
+      if (log.nextId - log.scanCursor <= KNOBS.stepRows) state.undo.set(log, 'expiries', null);
     });
   }
   if (state.topics.get(name) === topic) scheduler.setTimers(topic);
@@ -58,7 +59,7 @@ interface Progress {
 function expireStep(engine: Engine, log: Log, expiries: Deadlines, block: number, start: Progress): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);
-  const blockEnd = Math.min((block + 1) * STEP, log.nextId);
+  const blockEnd = Math.min((block + 1) * KNOBS.stepRows, log.nextId);
   const to = Math.min(blockEnd, from + stepSize(log, from));
   const due: TaskRow[] = [];
   let { earliest } = start;

@@ -3,10 +3,8 @@
  *
  * After a handover, the topics of the lost shards are evicted in steps. Until then, `get`, `has` and `from` hide them.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { Topic } from './topic.ts';
-
-/** The list consists of chunks of at most this many topics. An insertion moves half a chunk on average. */
-const CHUNK_SIZE = 1_000;
 
 export class NameIndex extends Map<string, Topic> {
   /** The topics, sorted by name, in chunks. A chunk is empty only if there is no topic. */
@@ -32,7 +30,7 @@ export class NameIndex extends Map<string, Topic> {
     const chunk = this.#chunks[index]!;
     const at = countBefore(chunk, name);
     chunk.splice(at, chunk[at]?.name === name ? 1 : 0, topic);
-    if (chunk.length > CHUNK_SIZE) this.#chunks.splice(index + 1, 0, chunk.splice(CHUNK_SIZE / 2));
+    if (chunk.length > KNOBS.nameChunk) this.#chunks.splice(index + 1, 0, chunk.splice(KNOBS.nameChunk / 2));
     return super.set(name, topic);
   }
 

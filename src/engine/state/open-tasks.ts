@@ -2,15 +2,12 @@
  * An open task was leased and is not settled: a worker has it, or it waits for a retry. Open tasks lie between the completion
  * cursor and the scan cursor. A log keeps the id and the deadline of each, so it needs no rows to move its completion cursor.
  */
+
 import TinyQueue from 'tinyqueue';
+import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
 import { Deadlines, type Recorder } from '../util/deadlines.ts';
 import { dueTime, isRetry } from './task-row.ts';
-
-/** The maximum number of ranges in `CheckpointRow.openRanges`. */
-const MAX_RANGES = 64;
-/** The minimum run of settled ids that splits a range. Reading a shorter run is cheaper than one more query. */
-const MIN_GAP = 100;
 
 interface Retry {
   readonly id: number;
@@ -75,14 +72,14 @@ export class OpenTasks extends Deadlines {
    * @returns null to keep the previous value. That value stays correct, because a settled task never opens again
    */
   ranges(scanCursor: number): string | null {
-    if (this.#deletions < Math.max(this.size, MAX_RANGES * MIN_GAP) / 4) return null;
+    if (this.#deletions < Math.max(this.size, KNOBS.openRanges * KNOBS.openRangeGap) / 4) return null;
     this.#deletions = 0;
     const ids = Float64Array.from([...this, scanCursor]).sort();
     const gaps: [from: number, to: number][] = [];
     for (let index = 1; index < ids.length; index++) {
-      if (ids[index]! - ids[index - 1]! > MIN_GAP) gaps.push([ids[index - 1]! + 1, ids[index]!]);
+      if (ids[index]! - ids[index - 1]! > KNOBS.openRangeGap) gaps.push([ids[index - 1]! + 1, ids[index]!]);
     }
-    const longest = gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).slice(0, MAX_RANGES - 1);
+    const longest = gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).slice(0, KNOBS.openRanges - 1);
     return JSON.stringify([0, ...longest.sort((a, b) => a[0] - b[0]).flat()]);
   }
 }

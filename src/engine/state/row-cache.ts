@@ -6,14 +6,12 @@
  * A cached row is at least as new as the result of any read, so a read never replaces it. A read in flight pins all rows that
  * are written or sent meanwhile. If the cache evicted such a row, the read could bring back an older version.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { Change } from '../../storage/store.ts';
 import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../../storage/tables.ts';
 import { bytesOf, type CachedTable, type CacheEntry, EvictionOrder } from './cache-entry.ts';
 import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
-
-/** The maximum number of new tasks after a log's scan cursor that stay cached once the cache is half full. */
-const FRONT_TASKS = 1_000;
 
 /** A pin prevents the eviction of rows that are loaded or written after it. It holds the write and commit counts at its start. */
 export interface Pin {
@@ -150,7 +148,7 @@ export class RowCache {
     if (log === null) return true;
     const task = row as TaskRow;
     if (isSettled(task)) return false;
-    return this.#bytes < this.maxBytes / 2 || !isUntouched(task) || task.id <= log.scanCursor + FRONT_TASKS;
+    return this.#bytes < this.maxBytes / 2 || !isUntouched(task) || task.id <= log.scanCursor + KNOBS.frontTasks;
   }
 
   #has(cached: CacheEntry): boolean {

@@ -4,11 +4,10 @@
  * All rows of a step are in memory at the same time, and on Cassandra a row includes its payload. So a step is bounded both in
  * rows and in bytes. The checkpoint of a log says which ids may be large, before any row is read.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, KeyOf } from '../../storage/tables.ts';
 import type { Log, Topic } from './topic.ts';
 
-/** The maximum number of tasks in one step. */
-export const STEP = 200;
 /** The maximum size of the large rows in one step. A single row may exceed it. */
 export const STEP_BYTES = 4 * 1024 * 1024;
 /** The size above which a row counts as large, and its checkpoint tracks it. A full step of smaller rows takes less than 1 MB. */
@@ -24,7 +23,7 @@ export const rowsWithinBytes = (log: RowSizes, from: number): number =>
   Math.max(1, Math.floor(STEP_BYTES / largeBytesAt(log, from)));
 
 /** How many tasks of a log, starting at an id, one step may read. */
-export const stepSize = (log: RowSizes, from: number): number => Math.min(STEP, rowsWithinBytes(log, from));
+export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.stepRows, rowsWithinBytes(log, from));
 
 /** An upper bound for the size of a task's row. 0: the row is small, or its topic is not resident. */
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
@@ -43,7 +42,7 @@ export function withinBytes<T>(items: readonly T[], bytesOf: (item: T) => number
 /** Splits a list into steps. @param bytesOf an upper bound for the size of an item's row */
 export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): Generator<readonly T[]> {
   for (let from = 0; from < items.length; ) {
-    const step = withinBytes(items.slice(from, from + STEP), bytesOf);
+    const step = withinBytes(items.slice(from, from + KNOBS.stepRows), bytesOf);
     from += step.length;
     yield step;
   }
@@ -61,5 +60,5 @@ export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
   }
 }
 
-/** Returns the block of a task id. The task expirer tracks expiry times for each block of `STEP` consecutive ids. */
-export const blockOf = (id: number): number => Math.floor(id / STEP);
+/** Returns the block of a task id. The task expirer tracks expiry times for each block of `KNOBS.stepRows` consecutive ids. */
+export const blockOf = (id: number): number => Math.floor(id / KNOBS.stepRows);

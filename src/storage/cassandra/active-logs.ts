@@ -5,43 +5,39 @@
  * An index entry (`pointer` in the code) is one row of the index. The commit that activates a log adds its entry, and the commit
  * that makes it idle deletes it (`record.ts`). So an entry is as durable as its checkpoint, with the same timestamp.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import { shardOf } from '../../core/message-keys.ts';
 import type { KeyOf } from '../tables.ts';
-import type { Cluster, Statement } from './client.ts';
-import { numberOf } from './client.ts';
+import { batched } from './batching.ts';
 import { compareText } from './layout.ts';
 import type { Write } from './record.ts';
-import { batched } from './request-limits.ts';
+import type { Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
+import { ACTIVE } from './wide-tables.ts';
 
 type Key = KeyOf<'checkpoint'>;
-
-const WRITE_ROWS = 200;
 
 export const compareLogs = (a: Key, b: Key): number => compareText(a.topic, b.topic) || a.tier - b.tier;
 
 export class ActiveLogs {
-  readonly #cluster: Cluster;
+  readonly #database: WideColumnDatabase;
   /** One writer for each shard, because a shard is one partition. Simultaneous changes share a batch. */
-  readonly #write: readonly ((statement: Statement) => Promise<void>)[];
+  readonly #write: readonly ((mutation: Mutation) => Promise<void>)[];
 
-  constructor(cluster: Cluster, shards: number) {
-    this.#cluster = cluster;
+  constructor({ database, runtime }: Connection, shards: number) {
+    this.#database = database;
     this.#write = Array.from({ length: shards }, () =>
-      batched(WRITE_ROWS, (statements: readonly Statement[]) => cluster.write(statements)),
+      batched(runtime, KNOBS.batchRows, (mutations: readonly Mutation[]) => database.write(mutations)),
     );
   }
 
   async page(shard: number, after: Key | null, limit: number): Promise<readonly Key[]> {
-    const start = after === null ? '' : ' AND (topic, tier) > (?, ?)';
-    const values = after === null ? [] : [after.topic, after.tier];
-    const query = `SELECT topic, tier FROM ${this.#cluster.keyspace}.active WHERE shard = ?${start} LIMIT ?`;
-    const rows = await this.#cluster.rows(query, [shard, ...values, limit]);
-    return rows.map(({ topic, tier }) => ({ topic: topic as string, tier: numberOf(tier) }));
+    const from = after && [after.topic, after.tier];
+    const query = { table: ACTIVE, key: { shard }, from, isInclusive: false, limit, columns: ['topic', 'tier'] };
+    return (await this.#database.readRange(query)) as readonly Key[];
   }
 
   /** Returns the logs that have no index entry. It reads the entries by their keys, one shard after the other. */
   async missing(logs: readonly Key[]): Promise<readonly Key[]> {
-    const query = `SELECT topic, tier FROM ${this.#cluster.keyspace}.active WHERE shard = ? AND topic IN ?`;
     const byShard = new Map<number, Set<string>>();
     for (const { topic } of logs) {
       const shard = shardOf(topic, this.#write.length);
@@ -49,21 +45,20 @@ export class ActiveLogs {
     }
     const found = new Set<string>();
     for (const [shard, topics] of byShard) {
-      for (const row of await this.#cluster.rows(query, [shard, [...topics]]))
-        found.add(`${numberOf(row.tier)}/${row.topic}`);
+      const rows = await this.#database.read({ table: ACTIVE, key: { shard, topic: [...topics] } });
+      for (const { topic, tier } of rows) found.add(`${tier}/${topic}`);
     }
     return logs.filter(({ topic, tier }) => !found.has(`${tier}/${topic}`));
   }
 
   write({ cells, time }: Extract<Write, { kind: 'pointer' }>): Promise<void> {
-    const { topic, tier } = cells as unknown as Key;
-    const table = `${this.#cluster.keyspace}.active`;
+    const { topic, tier } = cells as Key;
     const shard = shardOf(topic, this.#write.length);
-    const key = [shard, topic, tier];
-    const insert = `INSERT INTO ${table} (shard, topic, tier) VALUES (?, ?, ?) USING TIMESTAMP ?`;
-    const remove = `DELETE FROM ${table} USING TIMESTAMP ? WHERE shard = ? AND topic = ? AND tier = ?`;
+    const key = { shard, topic, tier };
     return this.#write[shard]!(
-      cells.isActive === 1 ? { query: insert, params: [...key, time] } : { query: remove, params: [time, ...key] },
+      cells.isActive === 1
+        ? { kind: 'put', table: ACTIVE, cells: key, time }
+        : { kind: 'delete', table: ACTIVE, key, time },
     );
   }
 }

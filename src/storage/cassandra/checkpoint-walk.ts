@@ -6,14 +6,11 @@ import { type CheckpointPage, type CheckpointWalk, wholeTopics } from '../checkp
 import { type Store, StoreUnavailableError } from '../store.ts';
 import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../tables.ts';
 import type { Keyspace } from './keyspace.ts';
-import { rowOf } from './layout.ts';
+import { placeOf, rowOf, SETTINGS_TIER } from './layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import { wideTableOf } from './wide-tables.ts';
 
 type Key = KeyOf<'checkpoint'>;
-
-/** The tokens of Murmur3Partitioner are signed 64-bit numbers. No partition has the lowest one. */
-const LOWEST_TOKEN = -(2n ** 63n);
-const TOKENS = 2n ** 64n - 1n;
 
 export class TokenRangeWalk implements CheckpointWalk {
   readonly #keyspace: Keyspace;
@@ -27,17 +24,17 @@ export class TokenRangeWalk implements CheckpointWalk {
   }
 
   async page(slice: number, after: string | null, limit: number): Promise<CheckpointPage> {
-    const { cluster, shards } = this.#keyspace;
-    const bound = (index: number): string => String(LOWEST_TOKEN + (TOKENS * BigInt(index)) / BigInt(shards));
-    const range = `token(topic, segment) > ${after === null ? '?' : 'token(?, 0)'} AND token(topic, segment) <= ?`;
-    const query = `SELECT * FROM ${cluster.keyspace}.checkpoint WHERE ${range} LIMIT ?`;
-    const found = await cluster.rows(query, [after ?? bound(slice), bound(slice + 1), limit]);
+    const found = await this.#keyspace.database.scan({
+      table: wideTableOf('checkpoint'),
+      slice: { index: slice, count: this.#keyspace.shards },
+      after: after === null ? null : placeOf('checkpoint', { topic: after }),
+      limit,
+    });
     const { rows, next } = wholeTopics(
       found.map((row) => rowOf('checkpoint', row) as CheckpointRow),
       limit,
     );
-    // The row with tier -1 holds the settings of the topic.
-    return { rows: rows.filter(({ tier }) => tier >= 0), next };
+    return { rows: rows.filter(({ tier }) => tier !== SETTINGS_TIER), next };
   }
 
   unindexed(logs: readonly Key[]): Promise<readonly Key[]> {

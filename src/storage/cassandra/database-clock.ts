@@ -1,19 +1,17 @@
 /**
- * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore
- * differ.
+ * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore differ.
  *
  * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node has no effect. Between
  * measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
+ * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides, as in
+ * Cristian's algorithm. The server changes its offset only as far as those bounds require, and a slow answer moves nothing.
+ *
  *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
  */
-export interface Measurement {
-  /** The node's clock, in milliseconds since 1970. */
-  readonly theirs: number;
-  /** This server's monotonic clock at the midpoint between request and response. */
-  readonly ours: number;
-}
+import type { Runtime } from '../../core/runtime.ts';
+import type { ClockReading, StoreLog } from './wide-column.ts';
 
 const JUMP_MS = 2_000;
 const AGREEING = 3;
@@ -21,86 +19,95 @@ const STALE_MS = 60_000;
 const PERIOD_MS = 3_000;
 
 export class DatabaseClock {
-  readonly #measure: () => Promise<readonly Measurement[]>;
-  readonly #monotonic: () => number;
-  readonly #onSpread: (spreadMs: number) => void;
-  #timer: NodeJS.Timeout | null = null;
-  #offset = 0;
+  readonly #read: () => Promise<readonly ClockReading[]>;
+  readonly #runtime: Pick<Runtime, 'monotonic' | 'timer'>;
+  readonly #log: Pick<StoreLog, 'warn'>;
+  #cancelTimer: (() => void) | null = null;
+  /** The database's time minus the monotonic time. Null: not measured yet. */
+  #offset: number | null = null;
   #measuredAt = Number.NEGATIVE_INFINITY;
   /** Recent offsets that agree with each other, but not with `#offset`. */
   #outliers: number[] = [];
   #last = 0;
+  #warnedSpreadMs = 0;
 
-  /**
-   * @param measure reads the nodes' clocks. It rejects if no node answers
-   * @param onSpread runs when the nodes' clocks differ by more than `JUMP_MS`
-   */
+  /** @param read reads the nodes' clocks. It rejects if no node answers */
   constructor(
-    measure: () => Promise<readonly Measurement[]>,
-    onSpread: (spreadMs: number) => void = () => {},
-    monotonic: () => number = () => performance.now(),
+    read: () => Promise<readonly ClockReading[]>,
+    runtime: Pick<Runtime, 'monotonic' | 'timer'>,
+    log: Pick<StoreLog, 'warn'>,
   ) {
-    this.#measure = measure;
-    this.#onSpread = onSpread;
-    this.#monotonic = monotonic;
+    this.#read = read;
+    this.#runtime = runtime;
+    this.#log = log;
   }
 
   /** Whether the clock was measured recently, and no unconfirmed jump is pending. Otherwise the server is not ready. */
   get isSure(): boolean {
-    return this.#outliers.length === 0 && this.#monotonic() - this.#measuredAt < STALE_MS;
+    return this.#outliers.length === 0 && this.#runtime.monotonic() - this.#measuredAt < STALE_MS;
   }
 
   /** Milliseconds since 1970. Never goes back. */
   now(): number {
-    this.#last = Math.max(this.#last, Math.floor(this.#monotonic() + this.#offset));
+    this.#last = Math.max(this.#last, Math.floor(this.#runtime.monotonic() + (this.#offset ?? 0)));
     return this.#last;
   }
 
-  /** Measures now, and then every few seconds until `stop`. @throws the error of the first measurement */
+  /** Measures now, and then every few seconds until `stop`. @throws the error of the first measurements */
   async start(): Promise<void> {
-    await this.measure();
+    // One slow answer would leave the first offset seconds too low.
+    for (let count = 0; count <= AGREEING; count++) await this.measure();
     this.#schedule();
   }
 
   stop(): void {
-    if (this.#timer !== null) clearTimeout(this.#timer);
-    this.#timer = null;
+    this.#cancelTimer?.();
+    this.#cancelTimer = null;
   }
 
   async measure(): Promise<void> {
-    const measured = await this.#measure();
-    const offsets = measured.map(({ theirs, ours }) => theirs - ours).sort((a, b) => a - b);
-    if (offsets.length === 0) return;
-    const spread = offsets.at(-1)! - offsets[0]!;
-    if (spread > JUMP_MS) this.#onSpread(Math.round(spread));
+    const readings = await this.#read();
+    if (readings.length === 0) return;
+    // Without an offset yet, each reading gives its lower bound. A clock that is behind can catch up, but it cannot go back.
+    const known = this.#offset ?? Number.NEGATIVE_INFINITY;
+    const offsets = readings
+      .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))
+      .sort((a, b) => a - b);
+    this.#warnOfSpread(readings);
     this.#accept(offsets[Math.floor((offsets.length - 1) / 2)]!);
   }
 
   #accept(offset: number): void {
-    const isFirst = this.#measuredAt === Number.NEGATIVE_INFINITY;
-    this.#measuredAt = this.#monotonic();
-    if (isFirst || Math.abs(offset - this.#offset) <= JUMP_MS) {
-      this.#offset = offset;
-      this.#outliers = [];
-      return;
+    this.#measuredAt = this.#runtime.monotonic();
+    if (this.#offset !== null && Math.abs(offset - this.#offset) > JUMP_MS) {
+      const disagrees = this.#outliers.some((outlier) => Math.abs(offset - outlier) > JUMP_MS);
+      this.#outliers = disagrees ? [offset] : [...this.#outliers, offset];
+      if (this.#outliers.length < AGREEING) return;
     }
-    const disagrees = this.#outliers.some((outlier) => Math.abs(offset - outlier) > JUMP_MS);
-    this.#outliers = disagrees ? [offset] : [...this.#outliers, offset];
-    if (this.#outliers.length < AGREEING) return;
     this.#offset = offset;
     this.#outliers = [];
   }
 
+  /** Warns if the nodes' clocks certainly differ by seconds, and again whenever that spread has doubled. */
+  #warnOfSpread(readings: readonly ClockReading[]): void {
+    const latest = Math.max(...readings.map(({ theirs, answeredAt }) => theirs - answeredAt));
+    const spreadMs = Math.round(latest - Math.min(...readings.map(({ theirs, sentAt }) => theirs - sentAt)));
+    if (spreadMs <= JUMP_MS || spreadMs < 2 * this.#warnedSpreadMs) return;
+    this.#warnedSpreadMs = spreadMs;
+    this.#log.warn(
+      { spreadMs },
+      'found node clocks that differ by seconds. Leases may end early or late. Set up NTP on all nodes',
+    );
+  }
+
   #schedule(): void {
-    this.#timer = setTimeout(() => {
-      // A failure needs no handling here. After `STALE_MS`, the clock is unsure and the server reports that it is not
-      // ready.
+    this.#cancelTimer = this.#runtime.timer(PERIOD_MS, () => {
+      // A failure needs no handling here. After `STALE_MS`, the clock is unsure and the server reports that it is not ready.
       void this.measure()
         .catch(() => {})
         .then(() => {
-          if (this.#timer !== null) this.#schedule();
+          if (this.#cancelTimer !== null) this.#schedule();
         });
-    }, PERIOD_MS);
-    this.#timer.unref();
+    });
   }
 }

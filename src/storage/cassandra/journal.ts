@@ -2,35 +2,35 @@
  * A journal is one server's write-ahead log: a small partition with a header row and 64 records, which are overwritten
  * in turn. A change is durable as soon as a record has it.
  *
- * This is the queue's conditional update. A commit is one conditional batch that writes a record and raises the
- * header's revision. The batch applies only if the journal is open, and has the revision that this server wrote last.
- * So commits are ordered, and closing the journal fences the server. The condition names only the header, because
- * Cassandra reads all columns of each row in a condition.
+ * Conditional-update preemption happens here. A commit is one conditional write that stores a record, with all its claims
+ * of tasks, and raises the header's revision. It applies only if the journal is open, and has the revision that this
+ * server wrote last. So commits are ordered, closing the journal fences the server, and two workers never win the same task.
  *
  * The header also names the oldest record that the tables still need. A failover skips older records. They could
  * restore rows whose tombstones Cassandra has since purged.
  *
- * Each record has a random id. After a time-out, the id tells whether Cassandra applied the batch (`conditional.ts`).
- *
- * Conditional-update preemption happens here: one conditional append stores all claims of a commit. Only the owner's append can
- * succeed, so two workers never win the same task.
+ * Each record has a random id. After a time-out, the id tells whether the database applied the write (`conditional.ts`).
  */
-import { randomUUID } from 'node:crypto';
+import { KNOBS } from '../../core/knobs.ts';
 import { FencedError } from '../store.ts';
-import type { Cluster, Row, Statement } from './client.ts';
-import { numberOf, numberOrNull } from './client.ts';
 import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
+import type { Cells, ConditionalMutation, Connection } from './wide-column.ts';
+import { JOURNAL } from './wide-tables.ts';
 
-/** The number of record slots in a journal. Kept low, so that a failover can read them all quickly. */
-export const RECORDS = 64;
 const HEADER = -1;
-/** The page size for reading a journal. Eight records have a few megabytes. */
-const PAGE_RECORDS = 8;
+
+/** Updates the header of a journal. Conditions name only the header, because Cassandra reads each row of a condition whole. */
+const updateHeader = (server: string, cells: Cells, expect: Cells): ConditionalMutation => ({
+  kind: 'put',
+  table: JOURNAL,
+  cells: { server, slot: HEADER, ...cells },
+  expect,
+});
 
 export class Journal {
-  readonly name = randomUUID();
-  readonly #cluster: Cluster;
+  readonly name: string;
+  readonly #connection: Connection;
   readonly #now: () => number;
   /** The revision that this server wrote last. */
   #revision = 0;
@@ -39,18 +39,19 @@ export class Journal {
   /** The number of records that this server has written. */
   count = 0;
 
-  private constructor(cluster: Cluster, now: () => number) {
-    this.#cluster = cluster;
+  private constructor(connection: Connection, now: () => number) {
+    this.name = connection.runtime.token();
+    this.#connection = connection;
     this.#now = now;
   }
 
   /** Creates a new, open journal. @param now returns milliseconds since 1970 */
-  static async open(cluster: Cluster, now: () => number): Promise<Journal> {
-    const journal = new Journal(cluster, now);
+  static async open(connection: Connection, now: () => number): Promise<Journal> {
+    const journal = new Journal(connection, now);
     journal.#revision = journal.nextTime();
-    const query = `INSERT INTO ${cluster.keyspace}.journal (server, slot, revision, open) VALUES (?, ?, ?, true) IF NOT EXISTS`;
+    const header = { revision: journal.#revision, open: true };
     // The name is random, so a refusal can only mean that an earlier attempt succeeded.
-    await writeIf(cluster, [{ query, params: [journal.name, HEADER, journal.#revision] }]);
+    await writeIf(connection, [updateHeader(journal.name, header, { revision: null })]);
     return journal;
   }
 
@@ -72,21 +73,19 @@ export class Journal {
    * Makes a record durable. A null record only raises the revision, which proves that the journal is open.
    * @param needed the number of the oldest record with a change that the tables lack
    * @throws FencedError if the journal is closed
-   * @throws StoreUnavailableError if Cassandra has not applied the write, and never will
+   * @throws StoreUnavailableError if the database has not applied the write, and never will
    */
   async append(record: string | null, time: number, needed: number): Promise<void> {
-    const table = `${this.#cluster.keyspace}.journal`;
-    const [id, slot] = [randomUUID(), this.count % RECORDS];
-    const header: Statement = {
-      query: `UPDATE ${table} SET revision = ?, number = ? WHERE server = ? AND slot = ? IF revision = ? AND open = true`,
-      params: [time, Math.min(needed, this.count), this.name, HEADER, this.#revision],
-    };
-    const body: Statement = {
-      query: `UPDATE ${table} SET id = ?, number = ?, record = ? WHERE server = ? AND slot = ?`,
-      params: [id, this.count, record, this.name, slot],
-    };
+    const [id, slot] = [this.#connection.runtime.token(), this.count % KNOBS.journalRecords];
+    const header = updateHeader(
+      this.name,
+      { revision: time, number: Math.min(needed, this.count) },
+      { revision: this.#revision, open: true },
+    );
+    const cells = { server: this.name, slot, id, number: this.count, record };
+    const mutations = record === null ? [header] : [header, { kind: 'put', table: JOURNAL, cells } as const];
     const wasApplied = () => (record === null ? this.#hasRevision(time) : this.#hasRecord(slot, id));
-    const isApplied = await writeIf(this.#cluster, record === null ? [header] : [header, body], wasApplied);
+    const isApplied = await writeIf(this.#connection, mutations, wasApplied);
     if (!isApplied) throw new FencedError('another server has taken the shards of this one');
     this.#revision = time;
     if (record !== null) this.count++;
@@ -94,60 +93,53 @@ export class Journal {
 
   /** Closes the journal and deletes its records. Call it only when the tables have all of its rows. */
   async close(): Promise<void> {
-    const table = `${this.#cluster.keyspace}.journal`;
-    await writeIf(this.#cluster, [
-      {
-        query: `UPDATE ${table} SET open = false WHERE server = ? AND slot = ? IF open = true`,
-        params: [this.name, HEADER],
-      },
-      ...Array.from({ length: Math.min(this.count, RECORDS) }, (_, slot) => ({
-        query: `DELETE FROM ${table} WHERE server = ? AND slot = ?`,
-        params: [this.name, slot],
-      })),
+    await writeIf(this.#connection, [
+      updateHeader(this.name, { open: false }, { open: true }),
+      { kind: 'delete', table: JOURNAL, key: { server: this.name }, range: { from: 0, to: KNOBS.journalRecords } },
     ]);
   }
 
   async #hasRevision(time: number): Promise<boolean> {
     const header = await this.#read(HEADER);
-    return header?.open === true && numberOrNull(header.revision) === time;
+    return header?.open === true && header.revision === time;
   }
 
   async #hasRecord(slot: number, id: string): Promise<boolean> {
     return (await this.#read(slot))?.id === id;
   }
 
-  async #read(slot: number): Promise<Row | undefined> {
-    const query = `SELECT id, revision, open FROM ${this.#cluster.keyspace}.journal WHERE server = ? AND slot = ?`;
-    return (await this.#cluster.rows(query, [this.name, slot], { serial: true }))[0];
+  async #read(slot: number): Promise<Cells | undefined> {
+    const query = { table: JOURNAL, key: { server: this.name, slot }, columns: ['id', 'revision', 'open'] };
+    return (await this.#connection.database.read({ ...query, serial: true }))[0];
   }
 }
 
 /** Fences a server by closing its journal. A missing journal counts as closed, because no server recreates one. */
-export async function closeJournal(cluster: Cluster, name: string): Promise<void> {
-  const query = `UPDATE ${cluster.keyspace}.journal SET open = false WHERE server = ? AND slot = ? IF open = true`;
-  await writeIf(cluster, [{ query, params: [name, HEADER] }]);
+export async function closeJournal(connection: Connection, name: string): Promise<void> {
+  await writeIf(connection, [updateHeader(name, { open: false }, { open: true })]);
 }
 
 /** The revision of each named journal that is open. */
-export async function readRevisions(cluster: Cluster, names: readonly string[]): Promise<ReadonlyMap<string, number>> {
-  const query = `SELECT server, revision, open FROM ${cluster.keyspace}.journal WHERE server IN ? AND slot = ${HEADER}`;
-  const rows = names.length === 0 ? [] : await cluster.rows(query, [names]);
-  return new Map(
-    rows.flatMap(({ server, revision, open }) => (open === true ? [[server as string, numberOrNull(revision)!]] : [])),
-  );
+export async function readRevisions(
+  { database }: Connection,
+  names: readonly string[],
+): Promise<ReadonlyMap<string, number>> {
+  const query = { table: JOURNAL, key: { server: names, slot: HEADER }, columns: ['server', 'revision', 'open'] };
+  const rows = names.length === 0 ? [] : await database.read(query);
+  return new Map(rows.flatMap(({ server, revision, open }) => (open ? [[server as string, revision as number]] : [])));
 }
 
 /** Reads the records of a closed journal that the tables may lack, and its last revision. */
 export async function readJournal(
-  cluster: Cluster,
+  { database }: Connection,
   name: string,
 ): Promise<{ readonly revision: number; readonly writes: readonly Write[] }> {
-  const query = `SELECT slot, revision, number, record FROM ${cluster.keyspace}.journal WHERE server = ?`;
-  const rows = await cluster.rows(query, [name], { pageRows: PAGE_RECORDS });
+  const rows = await database.read({ table: JOURNAL, key: { server: name }, pageRows: KNOBS.journalPageRecords });
   const header = rows.find(({ slot }) => slot === HEADER);
-  const needed = numberOrNull(header?.number) ?? 0;
-  const records = rows.flatMap(({ number, record }) =>
-    record == null || numberOf(number) < needed ? [] : [record as string],
-  );
-  return { revision: numberOrNull(header?.revision) ?? 0, writes: records.flatMap(fromRecord) };
+  const needed = Number(header?.number ?? 0);
+  const records = rows.filter(({ number, record }) => record !== null && Number(number) >= needed);
+  return {
+    revision: Number(header?.revision ?? 0),
+    writes: records.flatMap(({ record }) => fromRecord(record as string)),
+  };
 }

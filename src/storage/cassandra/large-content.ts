@@ -5,24 +5,25 @@
  * The chunks are stored under their task's key, and are deleted with the task. If a delayed task is never committed, its chunks
  * remain unread in the table.
  */
-import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
+import { KNOBS } from '../../core/knobs.ts';
+import type { Runtime } from '../../core/runtime.ts';
 import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
-import { type Cells, contentText, hasParts, partitionName, rowName } from './layout.ts';
+import { contentText, hasParts, partitionName, rowName } from './layout.ts';
 import type { Entry, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
 
 const CONTENTS = ['payload', 'result', 'progress'] as const;
-/** The minimum size of content that is written before its commit is sent, so that it delays no other commit. */
-const AHEAD_BYTES = 128 * 1024;
 
 interface Ahead {
   readonly content: Content;
   /** The name under which the content's chunks are stored. Null: their write has not finished. */
   name: string | null;
+  /** Cancels the timer that evicts this entry. */
+  readonly cancelTimer: () => void;
 }
 
 const cellOf = (table: Table, key: object, column: string): string =>
@@ -30,9 +31,15 @@ const cellOf = (table: Table, key: object, column: string): string =>
 
 export class LargeContent {
   readonly #writer: TableWriter;
-  readonly #ahead = new LRUCache<string, Ahead>(WRITTEN_AHEAD_CACHE);
+  readonly #runtime: Runtime;
+  readonly #ahead = new LRUCache<string, Ahead>({
+    maxSize: WRITTEN_AHEAD_CACHE.maxSize,
+    sizeCalculation: WRITTEN_AHEAD_CACHE.sizeCalculation,
+    dispose: ({ cancelTimer }) => cancelTimer(),
+  });
 
-  constructor(writer: TableWriter) {
+  constructor(writer: TableWriter, runtime: Runtime) {
+    this.#runtime = runtime;
     this.#writer = writer;
   }
 
@@ -40,9 +47,11 @@ export class LargeContent {
   writeAhead(changes: readonly Change[], time: number): Promise<unknown> | null {
     const writes = changes.flatMap(({ table, before, after }) => {
       if (after === null || !hasParts(table)) return [];
-      return largeIn(before as Task | null, after as Task, AHEAD_BYTES).map(async (column) => {
-        const ahead: Ahead = { content: (after as Task)[column]!, name: null };
-        this.#ahead.set(cellOf(table, after, column), ahead);
+      return largeIn(before as Task | null, after as Task, KNOBS.writeAheadBytes).map(async (column) => {
+        const cell = cellOf(table, after, column);
+        const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
+        const ahead: Ahead = { content: (after as Task)[column]!, name: null, cancelTimer };
+        this.#ahead.set(cell, ahead);
         ahead.name = await this.#write(table, after, ahead.content, time);
       });
     });
@@ -67,6 +76,11 @@ export class LargeContent {
     return Promise.allSettled(writes);
   }
 
+  /** Forgets all content that was written ahead, and cancels its timers. */
+  clear(): void {
+    this.#ahead.clear();
+  }
+
   async #writeColumn(entry: Entry, column: string, content: Content, time: number): Promise<void> {
     const { table, key, parts } = entry;
     if (parts?.get(column)?.content === content) return;
@@ -86,8 +100,8 @@ export class LargeContent {
 
   /** Writes content in chunks under its task's key. @returns the random name that the chunks share */
   async #write(table: Table, key: object, content: Content, time: number): Promise<string> {
-    const name = randomUUID();
-    await this.#writer.writePart(table, key as Cells, name, contentText(content), time);
+    const name = this.#runtime.token();
+    await this.#writer.writePart(table, key, name, contentText(content), time);
     return name;
   }
 }

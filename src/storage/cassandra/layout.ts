@@ -16,21 +16,20 @@
  * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their task's row,
  * with `NAME/N` in the column `part`. The task's row then holds `@NAME`.
  */
-import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, keyIn } from '../../core/message-keys.ts';
-import { type Column, type Content, type Rows, snakeCase, TABLES, type Table } from '../tables.ts';
-import { numberOrNull } from './client.ts';
+import { type Column, type Content, type Rows, TABLES, type Table } from '../tables.ts';
+import type { Cells, Value } from './wide-column.ts';
 
-export type Value = string | number | null;
-/** The values of some columns of a row, with content as text. A write leaves all other columns unchanged. */
-export type Cells = Readonly<Record<string, Value>>;
 export type Row = Rows[Table];
 
 /** The number of partitions for a topic's message ids. With 64, a topic can keep hundreds of millions of ids. */
 const BUCKETS = 64;
+/** The tier of the checkpoint row that holds a topic's settings. */
+export const SETTINGS_TIER = -1;
 
 interface Layout {
-  /** The name of the CQL table. */
+  /** The name of the wide table. */
   readonly name: string;
   readonly partition: readonly string[];
   /** The clustering columns that are equal in all rows of a range read. */
@@ -60,12 +59,12 @@ export const STORED = Object.keys(LAYOUT) as readonly Table[];
 
 export const layoutOf = (table: Table): Layout => LAYOUT[table as keyof typeof LAYOUT];
 
-/** Computes the CQL key columns that the rows of `tables.ts` lack. */
+/** Computes the key columns that the rows of `tables.ts` lack. */
 const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
-  segment: ({ id }) => (id === undefined ? 0 : Math.floor((id as number) / SEGMENT_SIZE)),
+  segment: ({ id }) => (id === undefined ? 0 : Math.floor((id as number) / KNOBS.segmentSize)),
   // The message ids of one idempotency key share a bucket, because the engine reads and writes them together.
   bucket: ({ key }) => bucketOf(keyIn((key as string).slice(1))?.key ?? (key as string), BUCKETS),
-  tier: () => -1,
+  tier: () => SETTINGS_TIER,
   shard: () => 0,
   part: () => 0,
 };
@@ -81,8 +80,21 @@ export const valueIn = (table: Table, key: object, column: string): Value =>
 export const hasParts = (table: Table): boolean => table === 'task' || table === 'delayed';
 
 /** The key values that all rows of one range read share: the partition key, then the leading clustering columns (`within`). */
-export const placeOf = (table: Table, key: object): readonly Value[] =>
-  [...layoutOf(table).partition, ...layoutOf(table).within].map((column) => valueIn(table, key, column));
+export function placeOf(table: Table, key: object): Record<string, Value> {
+  const { partition, within } = layoutOf(table);
+  const place: Record<string, Value> = {};
+  for (const column of partition) place[column] = valueIn(table, key, column);
+  for (const column of within) place[column] = valueIn(table, key, column);
+  return place;
+}
+
+/** The key values that order the rows of one range read. */
+export const orderOf = (table: Table, key: object): Cells =>
+  Object.fromEntries(layoutOf(table).order.map((column) => [column, (key as Cells)[column]!]));
+
+/** The key of a row in its wide table, without the column `part`. */
+export const primaryKeyOf = (table: Table, key: object): Cells =>
+  Object.assign(placeOf(table, key), orderOf(table, key));
 
 /** Returns a row's partition key as a string, without the table. The number precedes the topic, so no two keys collide. */
 export const partitionName = (table: Table, key: object): string => {
@@ -129,16 +141,12 @@ export function contentOf(text: string): Content {
   return new Uint8Array(bytes);
 }
 
-/** Converts a CQL row to the engine's row type (`tables.ts`). */
-export function rowOf(table: Table, found: Readonly<Record<string, unknown>>): Row {
+/** Converts the cells of a read to the engine's row type (`tables.ts`). */
+export function rowOf(table: Table, cells: Cells): Row {
   const row: Record<string, unknown> = {};
-  for (const [column, [type]] of Object.entries(columnsOf(table))) {
-    const value = found[snakeCase(column)] ?? null;
-    row[column] = type.startsWith('integer')
-      ? numberOrNull(value)
-      : type.startsWith('content') && value !== null
-        ? contentOf(value as string)
-        : value;
+  for (const column in columnsOf(table)) {
+    const value = cells[column] ?? null;
+    row[column] = value !== null && isContent(table, column) ? contentOf(value as string) : value;
   }
   return row as unknown as Row;
 }

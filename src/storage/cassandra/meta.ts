@@ -1,56 +1,61 @@
 /** The table `meta` holds the values that all servers of a keyspace must agree on. They never change. */
 import { invalid } from '../../core/errors.ts';
 import { StoreDamagedError } from '../store.ts';
-import type { CassandraAddress } from './address.ts';
-import type { Cluster } from './client.ts';
 import { writeIf } from './conditional.ts';
+import type { Connection } from './wide-column.ts';
+import { META, SHARD } from './wide-tables.ts';
 
 /** The schema version. It rises only if older servers must not use the keyspace. */
 export const SCHEMA = 1;
 
-const VERSION = 'schema';
-const SHARDS = 'shards';
-const CONSISTENCY = 'consistency';
-
-/** Writes each value, unless another server has written it first. */
-export async function initialise(cluster: Cluster, address: CassandraAddress, shards: number): Promise<void> {
-  const query = `INSERT INTO ${cluster.keyspace}.meta (name, value) VALUES (?, ?) IF NOT EXISTS`;
-  for (const params of [
-    [CONSISTENCY, consistencyOf(cluster, address)],
-    [VERSION, String(SCHEMA)],
-    [SHARDS, String(shards)],
-  ]) {
-    await writeIf(cluster, [{ query, params }]);
-  }
+export interface Format {
+  /** The number of shards, if the keyspace is new. */
+  readonly shards: number;
+  /** `global`, or `local` and the name of a datacenter. */
+  readonly consistency: string;
 }
 
 /**
- * The consistency as `meta` stores it. `local` includes the datacenter, because servers elsewhere could miss the latest writes.
- */
-const consistencyOf = (cluster: Cluster, { consistency }: CassandraAddress): string =>
-  consistency === 'local' ? `local ${cluster.dc}` : 'global';
-
-/**
- * Checks the table `meta` against this server's version and address, and returns the number of shards.
+ * Stores the format in a new keyspace, unless another server was first. Then checks it against the stored one.
+ * @returns the number of shards
  * @throws StoreDamagedError if a value is missing, or the schema is too new
- * @throws QueueError `invalid-input` if the address has another consistency
+ * @throws QueueError `invalid-input` if the keyspace has another consistency
  */
-export async function readShardCount(cluster: Cluster, address: CassandraAddress): Promise<number> {
-  const rows = await cluster.rows(`SELECT name, value FROM ${cluster.keyspace}.meta`, []);
-  const found = new Map(rows.map((row) => [row.name as string, row.value as string]));
-  if (Number(found.get(VERSION)) > SCHEMA) {
-    const versions = `schema ${found.get(VERSION)}; this version knows up to ${SCHEMA}`;
-    throw new StoreDamagedError(`${cluster.name} was written by a newer Ebbmark (${versions})`);
+export async function agreeOnFormat(connection: Connection, format: Format): Promise<number> {
+  const { name } = connection.database;
+  const own = { consistency: format.consistency, schema: String(SCHEMA), shards: String(format.shards) };
+  const stored = await readOrCreate(connection, own);
+  if (Number(stored.schema) > SCHEMA) {
+    const versions = `schema ${stored.schema}; this version knows up to ${SCHEMA}`;
+    throw new StoreDamagedError(`${name} was written by a newer Ebbmark (${versions})`);
   }
-  const [asked, agreed] = [consistencyOf(cluster, address), found.get(CONSISTENCY)];
-  if (agreed !== undefined && agreed !== asked) {
+  if (stored.consistency !== undefined && stored.consistency !== own.consistency) {
     const how = 'the consistency and datacenter that this keyspace was created with; all servers must use the same';
-    const example = agreed.startsWith('local ') ? `dc=${agreed.slice(6)}` : 'consistency=global';
-    throw invalid('consistency', asked, how, example);
+    const example = stored.consistency.startsWith('local ')
+      ? `dc=${stored.consistency.slice(6)}`
+      : 'consistency=global';
+    throw invalid('consistency', own.consistency, how, example);
   }
-  const shards = Number(found.get(SHARDS));
-  if (!Number.isSafeInteger(shards) || shards < 1) {
-    throw new StoreDamagedError(`${cluster.name} is damaged: meta has no ${SHARDS}`);
-  }
+  const shards = Number(stored.shards);
+  if (!Number.isSafeInteger(shards) || shards < 1)
+    throw new StoreDamagedError(`${name} is damaged: meta has no shards`);
   return shards;
+}
+
+type Values = Readonly<Record<string, string | undefined>>;
+
+async function readOrCreate(connection: Connection, own: Readonly<Record<string, string>>): Promise<Values> {
+  const { database } = connection;
+  const read = async (): Promise<Values> => {
+    const rows = await database.read({ table: META, key: { name: Object.keys(own) } });
+    return Object.fromEntries(rows.map(({ name, value }) => [name, value]));
+  };
+  const stored = await read();
+  if (stored.shards !== undefined) return stored;
+  // A keyspace whose shards have had an owner is not new. A guess at its number of shards would hide tasks.
+  const isUsed = (await database.scan({ table: SHARD, after: null, limit: 1 })).length > 0;
+  for (const [name, value] of isUsed ? [] : Object.entries(own)) {
+    await writeIf(connection, [{ kind: 'put', table: META, cells: { name, value }, expect: { value: null } }]);
+  }
+  return read();
 }

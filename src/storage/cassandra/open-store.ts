@@ -1,9 +1,8 @@
 /** Opens a store in a keyspace, for a single server or for one of several. */
-import { randomUUID } from 'node:crypto';
-import { setTimeout as wait } from 'node:timers/promises';
+import { pause } from '../../core/runtime.ts';
 import { FencedError, StoreInUseError } from '../store.ts';
 import { Journal } from './journal.ts';
-import { type CassandraOptions, type Keyspace, openKeyspace } from './keyspace.ts';
+import type { Keyspace } from './keyspace.ts';
 import { serversOf } from './shard-table.ts';
 import { CassandraStore } from './store.ts';
 
@@ -13,25 +12,22 @@ const ALIVE_MS = 10_000;
 
 /** Opens a store with a new journal and no shards. Several stores can share a keyspace. */
 export async function joinKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
-  return new CassandraStore(keyspace, await Journal.open(keyspace.cluster, () => keyspace.clock.now()));
+  return new CassandraStore(keyspace, await Journal.open(keyspace, () => keyspace.clock.now()));
 }
 
-/**
- * Opens a store and takes all shards, which fences their owners. Closing the store closes the keyspace.
- * @throws the errors of `openKeyspace`
- */
-export async function openCassandraStore(options: CassandraOptions): Promise<CassandraStore> {
-  const keyspace = await openKeyspace(options);
+/** Opens a store and takes all shards, which fences their owners. Closing the store closes the keyspace, and so does an error. */
+export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
+  const { runtime } = keyspace;
   for (;;) {
-    const store = await joinKeyspace(keyspace);
-    store.onClose = keyspace.close;
     try {
-      await store.shardTable.announce(null, randomUUID());
+      const store = await joinKeyspace(keyspace);
+      store.onClose = keyspace.close;
+      await store.shardTable.announce(null, runtime.token());
       await takeAll(store);
       return store;
     } catch (error) {
       // Two servers that start at the same time can close each other's journals.
-      if (error instanceof FencedError) await wait(Math.random() * RETRY_MS);
+      if (error instanceof FencedError) await pause(runtime, runtime.random() * RETRY_MS);
       else {
         await keyspace.close();
         throw error;
@@ -40,20 +36,20 @@ export async function openCassandraStore(options: CassandraOptions): Promise<Cas
   }
 }
 
-/** Like `openCassandraStore`, but fails if another server uses the keyspace. @throws StoreInUseError */
-export async function openIdleStore(options: CassandraOptions): Promise<CassandraStore> {
-  const keyspace = await openKeyspace(options);
+/** Like `takeKeyspace`, but fails if another server uses the keyspace. @throws StoreInUseError */
+export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
   try {
     const since = (keyspace.clock.now() - ALIVE_MS) * 1_000;
     const alive = (await serversOf(keyspace)).filter(({ revision }) => revision !== null && revision > since);
     if (alive.length > 0) {
       const names = alive.map(({ address }) => address ?? 'one without an address').join(', ');
-      throw new StoreInUseError(`${keyspace.cluster.name} is in use by ${alive.length} servers: ${names}`);
+      throw new StoreInUseError(`${keyspace.database.name} is in use by ${alive.length} servers: ${names}`);
     }
-  } finally {
+  } catch (error) {
     await keyspace.close();
+    throw error;
   }
-  return openCassandraStore(options);
+  return takeKeyspace(keyspace);
 }
 
 async function takeAll({ shardTable }: CassandraStore): Promise<void> {

@@ -1,9 +1,10 @@
 /** The entries of the row buffer, and the pure functions that turn their states into writes. */
-import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import { type CheckpointRow, isActive, type Table } from '../tables.ts';
-import type { Cells, Row } from './layout.ts';
+import type { Row } from './layout.ts';
 import { difference, keyOf, pointerOf, type Write } from './record.ts';
+import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
 const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];
@@ -127,7 +128,7 @@ export function fromStart(ranges: readonly TrimmedRange[], changes: readonly Cha
   }
   return ranges.map((range) => {
     const isFront = range.to <= (trimmed.get(`${range.tier}/${range.topic}`) ?? 0);
-    return isFront ? { ...range, from: range.from - (range.from % SEGMENT_SIZE) } : range;
+    return isFront ? { ...range, from: range.from - (range.from % KNOBS.segmentSize) } : range;
   });
 }
 
@@ -141,7 +142,7 @@ export function isWithin({ tier, from, to }: TrimmedRange, { table, key }: Pick<
 export function bySegment({ topic, tier, from, to }: TrimmedRange): readonly TrimmedRange[] {
   const ranges: TrimmedRange[] = [];
   for (let start = from; start < to; ) {
-    const end = Math.min(to, (Math.floor(start / SEGMENT_SIZE) + 1) * SEGMENT_SIZE);
+    const end = Math.min(to, (Math.floor(start / KNOBS.segmentSize) + 1) * KNOBS.segmentSize);
     ranges.push({ topic, tier, from: start, to: end });
     start = end;
   }

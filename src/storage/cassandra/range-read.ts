@@ -26,7 +26,7 @@ export class RangeRead {
     this.#from = from;
   }
 
-  /** Fetches the next page. It may add no rows, if it holds only placeholders of deleted rows (`statements.ts`). */
+  /** Fetches the next page. It may add no rows, if it holds only placeholders of deleted rows (`table-writer.ts`). */
   async fetch(limit: number): Promise<void> {
     const operator = this.last === null ? this.#operator : '>';
     const { rows, last } = await this.#reader.range(

@@ -5,20 +5,17 @@
  * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may build on
  * them. The row buffer then rolls back to its durable state.
  */
-import { setImmediate } from 'node:timers/promises';
+import { KNOBS } from '../../core/knobs.ts';
+import { nextTurn, type Runtime } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
-import { type Journal, RECORDS } from './journal.ts';
+import type { Journal } from './journal.ts';
 import type { LargeContent } from './large-content.ts';
 import type { Draft, PendingCommit } from './pending-writes.ts';
 import { toRecord } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
-/** The maximum size of the commits that share a journal record. A larger commit gets a record of its own. */
-const RECORD_BYTES = 1024 * 1024;
 /** The maximum size of a journal record. Cassandra accepts at most 16 MiB in one write, including overhead. */
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
-/** The size from which content is written straight to the tables. The journal record then holds only a reference. */
-const LARGE_BYTES = { inLargeRecord: 1024, else: 16 * 1024 };
 /** The event-loop turns to wait between records: one for a worker's next lease call, one for its commit, and a yield for each. */
 const TURNS_BETWEEN_RECORDS = 4;
 
@@ -35,6 +32,7 @@ export class RecordBatcher {
   startedAt = Number.NEGATIVE_INFINITY;
   /** Set after another server has closed the journal. No commit can succeed then. */
   fenced: FencedError | null = null;
+  readonly #runtime: Runtime;
   readonly #journal: Journal;
   readonly #buffer: RowBuffer;
   readonly #large: LargeContent;
@@ -42,7 +40,8 @@ export class RecordBatcher {
   readonly #waiters: Waiter[] = [];
 
   /** @param onDurable runs after each record */
-  constructor(journal: Journal, buffer: RowBuffer, large: LargeContent, onDurable: () => void) {
+  constructor(runtime: Runtime, journal: Journal, buffer: RowBuffer, large: LargeContent, onDurable: () => void) {
+    this.#runtime = runtime;
     this.#journal = journal;
     this.#buffer = buffer;
     this.#large = large;
@@ -62,7 +61,7 @@ export class RecordBatcher {
       const group = this.#takeGroup();
       const commits = group.map(({ commit }) => commit);
       const time = this.#journal.nextTime();
-      this.startedAt = performance.now();
+      this.startedAt = this.#runtime.monotonic();
       let draft: Draft;
       try {
         draft = await this.#append(commits, time);
@@ -76,15 +75,19 @@ export class RecordBatcher {
       for (const { resolve } of group) resolve();
       this.#onDurable();
       // The pause lets the workers that were just answered join the next record.
-      for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await setImmediate();
+      for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await nextTurn(this.#runtime);
     }
     this.running = null;
   }
 
   async #append(commits: readonly PendingCommit[], time: number): Promise<Draft> {
     const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
-    await this.#large.writeOf(commits, bytes > RECORD_BYTES ? LARGE_BYTES.inLargeRecord : LARGE_BYTES.else, time);
-    const draft = this.#buffer.draft(commits, time, this.#journal.count - RECORDS);
+    await this.#large.writeOf(
+      commits,
+      bytes > KNOBS.recordBytes ? KNOBS.largeInLargeRecordBytes : KNOBS.largeBytes,
+      time,
+    );
+    const draft = this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
     if (record !== null && record.length > MAX_RECORD_BYTES) {
       throw new StoreUnavailableError(`failed to commit ${record.length} bytes; the limit is ${MAX_RECORD_BYTES}`);
@@ -98,7 +101,7 @@ export class RecordBatcher {
     let [count, bytes] = [0, 0];
     for (const { commit } of this.#waiters) {
       bytes += commit.bytes;
-      if (count > 0 && bytes > RECORD_BYTES) break;
+      if (count > 0 && bytes > KNOBS.recordBytes) break;
       count++;
     }
     return this.#waiters.splice(0, count);

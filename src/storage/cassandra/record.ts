@@ -5,7 +5,8 @@
  */
 import type { TrimmedRange } from '../store.ts';
 import { type CheckpointRow, expires, isActive, shardOfRow, TABLES, type Table } from '../tables.ts';
-import { type Cells, columnsOf, contentText, isContent, type Row, type Value } from './layout.ts';
+import { columnsOf, contentText, isContent, type Row } from './layout.ts';
+import type { Cells, Value } from './wide-column.ts';
 
 /** The write's timestamp, in microseconds since 1970 (`Journal.nextTime`). */
 type Timed = { readonly time: number };

@@ -13,11 +13,12 @@
  * all former owners.
  */
 
-import { numberOrNull } from './client.ts';
 import { writeIf } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite } from './record.ts';
+import type { ConditionalMutation } from './wide-column.ts';
+import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
 /** A row of the table `server`, with the state of the server's journal. */
 export interface Server {
@@ -80,9 +81,9 @@ export class ShardTable {
    * Publishes this server's address and secret. An empty secret means that the server has left, so its journal may be deleted.
    */
   async announce(address: string | null, secret: string): Promise<void> {
-    const { cluster } = this.#keyspace;
-    const query = `INSERT INTO ${cluster.keyspace}.server (part, server, address, secret) VALUES (?, ?, ?, ?)`;
-    await cluster.write([{ query, params: [PART, this.#journal.name, address, secret] }]);
+    const cells = { part: PART, server: this.name, address, secret };
+    // The journal's timestamp orders the announcements, also if one of them arrives late.
+    await this.#keyspace.database.write([{ kind: 'put', table: SERVER, cells, time: this.#journal.nextTime() }]);
   }
 
   /** Reads all servers and all shards. */
@@ -96,12 +97,12 @@ export class ShardTable {
    * @returns the taken shards, or none if another server was faster
    */
   async take(shards: readonly Shard[]): Promise<readonly number[]> {
-    const { cluster, writer } = this.#keyspace;
+    const { writer } = this.#keyspace;
     const owner = shards[0]!.owner;
     await this.#commit();
     if (owner !== null) {
-      await closeJournal(cluster, owner);
-      const { revision, writes: all } = await readJournal(cluster, owner);
+      await closeJournal(this.#keyspace, owner);
+      const { revision, writes: all } = await readJournal(this.#keyspace, owner);
       // Replays only the taken shards. The journal's other shards may have had new owners for a long time.
       const taken = new Set(shards.map(({ shard }) => shard));
       const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
@@ -151,24 +152,22 @@ export class ShardTable {
   /** Deletes the rows and journals of former servers that own no shard. */
   async cleanUp(): Promise<void> {
     const { servers, shards } = await this.view();
-    const { cluster, clock } = this.#keyspace;
-    const { keyspace } = cluster;
+    const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));
     for (const { name, secret, revision } of servers) {
       if (owners.has(name)) continue;
       if (revision !== null) {
         // No failover closes the journal of a server that died without shards. So close it now, and delete it next
         // time.
-        if (clock.now() - revision / 1_000 >= KEEP_JOURNAL_MS) await closeJournal(cluster, name);
+        if (clock.now() - revision / 1_000 >= KEEP_JOURNAL_MS) await closeJournal(this.#keyspace, name);
         continue;
       }
-      const last = (await readJournal(cluster, name)).revision / 1_000;
+      const last = (await readJournal(this.#keyspace, name)).revision / 1_000;
       const hasLeft = secret === '';
       if (!hasLeft && clock.now() - last < KEEP_JOURNAL_MS) continue;
-      await cluster.write([{ query: `DELETE FROM ${keyspace}.journal WHERE server = ?`, params: [name] }]);
-      await cluster.write([
-        { query: `DELETE FROM ${keyspace}.server WHERE part = ? AND server = ?`, params: [PART, name] },
-      ]);
+      const time = this.#journal.nextTime();
+      await database.write([{ kind: 'delete', table: JOURNAL, key: { server: name }, time }]);
+      await database.write([{ kind: 'delete', table: SERVER, key: { part: PART, server: name }, time }]);
     }
   }
 
@@ -177,40 +176,42 @@ export class ShardTable {
    * @returns the new `since`. Null: another server changed one of the rows first
    */
   async #setOwner(owner: string, shards: readonly Shard[]): Promise<number | null> {
-    const { cluster } = this.#keyspace;
     const since = this.#journal.nextTime();
-    const query = `UPDATE ${cluster.keyspace}.shard SET owner = ?, since = ? WHERE part = ? AND shard = ? IF owner = ? AND since = ?`;
-    const statements = shards.map((shard) => ({
-      query,
-      params: [owner, since, PART, shard.shard, shard.owner, shard.since],
-    }));
+    const mutations = shards.map(
+      (shard): ConditionalMutation => ({
+        kind: 'put',
+        table: SHARD,
+        cells: { part: PART, shard: shard.shard, owner, since },
+        expect: { owner: shard.owner, since: shard.since },
+      }),
+    );
     const wasApplied = async (): Promise<boolean> => {
       const found = (await this.#read(true))[shards[0]!.shard]!;
       return found.owner === owner && found.since === since;
     };
-    return (await writeIf(cluster, statements, wasApplied)) ? since : null;
+    return (await writeIf(this.#keyspace, mutations, wasApplied)) ? since : null;
   }
 
   async #read(serial = false): Promise<readonly Shard[]> {
-    const { cluster, shards } = this.#keyspace;
-    const query = `SELECT shard, owner, since FROM ${cluster.keyspace}.shard WHERE part = ?`;
-    const rows = await cluster.rows(query, [PART], { serial });
-    const known = new Map(rows.map((row) => [row.shard as number, row]));
-    return Array.from({ length: shards }, (_, shard) => {
-      const row = known.get(shard);
-      return { shard, owner: (row?.owner as string | undefined) ?? null, since: numberOrNull(row?.since) };
+    const { database, shards } = this.#keyspace;
+    const rows = await database.read({
+      table: SHARD,
+      key: { part: PART },
+      columns: ['shard', 'owner', 'since'],
+      serial,
     });
+    const known = new Map(rows.map((row) => [row.shard, row as unknown as Shard]));
+    return Array.from({ length: shards }, (_, shard) => known.get(shard) ?? { shard, owner: null, since: null });
   }
 }
 
-export async function serversOf({ cluster }: Keyspace): Promise<readonly Server[]> {
-  const query = `SELECT server, address, secret FROM ${cluster.keyspace}.server WHERE part = ?`;
-  const rows = await cluster.rows(query, [PART]);
+export async function serversOf(keyspace: Keyspace): Promise<readonly Server[]> {
+  const rows = await keyspace.database.read({ table: SERVER, key: { part: PART } });
   const names = rows.map(({ server }) => server as string);
-  const revisions = await readRevisions(cluster, names);
+  const revisions = await readRevisions(keyspace, names);
   return rows.map(({ address, secret }, index) => ({
     name: names[index]!,
-    address: (address as string | null) ?? null,
+    address: address as string | null,
     secret: secret as string,
     revision: revisions.get(names[index]!) ?? null,
   }));

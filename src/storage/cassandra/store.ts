@@ -6,7 +6,8 @@
  * A commit resolves when the journal has it. Until the tables have it too, each read merges them with the row buffer.
  */
 
-import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { withTimeout } from '../../core/runtime.ts';
 import type { AuditableStore, Scanned } from '../auditable-store.ts';
 import {
   type Change,
@@ -26,22 +27,19 @@ import { LargeContent } from './large-content.ts';
 import { partitionName, type Row, rowName } from './layout.ts';
 import { RangeRead } from './range-read.ts';
 import { RecordBatcher } from './record-batcher.ts';
-import { withTimeout } from './request-limits.ts';
 import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
 import { checkContent } from './table-reader.ts';
+import { META } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
-
-/** Backpressure: the server refuses new tasks while the row buffer holds more than this. */
-const MAX_UNWRITTEN_BYTES = 64 * 1024 * 1024;
 
 export class CassandraStore implements AuditableStore {
   readonly description: string;
   readonly shards: number;
-  readonly segmentSize = SEGMENT_SIZE;
+  readonly segmentSize = KNOBS.segmentSize;
   readonly file = null;
   /** Each segment is one deletion in the journal's record, and a record has a size limit. */
-  readonly trimRows = 20 * SEGMENT_SIZE;
+  readonly trimRows = 20 * KNOBS.segmentSize;
   readonly largeBytes = Number.POSITIVE_INFINITY;
   readonly shardTable: ShardTable;
   /** Runs at the end of `close`. */
@@ -50,25 +48,27 @@ export class CassandraStore implements AuditableStore {
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
   readonly #large: LargeContent;
-  readonly #buffer = new RowBuffer(() => performance.now());
+  readonly #buffer: RowBuffer;
   readonly #commits: RecordBatcher;
   readonly #writeBehind: WriteBehind;
   #closing: Promise<void> | null = null;
 
   constructor(keyspace: Keyspace, journal: Journal) {
-    this.description = keyspace.cluster.name;
+    const { database, runtime, writer } = keyspace;
+    this.#buffer = new RowBuffer(runtime.monotonic);
+    this.description = database.name;
     this.shards = keyspace.shards;
     this.#keyspace = keyspace;
     this.#journal = journal;
     this.checkpoints = new TokenRangeWalk(keyspace, this.#buffer, this);
-    this.#large = new LargeContent(keyspace.writer);
+    this.#large = new LargeContent(writer, runtime);
     this.shardTable = new ShardTable(keyspace, journal, () => this.commit([], []));
     this.#writeBehind = new WriteBehind(keyspace, journal, this.#buffer);
-    this.#commits = new RecordBatcher(journal, this.#buffer, this.#large, () => {
+    this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, () => {
       // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
-      if (this.#buffer.bytes > MAX_UNWRITTEN_BYTES / 4) this.#writeBehind.writeNow();
+      if (this.#buffer.bytes > KNOBS.unwrittenBytes / 4) this.#writeBehind.writeNow();
+      this.#writeBehind.schedule();
     });
-    this.#writeBehind.start();
   }
 
   now(): number {
@@ -78,13 +78,13 @@ export class CassandraStore implements AuditableStore {
   readonly owns = (shard: number): boolean => this.shardTable.owns(shard);
 
   isFull(): boolean {
-    return this.#buffer.bytes > MAX_UNWRITTEN_BYTES;
+    return this.#buffer.bytes > KNOBS.unwrittenBytes;
   }
 
   async ping(): Promise<void> {
-    const { cluster, clock } = this.#keyspace;
+    const { database, clock } = this.#keyspace;
     if (this.#commits.fenced !== null) throw this.#commits.fenced;
-    await cluster.rows(`SELECT value FROM ${cluster.keyspace}.meta WHERE name = ?`, ['schema']);
+    await database.read({ table: META, key: { name: 'schema' } });
     if (!clock.isSure) {
       const why = 'the server does not know the time of the database, or its clock has jumped';
       throw new StoreUnavailableError(`${this.description}: ${why}`);
@@ -133,7 +133,7 @@ export class CassandraStore implements AuditableStore {
           const [log] = segments.length === 0 ? [] : await this.read('checkpoint', [{ topic, tier }]);
           if (log !== undefined && (log?.nextId ?? 0) <= next) return found().slice(0, limit);
           segments.push(this.#rangeRead('task', '>=', { topic, tier, id: next }));
-          next = (Math.floor(next / SEGMENT_SIZE) + 1) * SEGMENT_SIZE;
+          next = (Math.floor(next / KNOBS.segmentSize) + 1) * KNOBS.segmentSize;
         }
         await segments.at(-1)!.fetch(limit - rows.length);
       }
@@ -231,7 +231,7 @@ export class CassandraStore implements AuditableStore {
    */
   async heartbeat(idleMs: number): Promise<void> {
     const { running, startedAt } = this.#commits;
-    if (running === null && performance.now() - startedAt >= idleMs) await this.commit([], []);
+    if (running === null && this.#keyspace.runtime.monotonic() - startedAt >= idleMs) await this.commit([], []);
   }
 
   /** Flushes all rows of released shards to the tables, and then makes the recipient their owner. */
@@ -250,17 +250,19 @@ export class CassandraStore implements AuditableStore {
   }
 
   async #close(): Promise<void> {
+    const { runtime } = this.#keyspace;
     const timedOut = (message: string) => new StoreUnavailableError(`${this.description}: ${message}`);
     try {
-      await withTimeout(this.#commits.running ?? Promise.resolve(), FLUSH_TIMEOUT_MS, timedOut);
+      await withTimeout(runtime, this.#commits.running ?? Promise.resolve(), FLUSH_TIMEOUT_MS, timedOut);
       if (this.#commits.fenced === null) {
         await this.#writeBehind.flush();
-        await withTimeout(this.#journal.close(), FLUSH_TIMEOUT_MS, timedOut);
+        await withTimeout(runtime, this.#journal.close(), FLUSH_TIMEOUT_MS, timedOut);
       }
     } catch (error) {
       this.#keyspace.log.warn({ err: error }, 'failed to close the journal; the next owner will recover it');
     }
     this.#writeBehind.stop();
+    this.#large.clear();
     await this.onClose();
   }
 }

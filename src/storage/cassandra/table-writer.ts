@@ -1,28 +1,32 @@
 /**
- * The table writer sends the writes of journal records to the tables, at a quorum and without conditions. Each write carries the
- * time of its commit, so repeating or reordering writes does no harm.
+ * The table writer sends the writes of journal records to the tables, without conditions. Each write carries the time of its
+ * commit, so repeating or reordering writes does no harm.
+ *
+ * A read fails in Cassandra after 100,000 tombstones, and its limit counts only live rows. So each deletion also writes a
+ * placeholder: a live row with version 0. It expires when Cassandra may purge the tombstone. A limit therefore also bounds
+ * the tombstones of a read. See docs/adr/0006-tombstones-and-pointers.md.
  */
 
-import { SEGMENT_SIZE } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { piecesOf } from '../pieces.ts';
 import type { TrimmedRange } from '../store.ts';
-import { expires, snakeCase, type Table } from '../tables.ts';
+import { expires, type Table } from '../tables.ts';
 import type { ActiveLogs } from './active-logs.ts';
-import type { Cluster, Statement } from './client.ts';
-import { type Cells, columnsOf, computedOf, layoutOf, partitionName, placeOf, valueIn } from './layout.ts';
+import { batched } from './batching.ts';
+import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
 import type { Write } from './record.ts';
-import { atMost, batched } from './request-limits.ts';
-import { EXPIRY_SLACK_S, MIN_TTL_S, type StatementsByTable, statementsIn, valueColumns } from './statements.ts';
+import { atMost } from './request-limits.ts';
+import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
+import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
-/** The limits of one batch. A single row may exceed them. */
-const WRITE_ROWS = 100;
+/** The size limit of one batch. A single row may exceed it. */
 const WRITE_BYTES = 512 * 1024;
 /** The limits of a batch that spans partitions. Cassandra logs a warning above them. */
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
-/** The maximum number of concurrent batches. */
-const MAX_BATCHES = 32;
-/** The length of one chunk of large content. With 512 KiB, a result page had 50 MB, and a small node failed to read it. */
-const PIECE_CHARACTERS = 64 * 1024;
+/** The seconds added to each TTL, because the nodes' clocks may differ. */
+const EXPIRY_SLACK_S = 60;
+/** The minimum TTL. With a shorter one, an expired row would count as a tombstone for the rest of the grace period. */
+const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in its compatible format, in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
 
@@ -30,22 +34,18 @@ const LAST_EXPIRY_S = 2 ** 31 - 2;
 type RowWrite = Exclude<Write, { kind: 'pointer' }>;
 
 export class TableWriter {
-  readonly #cluster: Cluster;
+  readonly #database: WideColumnDatabase;
   readonly #active: ActiveLogs;
   readonly #now: () => number;
-  readonly #statements: StatementsByTable;
-  readonly #trim: string;
-  readonly #limited = atMost(MAX_BATCHES);
+  readonly #limited = atMost(KNOBS.concurrentBatches);
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<void>;
 
   /** @param now the database's clock, in milliseconds since 1970 */
-  constructor(cluster: Cluster, active: ActiveLogs, now: () => number) {
-    this.#cluster = cluster;
+  constructor({ database, runtime }: Connection, active: ActiveLogs, now: () => number) {
+    this.#database = database;
     this.#active = active;
     this.#now = now;
-    this.#writeShared = batched(SHARED.bytes, (partitions) => this.#writeBatch(partitions.flat()));
-    this.#statements = statementsIn(cluster.keyspace);
-    this.#trim = `DELETE FROM ${cluster.keyspace}.task USING TIMESTAMP ? WHERE topic = ? AND segment = ? AND tier = ? AND id >= ? AND id < ?`;
+    this.#writeShared = batched(runtime, SHARED.bytes, (partitions) => this.#writeBatch(partitions.flat()));
   }
 
   /** Writes rows of one partition, and the index entries of its checkpoints. */
@@ -58,7 +58,7 @@ export class TableWriter {
     let [batch, bytes]: [RowWrite[], number] = [[], 0];
     for (const write of writes) {
       const size = bytesOf(write);
-      if (batch.length === WRITE_ROWS || (bytes + size > WRITE_BYTES && bytes > 0)) {
+      if (batch.length === KNOBS.batchRows || (bytes + size > WRITE_BYTES && bytes > 0)) {
         await this.#writeBatch(batch);
         [batch, bytes] = [[], 0];
       }
@@ -70,28 +70,19 @@ export class TableWriter {
   }
 
   #writeBatch(writes: readonly RowWrite[]): Promise<void> {
-    return this.#limited(() => this.#cluster.write(writes.flatMap((write) => this.#statementsOf(write))));
+    return this.#limited(() => this.#database.write(writes.flatMap((write) => this.#mutationsOf(write))));
   }
 
   /**
    * Writes one large value in chunks. Reads ignore them until the task's row refers to `name`.
    * @param key the key of the task
    */
-  async writePart(table: Table, key: Cells, name: string, content: string, time: number): Promise<void> {
-    const { order } = layoutOf(table);
-    const place = [...placeOf(table, key), ...order.map((column) => key[column]!)];
-    const query = this.#partStatement(table);
-    const pieces = [...piecesOf(content, PIECE_CHARACTERS)].map((piece, index): Statement => {
-      return { query, params: [...place, `${name}/${String(index).padStart(4, '0')}`, piece, time] };
+  async writePart(table: Table, key: object, name: string, content: string, time: number): Promise<void> {
+    const chunks = [...piecesOf(content, KNOBS.chunkCharacters)].map((payload, index): Mutation => {
+      const cells = { ...primaryKeyOf(table, key), part: `${name}/${String(index).padStart(4, '0')}`, payload };
+      return { kind: 'put', table: wideTableOf(table), cells, time };
     });
-    while (pieces.length > 0) await this.#cluster.write(pieces.splice(0, WRITE_BYTES / PIECE_CHARACTERS));
-  }
-
-  #partStatement(table: Table): string {
-    const { name, partition, within, order } = layoutOf(table);
-    const columns = [...partition, ...within, ...order].map(snakeCase);
-    const values = columns.map(() => '?');
-    return `INSERT INTO ${this.#cluster.keyspace}.${name} (${columns}, part, payload) VALUES (${values}, ?, ?) USING TIMESTAMP ?`;
+    while (chunks.length > 0) await this.#database.write(chunks.splice(0, WRITE_BYTES / KNOBS.chunkCharacters));
   }
 
   /** Writes rows of any number of partitions. */
@@ -107,35 +98,28 @@ export class TableWriter {
     await Promise.all([...partitions.values()].map((some) => this.write(some)));
   }
 
-  #statementsOf(write: RowWrite): readonly Statement[] {
+  #mutationsOf(write: RowWrite): readonly Mutation[] {
     const { time } = write;
     if (write.kind === 'trimmed') {
-      const { topic, tier, from, to } = write.range;
-      const log = [topic, Math.floor(from / SEGMENT_SIZE), tier];
+      const { from, to } = write.range;
+      const key = placeOf('task', idOf(write.range));
       return [
-        { query: this.#trim, params: [time, ...log, from, to] },
-        // A live placeholder row at id -1 counts towards `LIMIT`, which bounds the tombstones that a full table scan reads.
-        { query: this.#statements.task.mark, params: [time, ...log, -1] },
+        { kind: 'delete', table: wideTableOf('task'), key, range: { from, to }, time },
+        // One placeholder at id -1 stands for the whole range. It bounds the tombstones that a scan of the table reads.
+        placeholder('task', { ...key, id: -1 }, time),
       ];
     }
-    const { table, cells } = write;
-    const statements = this.#statements[table];
-    if (write.kind === 'row' && !expires(table)) {
-      const computed = computedOf(table).map((column) => valueIn(table, cells, column));
-      const params = Object.keys(columnsOf(table)).map((column) => cells[column]);
-      return [{ query: statements.insert, params: [...computed, ...params, time] }];
-    }
-    const key = [...placeOf(table, cells), ...layoutOf(table).order.map((column) => cells[column]!)];
+    const table = wideTableOf(write.table);
     if (write.kind === 'gone') {
-      return [
-        { query: statements.delete, params: [time, ...key] },
-        // The placeholder row is 1 µs newer than the deletion. Commits are 2 µs apart, so a later write still replaces it.
-        { query: statements.mark, params: [write.time + 1, ...key] },
-      ];
+      const key = primaryKeyOf(write.table, write.cells);
+      // The placeholder is 1 µs newer than the deletion. Commits are 2 µs apart, so a later write still replaces it.
+      return [{ kind: 'delete', table, key, time }, placeholder(write.table, key, time + 1)];
     }
-    const ttl = this.#secondsUntil(cells.keepUntil as number | null | undefined);
-    const values = valueColumns(table).map((column) => cells[column]);
-    return [{ query: statements.insert, params: [time, ttl, ...values, ...key] }];
+    const cells = Object.assign(placeOf(write.table, write.cells), write.cells, partOf(write.table));
+    if (!expires(write.table)) return [{ kind: 'put', table, cells, time }];
+    return [
+      { kind: 'put', table, cells, time, ttlS: this.#secondsUntil(cells.keepUntil as number | null | undefined) },
+    ];
   }
 
   /** The TTL in seconds for a row that must stay until `at`. 0: the row never expires. */
@@ -144,6 +128,16 @@ export class TableWriter {
     return Math.max(MIN_TTL_S, Math.ceil((at - this.#now()) / 1_000) + EXPIRY_SLACK_S);
   }
 }
+
+const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
+
+const placeholder = (table: Table, key: Cells, time: number): Mutation => ({
+  kind: 'put',
+  table: wideTableOf(table),
+  cells: { ...key, ...partOf(table), version: 0 },
+  time,
+  ttlS: MIN_TTL_S,
+});
 
 const idOf = ({ topic, tier, from }: TrimmedRange): Cells => ({ topic, tier, id: from });
 

@@ -5,17 +5,17 @@
  * Its budget: one write for each partition at a time, and the limits of `TableWriter`. It retries a failed write until it
  * stops. The journal keeps the rows meanwhile, and the store refuses new tasks when the buffer is full.
  */
-import { setTimeout as wait } from 'node:timers/promises';
 import { backoffMs } from '../../core/backoff.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { pause } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
-import { type Journal, RECORDS } from './journal.ts';
+import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
-/** The delay between a partition's change and its write. The write comes earlier if half of the journal is in use. */
-const DELAY_MS = 1_000;
-const TICK_MS = 250;
+/** How often the write-behind looks for due partitions within its delay. */
+const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
@@ -24,7 +24,7 @@ export class WriteBehind {
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
   readonly #buffer: RowBuffer;
-  #timer: NodeJS.Timeout | undefined;
+  #cancelTimer: (() => void) | null = null;
   #isStopped = false;
 
   constructor(keyspace: Keyspace, journal: Journal, buffer: RowBuffer) {
@@ -33,14 +33,21 @@ export class WriteBehind {
     this.#buffer = buffer;
   }
 
-  start(): void {
-    this.#timer = setInterval(() => this.#writeDue(performance.now() - DELAY_MS), TICK_MS).unref();
+  /** Call this after each commit. It starts a timer, which repeats until the tables have all durable rows. */
+  schedule(): void {
+    if (this.#cancelTimer !== null || this.#isStopped || this.#buffer.isEmpty) return;
+    const { runtime } = this.#keyspace;
+    this.#cancelTimer = runtime.timer(KNOBS.writeBehindMs / TICKS, () => {
+      this.#cancelTimer = null;
+      this.#writeDue(runtime.monotonic() - KNOBS.writeBehindMs);
+      this.schedule();
+    });
   }
 
   /** Starts no more writes or retries. The next owner replays the unwritten rows from the journal. */
   stop(): void {
     this.#isStopped = true;
-    clearInterval(this.#timer);
+    this.#cancelTimer?.();
   }
 
   /** Starts to write all durable rows, without the usual delay. */
@@ -53,31 +60,34 @@ export class WriteBehind {
    * @throws StoreUnavailableError after `FLUSH_TIMEOUT_MS`
    */
   async flush(isDone = (): boolean => this.#buffer.isEmpty): Promise<void> {
-    for (const deadline = performance.now() + FLUSH_TIMEOUT_MS; !isDone(); await wait(FLUSH_POLL_MS)) {
-      if (performance.now() > deadline) {
-        const { name } = this.#keyspace.cluster;
-        throw new StoreUnavailableError(`${name}: failed to write to the tables within ${FLUSH_TIMEOUT_MS} ms`);
+    const { database, runtime } = this.#keyspace;
+    for (const deadline = runtime.monotonic() + FLUSH_TIMEOUT_MS; !isDone(); await pause(runtime, FLUSH_POLL_MS)) {
+      if (runtime.monotonic() > deadline) {
+        throw new StoreUnavailableError(
+          `${database.name}: failed to write to the tables within ${FLUSH_TIMEOUT_MS} ms`,
+        );
       }
       this.writeNow();
     }
   }
 
   #writeDue(changedBefore: number): void {
-    for (const partition of this.#buffer.due(changedBefore, this.#journal.count - RECORDS / 2)) {
-      // The write rejects only after `stop`.
-      this.#buffer.write(partition, (writes) => this.#writeWithRetries(writes)).catch(() => {});
+    for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
+      // The write rejects only after `stop`, or after the connection has been closed.
+      this.#buffer.write(partition, (writes) => this.#writeWithRetries(writes)).catch(() => this.stop());
     }
   }
 
   async #writeWithRetries(writes: readonly Write[]): Promise<void> {
+    const { database, runtime, writer } = this.#keyspace;
     for (let attempt = 1; ; attempt++) {
       try {
-        return await this.#keyspace.writer.write(writes);
+        return await writer.write(writes);
       } catch (error) {
-        if (this.#isStopped) throw error;
+        if (this.#isStopped || database.isClosed) throw error;
         const fields = { err: error, attempt, unwrittenBytes: this.#buffer.bytes };
-        this.#keyspace.cluster.warn(fields, 'failed to write rows from the journal to the tables; will retry');
-        await wait(backoffMs(attempt, RETRY, Math.random()), undefined, { ref: false });
+        database.warn(fields, 'failed to write rows from the journal to the tables; will retry');
+        await pause(runtime, backoffMs(attempt, RETRY, runtime.random()));
       }
     }
   }

@@ -408,9 +408,9 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'all-in-one-step',
     'a redrive changes all of its tasks in one step, which blocks leases',
-    'src/engine/state/steps.ts',
-    'const STEP = 200;',
-    'const STEP = 1e9;',
+    'src/core/knobs.ts',
+    'stepRows: 200,',
+    'stepRows: 1e9,',
     { test: 'test/engine/faults.test.ts' },
   ),
   one(

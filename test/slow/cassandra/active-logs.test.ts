@@ -3,10 +3,9 @@ import { describe, expect, it } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
 import { shardOf } from '../../../src/core/message-keys.ts';
 import { openQueue } from '../../../src/index.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { log, put } from '../../storage/rows.ts';
 import { keyspaceOf } from '../../support/cassandra/database.ts';
-import { database, newKeyspace, queueOn, storeOn } from './support/keyspace.ts';
+import { database, newKeyspace, openStore, queueOn, storeOn } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the index of active logs', () => {
   it.each(['stop', 'crash'])('has exactly the active logs after a %s', async (end) => {
@@ -14,7 +13,7 @@ describe.skipIf(database === null)('the index of active logs', () => {
     const topics = Array.from({ length: 10_000 }, (_, index) => `t/${index}`).filter((name) => shardOf(name, 32) === 3);
     const active = (topic: string) => log(topic, 5);
     const resting = (topic: string) => ({ ...active(topic), trimmed: active(topic).nextId, delayed: 0 });
-    const first = await openCassandraStore({ address });
+    const first = await openStore(address);
     await first.commit(
       topics.map((topic) => put('checkpoint', null, active(topic))),
       [],

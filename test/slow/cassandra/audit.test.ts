@@ -2,8 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import { auditAt } from '../../../src/audit/run.ts';
 import { openQueue } from '../../../src/index.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
-import { database, newKeyspace, queueOn } from './support/keyspace.ts';
+import { database, newKeyspace, openStore, queueOn } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('an audit on Cassandra', () => {
   it('finds hidden tasks, and its repair makes them deliverable', async () => {
@@ -23,7 +22,7 @@ describe.skipIf(database === null)('an audit on Cassandra', () => {
     await first.stop();
     expect(await auditAt({ store }, {})).toMatchObject({ entries: 90, messages: 30, rules: [] });
 
-    const damaged = await openCassandraStore({ address: store });
+    const damaged = await openStore(store);
     const [log] = await damaged.read('checkpoint', [{ topic: 't/3', tier: 5 }]);
     await damaged.commit([{ table: 'checkpoint', before: log!, after: null }], []);
     await damaged.close();

@@ -1,7 +1,7 @@
 /** Commits to the journal: heartbeats, and answers that are lost. */
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
 import { Journal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
-import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../../../src/storage/cassandra/open-store.ts';
 import { CassandraStore } from '../../../src/storage/cassandra/store.ts';
 import { until } from '../../support/server-process.ts';
@@ -15,7 +15,7 @@ describe.skipIf(database === null)('the journal', () => {
   async function connect() {
     const keyspace = await openKeyspace({ address });
     onTestFinished(keyspace.close);
-    const revisionOf = async (name: string) => (await readRevisions(keyspace.cluster, [name])).get(name)!;
+    const revisionOf = async (name: string) => (await readRevisions(keyspace, [name])).get(name)!;
     return { keyspace, revisionOf };
   }
 
@@ -23,7 +23,7 @@ describe.skipIf(database === null)('the journal', () => {
     'gets heartbeats by the monotonic clock, with timestamps %i ms off',
     async (offsetMs) => {
       const { keyspace, revisionOf } = await connect();
-      const journal = await Journal.open(keyspace.cluster, () => keyspace.clock.now() + offsetMs);
+      const journal = await Journal.open(keyspace, () => keyspace.clock.now() + offsetMs);
       const store = new CassandraStore(keyspace, journal);
       onTestFinished(() => store.close());
       await store.commit([], []);

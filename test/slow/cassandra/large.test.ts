@@ -1,9 +1,8 @@
 /** Large payloads and results on Cassandra, beside other work. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { delayed, put } from '../../storage/rows.ts';
-import { database, newKeyspace, queueOn } from './support/keyspace.ts';
+import { database, newKeyspace, openStore, queueOn } from './support/keyspace.ts';
 
 const MIB = 1024 * 1024;
 
@@ -36,13 +35,13 @@ describe.skipIf(database === null)('large content on Cassandra', () => {
 
   it('is whole after its task has come back to an earlier time, and the server has died', async () => {
     const address = newKeyspace();
-    const store = await openCassandraStore({ address });
+    const store = await openStore(address);
     const payload = new Uint8Array(randomBytes(100_000));
     const row = { ...delayed('t'), payload };
     await store.commit([put('delayed', null, row)], []);
     await store.commit([{ table: 'delayed', before: row, after: null }], []);
     await store.commit([put('delayed', null, row)], []);
-    const heir = await openCassandraStore({ address });
+    const heir = await openStore(address);
     onTestFinished(async () => void (await Promise.all([store.close(), heir.close()])));
     const [found] = await heir.read('delayed', [row]);
     expect(isSame(found!.payload, payload)).toBe(true);

@@ -1,8 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import { ActiveLogs } from '../../../src/storage/cassandra/active-logs.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { recoversIndexAndCursor, recoversTimersAndWakeUps, scanningQueue } from '../../engine/scanner/recovery.ts';
-import { database, newKeyspace } from './support/keyspace.ts';
+import { database, newKeyspace, openStore } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the completion scanner on Cassandra', () => {
   it('recovers lost timers and wake-ups, also of topics that another server owns', async () => {
@@ -18,7 +17,7 @@ describe.skipIf(database === null)('the completion scanner on Cassandra', () => 
     const address = newKeyspace();
     await recoversIndexAndCursor({
       address,
-      open: () => openCassandraStore({ address }),
+      open: () => openStore(address),
       async loseIndexEntry(topic, enqueue) {
         const { write } = ActiveLogs.prototype;
         ActiveLogs.prototype.write = async function (pointer) {

@@ -1,14 +1,13 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
-import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
+import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
 import { storeConformance } from '../../storage/conformance.ts';
 import { keyspaceOf } from '../../support/cassandra/database.ts';
-import { database } from './support/keyspace.ts';
+import { database, openStore } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('Cassandra', () => {
   storeConformance('Cassandra', async () => {
     const address = database!.newAddress();
-    const open = () => openCassandraStore({ address });
+    const open = () => openStore(address);
     return { store: await open(), restart: open, takeOver: open, dispose: () => database!.drop(address) };
   });
 

@@ -1,9 +1,8 @@
 /** Servers that take the shards of each other, two at a time, while the former owner writes at full speed. */
 import { describe, expect, it } from 'vitest';
-import { openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
 import { FencedError, type Store } from '../../../src/storage/store.ts';
 import type { TopicRow } from '../../../src/storage/tables.ts';
-import { database, sharedKeyspace } from './support/keyspace.ts';
+import { database, openStore, sharedKeyspace } from './support/keyspace.ts';
 
 const ROUNDS = 12;
 const KEY = { topic: 'counted' };
@@ -35,11 +34,11 @@ describe.skipIf(database === null)('the shards of a server that is presumed dead
     };
     for (let round = 0; round < ROUNDS; round++) {
       const before = acknowledged.size;
-      const successors = await Promise.all([openCassandraStore({ address }), openCassandraStore({ address })]);
+      const successors = await Promise.all([openStore(address), openStore(address)]);
       for (const successor of successors) writers.push(write(successor, stores.push(successor)));
       while (acknowledged.size < before + 20) await new Promise((resolve) => setTimeout(resolve, 10));
     }
-    const last = await openCassandraStore({ address });
+    const last = await openStore(address);
     await Promise.all(writers);
     const [row] = await last.read('topic', [KEY]);
     // Cassandra may have applied one more commit without confirming it.

@@ -1,11 +1,13 @@
 /** Reads and writes between the journal and the tables: races, tombstones, old records, and the end of a server. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
+import { Statements } from '../../../src/storage/cassandra/cql/statements.ts';
 import { readJournal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
-import { openKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
-import { joinKeyspace, openCassandraStore } from '../../../src/storage/cassandra/open-store.ts';
+import { joinKeyspace } from '../../../src/storage/cassandra/open-store.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import { delayed, message, put, task } from '../../storage/rows.ts';
-import { database, queueOn, sharedKeyspace } from './support/keyspace.ts';
+import { keyspaceOf } from '../../support/cassandra/database.ts';
+import { database, openStore, queueOn, sharedKeyspace } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the tables behind the journal', () => {
   const address = sharedKeyspace();
@@ -39,7 +41,7 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
 
   it('are not written again from records that they already have', async () => {
     const { keyspace, store, written } = await joined();
-    const replayed = async () => (await readJournal(keyspace.cluster, store.shardTable.name)).writes;
+    const replayed = async () => (await readJournal(keyspace, store.shardTable.name)).writes;
     await store.commit([put('message', null, message('mold'))], []);
     await written();
     await store.commit([put('message', null, message('mnew'))], []);
@@ -51,15 +53,17 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
 
   it('have all rows when a store closes, also with writes under way, and no batch draws a warning', async () => {
     const { keyspace, store } = await joined();
-    const { cluster } = keyspace;
-    const write = cluster.write.bind(cluster);
+    const write = keyspace.database.write.bind(keyspace.database);
+    const statements = new Statements(keyspaceOf(address));
     const warnings: string[] = [];
     const client = await database!.connect();
     onTestFinished(() => client.shutdown());
-    cluster.write = async (statements) => {
-      const batch = statements.map(({ query, params }) => ({ query, params: [...params] }));
+    keyspace.database.write = async (mutations) => {
+      const batch = mutations
+        .map((mutation) => statements.write(mutation))
+        .map(({ query, params }) => ({ query, params: [...params] }));
       warnings.push(...((await client.batch(batch, { prepare: true, logged: false })).info.warnings ?? []));
-      await write(statements);
+      await write(mutations);
     };
     const rows = Array.from({ length: 300 }, (_, index) =>
       task(`b/${index}`, 0, { payload: `"${'é'.repeat(index * 30)}"` }),
@@ -71,13 +75,13 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
     const scanning = store.scan('apiKey', null, 1);
     await store.close();
     await scanning;
-    expect(await readRevisions(cluster, [store.shardTable.name])).toEqual(new Map());
+    expect(await readRevisions(keyspace, [store.shardTable.name])).toEqual(new Map());
     expect(await keyspace.reader.find('task', rows)).toHaveLength(rows.length);
     expect(warnings).toEqual([]);
   });
 
   it('can be read after more deletions than Cassandra allows tombstones in a read', async () => {
-    const store = await openCassandraStore({ address });
+    const store = await openStore(address);
     const dueAt = Date.now() + 86_400_000;
     const gone = (index: number): Change => {
       const before = { ...delayed('remind'), dueAt, uid: String(index).padStart(26, '0') };

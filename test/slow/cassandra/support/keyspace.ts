@@ -1,7 +1,8 @@
 /** Keyspaces on the test database, and queues, servers and proxies on them. Each one ends with its test. */
 import { afterAll, onTestFinished } from 'vitest';
 import { openQueue, type Queue } from '../../../../src/index.ts';
-import { openCassandraStore } from '../../../../src/storage/cassandra/open-store.ts';
+import { openKeyspace } from '../../../../src/storage/cassandra/cql/connect.ts';
+import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
 import { testDatabase } from '../../../support/cassandra/database.ts';
 import { TcpProxy } from '../../../support/tcp-proxy.ts';
 
@@ -22,8 +23,11 @@ export function sharedKeyspace(): string {
   return address;
 }
 
+/** Opens a store that takes all shards. The caller closes it, or leaves it open to simulate a crash. */
+export const openStore = async (address: string) => takeKeyspace(await openKeyspace({ address }));
+
 export async function storeOn(address: string) {
-  const store = await openCassandraStore({ address });
+  const store = await openStore(address);
   onTestFinished(() => store.close());
   return store;
 }

@@ -6,13 +6,15 @@
  * applied. So the retry policy passes each error up, and no statement is marked as idempotent.
  */
 import cassandra, { type Client, type Host, type QueryOptions } from 'cassandra-driver';
-import { throttledWarnings, type Warn } from '../../core/throttled-warnings.ts';
-import { StoreUnavailableError } from '../store.ts';
+import { withTimeout } from '../../../core/runtime.ts';
+import { throttledWarnings, type Warn } from '../../../core/throttled-warnings.ts';
+import { StoreUnavailableError } from '../../store.ts';
+import { atMost } from '../request-limits.ts';
 import { type Access, type CassandraAddress, describeAddress } from './address.ts';
 import { serializeRefreshes } from './control-connection.ts';
 import { RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
-import { atMost, withTimeout } from './request-limits.ts';
+import { systemRuntime } from './system-runtime.ts';
 
 /** The driver's request time-out. Above Cassandra's own (2 s for writes, 5 s for reads), whose errors are more informative. */
 const REQUEST_MS = 6_000;
@@ -28,7 +30,7 @@ const ATTEMPTS = 3;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
 const MAX_REQUESTS = 1_024;
 /** The default page size. With small payloads, a page stays below a megabyte. */
-export const PAGE_ROWS = 500;
+const PAGE_ROWS = 500;
 
 export type Row = Readonly<Record<string, unknown>>;
 
@@ -43,7 +45,7 @@ export interface ReadOptions {
   readonly pageRows?: number;
 }
 
-export class Cluster {
+export class CqlClient {
   readonly name: string;
   readonly keyspace: string;
   /** Logs a throttled warning. */
@@ -61,7 +63,7 @@ export class Cluster {
     const isLocal = address.consistency === 'local';
     this.name = describeAddress(address);
     this.keyspace = address.keyspace;
-    this.warn = throttledWarnings(log, () => performance.now());
+    this.warn = throttledWarnings(log, systemRuntime.monotonic);
     this.#quorum = isLocal ? consistencies.localQuorum : consistencies.quorum;
     this.#serial = isLocal ? consistencies.localSerial : consistencies.serial;
     this.#policy = new RingOrderPolicy(address.dc, address.consistency);
@@ -79,8 +81,6 @@ export class Cluster {
           RECONNECT_MS.most,
           false,
         ),
-        // A plain write without `USING TIMESTAMP` gets its time from the coordinator, not from this machine's clock.
-        ...({ timestampGeneration: null } as object),
       },
       queryOptions: { consistency: this.#quorum, serialConsistency: this.#serial, isIdempotent: false, prepare: true },
       socketOptions: { readTimeout: REQUEST_MS, connectTimeout: CONNECT_MS },
@@ -99,14 +99,14 @@ export class Cluster {
     address: CassandraAddress,
     access: Access,
     log: { warn: Warn } = { warn() {} },
-  ): Promise<Cluster> {
-    const cluster = new Cluster(address, access, log);
+  ): Promise<CqlClient> {
+    const client = new CqlClient(address, access, log);
     try {
-      await withTimeout(cluster.#client.connect(), DEFINE_MS + CALL_MS, timedOut);
-      return cluster;
+      await withTimeout(systemRuntime, client.#client.connect(), DEFINE_MS + CALL_MS, timedOut);
+      return client;
     } catch (error) {
-      await cluster.close();
-      throw storeError(error, cluster.name);
+      await client.close();
+      throw storeError(error, client.name);
     }
   }
 
@@ -138,20 +138,6 @@ export class Cluster {
       rows.push(...result.rows);
     }
     return rows;
-  }
-
-  /**
-   * Reads one page of a whole table, in token order.
-   * @param after `next` from the previous page of the same query. Null: the first page
-   */
-  async page(
-    query: string,
-    after: string | null,
-    limit: number,
-  ): Promise<{ readonly rows: readonly Row[]; readonly next: string | null }> {
-    const options = { consistency: this.#quorum, fetchSize: limit, ...(after === null ? {} : { pageState: after }) };
-    const result = await this.#withRetries(() => this.#client.execute(query, [], options));
-    return { rows: result.rows, next: result.pageState ?? null };
   }
 
   /** Reads rows from one node, because system tables differ between nodes. */
@@ -206,7 +192,7 @@ export class Cluster {
   /** Waits for running requests, then closes the connections. A second call does no harm. */
   close(): Promise<void> {
     this.#closing ??= Promise.allSettled(this.#inFlight).then(() =>
-      withTimeout(this.#client.shutdown(), CONNECT_MS, timedOut).catch(() => {}),
+      withTimeout(systemRuntime, this.#client.shutdown(), CONNECT_MS, timedOut).catch(() => {}),
     );
     return this.#closing;
   }
@@ -230,7 +216,7 @@ export class Cluster {
 
   async #run<T>(send: () => Promise<T>, ms = CALL_MS): Promise<T> {
     if (this.#closing !== null) throw new StoreUnavailableError(`${this.name} is closed`);
-    const run = this.#limited(() => withTimeout(send(), ms, timedOut));
+    const run = this.#limited(() => withTimeout(systemRuntime, send(), ms, timedOut));
     this.#inFlight.add(run);
     try {
       return await run;
@@ -246,7 +232,3 @@ export class Cluster {
 
 /** Creates a time-out error. `verdictOf` treats it like the driver's own: the outcome is unknown. */
 const timedOut = (message: string): Error => new cassandra.errors.OperationTimedOutError(message);
-
-/** Converts a CQL bigint from the driver. */
-export const numberOf = (value: unknown): number => (value as cassandra.types.Long).toNumber();
-export const numberOrNull = (value: unknown): number | null => (value == null ? null : numberOf(value));

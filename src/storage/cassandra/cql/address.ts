@@ -7,7 +7,7 @@
  */
 import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
-import { invalid } from '../../core/errors.ts';
+import { invalid } from '../../../core/errors.ts';
 
 export const DEFAULT_PORT = 9042;
 

@@ -11,7 +11,7 @@
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */
 import cassandra from 'cassandra-driver';
-import { StoreDamagedError, StoreUnavailableError } from '../store.ts';
+import { StoreDamagedError, StoreUnavailableError } from '../../store.ts';
 
 export type Verdict = 'unavailable' | 'unknown' | 'refused';
 

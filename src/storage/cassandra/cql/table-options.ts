@@ -2,9 +2,7 @@
  * The compaction and `gc_grace_seconds` of each table. The table's comment gives the reason, so operators find it in
  * the schema.
  */
-
-/** How long Cassandra keeps a tombstone. It must exceed the interval between repairs, or deleted rows could return. */
-export const GRACE_S = 10 * 86_400;
+import { GRACE_S } from '../wide-tables.ts';
 
 const LEVELED = "{'class': 'LeveledCompactionStrategy'}";
 /** Also compacts an SSTable that consists mostly of tombstones, even without new writes. */
@@ -68,6 +66,9 @@ const OPTIONS: Readonly<Record<string, Options>> = {
     'Leveled compaction: the same 64 rows are overwritten. Grace of ten days: a deleted journal must not come back as an open one.',
   ],
 };
+
+/** How long Cassandra keeps the tombstones of a table, in seconds. */
+export const graceOf = (table: string): number => OPTIONS[table]![1];
 
 export function optionsOf(table: string): string {
   const [compaction, graceS, reason] = OPTIONS[table]!;

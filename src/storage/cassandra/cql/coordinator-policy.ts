@@ -8,7 +8,7 @@
  * The policy affects only speed. Paxos stays correct if servers choose different coordinators.
  */
 import cassandra, { type Client, type ExecutionOptions, type Host, type HostMap } from 'cassandra-driver';
-import { invalid } from '../../core/errors.ts';
+import { invalid } from '../../../core/errors.ts';
 
 /** The driver's types require an error argument, even after success. */
 const NO_ERROR = null as unknown as Error;

@@ -1,37 +1,29 @@
 /** Checks the version, settings and clocks of a Cassandra cluster, and warns the operator about problems. */
 import type { Host } from 'cassandra-driver';
-import { invalid } from '../../core/errors.ts';
+import { invalid } from '../../../core/errors.ts';
+import type { ClockReading, StoreLog } from '../wide-column.ts';
 import type { CassandraAddress } from './address.ts';
-import type { Cluster, Row } from './client.ts';
-import { DatabaseClock, type Measurement } from './database-clock.ts';
-
-export interface StoreLog {
-  info(fields: object, message: string): void;
-  warn(fields: object, message: string): void;
-}
-export const silentLog: StoreLog = { info: () => {}, warn: () => {} };
+import type { CqlClient, Row } from './client.ts';
 
 const OLDEST = [4, 1] as const;
 /** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
 
-interface NodeAnswer {
+interface NodeAnswer extends Omit<ClockReading, 'theirs'> {
   readonly host: Host;
   readonly rows: readonly Row[];
-  /** The midpoint between request and response, by this server's monotonic clock. */
-  readonly at: number;
 }
 
 /**
  * Queries each node separately. It skips nodes that fail, so one dead node cannot block the start of a server.
  * @throws the first error if all nodes fail
  */
-async function queryEach(cluster: Cluster, hosts: readonly Host[], query: string): Promise<readonly NodeAnswer[]> {
+async function queryEach(client: CqlClient, hosts: readonly Host[], query: string): Promise<readonly NodeAnswer[]> {
   const answers = await Promise.allSettled(
     hosts.map(async (host): Promise<NodeAnswer> => {
-      const before = performance.now();
-      const rows = await cluster.rowsOf(host, query);
-      return { host, rows, at: (before + performance.now()) / 2 };
+      const sentAt = performance.now();
+      const rows = await client.rowsOf(host, query);
+      return { host, rows, sentAt, answeredAt: performance.now() };
     }),
   );
   const answered = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
@@ -41,8 +33,8 @@ async function queryEach(cluster: Cluster, hosts: readonly Host[], query: string
 }
 
 /** Checks the Cassandra version of each node. @throws QueueError `invalid-input` if a node is older than 4.1 */
-export async function checkVersions(cluster: Cluster): Promise<void> {
-  for (const { host, rows } of await queryEach(cluster, cluster.hosts, 'SELECT release_version FROM system.local')) {
+export async function checkVersions(client: CqlClient): Promise<void> {
+  for (const { host, rows } of await queryEach(client, client.hosts, 'SELECT release_version FROM system.local')) {
     const version = String(rows[0]?.release_version ?? '');
     const [major = 0, minor = 0] = version.split('.').map(Number);
     if (major > OLDEST[0] || (major === OLDEST[0] && minor >= OLDEST[1])) continue;
@@ -52,19 +44,19 @@ export async function checkVersions(cluster: Cluster): Promise<void> {
 
 /** Warns about settings that cost speed, or could lose tasks. @param asked the replication factor in the address */
 export async function checkSettings(
-  cluster: Cluster,
+  client: CqlClient,
   asked: CassandraAddress['replication'],
   log: StoreLog,
 ): Promise<void> {
-  const replicas = await localReplicas(cluster);
-  const wanted = typeof asked === 'number' ? asked : asked?.[cluster.dc];
+  const replicas = await localReplicas(client);
+  const wanted = typeof asked === 'number' ? asked : asked?.[client.dc];
   if (wanted !== undefined && wanted !== replicas) {
     log.warn(
-      { keyspace: cluster.keyspace, replicas, asked: wanted },
+      { keyspace: client.keyspace, replicas, asked: wanted },
       'found another number of replicas than the address of the store says. To change it, use ALTER KEYSPACE, then nodetool repair --full',
     );
   }
-  for (const { host, rows } of await settingsOf(cluster, log)) {
+  for (const { host, rows } of await settingsOf(client, log)) {
     const settings = new Map(rows.map((row) => [String(row.name), String(row.value)]));
     const node = host.address;
     const paxos = settings.get('paxos_variant');
@@ -76,17 +68,17 @@ export async function checkSettings(
     }
     if (replicas === 1 && settings.get('commitlog_sync') === 'periodic') {
       log.warn(
-        { node, keyspace: cluster.keyspace },
+        { node, keyspace: client.keyspace },
         'found ONE replica of each task and a commit log that is synced periodically. If this node crashes, tasks acknowledged in the last seconds are lost. Set commitlog_sync: group, or add replicas',
       );
     }
   }
 }
 
-async function settingsOf(cluster: Cluster, log: StoreLog): Promise<readonly NodeAnswer[]> {
+async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly NodeAnswer[]> {
   const query = "SELECT name, value FROM system_views.settings WHERE name IN ('paxos_variant', 'commitlog_sync')";
   try {
-    return await queryEach(cluster, cluster.hosts, query);
+    return await queryEach(client, client.hosts, query);
   } catch (error) {
     log.warn({ err: error }, 'failed to read system_views.settings, so the settings of the nodes were not checked');
     return [];
@@ -94,9 +86,9 @@ async function settingsOf(cluster: Cluster, log: StoreLog): Promise<readonly Nod
 }
 
 /** The keyspace's replication factor in each datacenter. Null: the keyspace does not exist. */
-export async function replicationOf(cluster: Cluster): Promise<ReadonlyMap<string, number> | null> {
-  const [row] = await cluster.rows('SELECT replication FROM system_schema.keyspaces WHERE keyspace_name = ?', [
-    cluster.keyspace,
+export async function replicationOf(client: CqlClient): Promise<ReadonlyMap<string, number> | null> {
+  const [row] = await client.rows('SELECT replication FROM system_schema.keyspaces WHERE keyspace_name = ?', [
+    client.keyspace,
   ]);
   if (row === undefined) return null;
   const { class: _, ...replicas } = row.replication as Readonly<Record<string, string>>;
@@ -104,31 +96,14 @@ export async function replicationOf(cluster: Cluster): Promise<ReadonlyMap<strin
 }
 
 /** The replication factor in this server's datacenter. */
-async function localReplicas(cluster: Cluster): Promise<number> {
-  const replication = await replicationOf(cluster);
-  return replication?.get(cluster.dc) ?? replication?.get('replication_factor') ?? 0;
+async function localReplicas(client: CqlClient): Promise<number> {
+  const replication = await replicationOf(client);
+  return replication?.get(client.dc) ?? replication?.get('replication_factor') ?? 0;
 }
 
 /** Reads the clock of each node. @throws the first error if all nodes fail */
-export async function measureClocks(cluster: Cluster): Promise<readonly Measurement[]> {
+export async function readClocks(client: CqlClient): Promise<readonly ClockReading[]> {
   const query = 'SELECT toUnixTimestamp(now()) AS now FROM system.local';
-  const answered = await queryEach(cluster, cluster.hosts.slice(0, CLOCK_NODES), query);
-  return answered.map(({ rows, at }) => ({ theirs: Number(String(rows[0]?.now)), ours: at }));
-}
-
-/** Creates the database's clock. It logs a warning when the nodes' clocks differ. */
-export function clockOf(cluster: Cluster, log: StoreLog): DatabaseClock {
-  let warnedSpreadMs = 0;
-  return new DatabaseClock(
-    () => measureClocks(cluster),
-    (spreadMs) => {
-      // Warns again only after the spread has doubled.
-      if (spreadMs < 2 * warnedSpreadMs) return;
-      warnedSpreadMs = spreadMs;
-      log.warn(
-        { spreadMs },
-        'found node clocks that differ by seconds. Leases may end early or late. Set up NTP on all nodes',
-      );
-    },
-  );
+  const answered = await queryEach(client, client.hosts.slice(0, CLOCK_NODES), query);
+  return answered.map(({ rows, sentAt, answeredAt }) => ({ theirs: Number(String(rows[0]?.now)), sentAt, answeredAt }));
 }

@@ -1,0 +1,117 @@
+/**
+ * The HTTP transport carries RPCs to peers, over HTTP or HTTPS.
+ *
+ * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a ping.
+ */
+import { Agent, buildConnector, type Dispatcher } from 'undici';
+import type { QueueLogger } from '../api/logger.ts';
+import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
+import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
+import { LongPollPool } from './long-poll-pool.ts';
+import { type PeerRequest, type PeerResponse, type PeerTransport, PeerUnreachableError } from './peer-client.ts';
+import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
+
+/** The size of a connection pool. Further RPCs wait for a connection, within their time-outs. */
+const POOL_CONNECTIONS = 256;
+/** How long an idle connection stays open. */
+const IDLE_MS = 5_000;
+
+export class HttpTransport implements PeerTransport {
+  readonly #tls: TlsSource;
+  /** The connection pools, by the name of the peer and then by method. */
+  readonly #agents = new Map<string, Map<string, Agent | LongPollPool>>();
+  readonly #log: QueueLogger;
+  /** The TLS failures that were already logged. Without this set, each ping would log one again. */
+  readonly #loggedFaults = new Set<string>();
+  /** The addresses that have answered at least once, and so accept this server's certificate. */
+  readonly #admittedBy = new Set<string>();
+
+  /** @param tls this server's certificate, and the CA certificates that it trusts */
+  constructor(tls: TlsSource, log: QueueLogger) {
+    this.#tls = tls;
+    this.#log = log;
+  }
+
+  async send({ peer: { name, address, secret }, method, pool, body, signal }: PeerRequest): Promise<PeerResponse> {
+    try {
+      const { origin, pathname } = new URL(address);
+      const exchange = async (dispatcher: Dispatcher, signal: AbortSignal | null = null): Promise<PeerResponse> => {
+        const response = await dispatcher.request({
+          origin,
+          path: `${pathname.replace(/\/$/, '')}${PEER_PATH}/${method}`,
+          method: 'POST',
+          headers: { 'content-type': PEER_CONTENT_TYPE, authorization: `Bearer ${secret}` },
+          body,
+          signal,
+        });
+        return { status: response.statusCode, body: await response.body.bytes() };
+      };
+      const agent = this.#poolOf(name, origin, pool);
+      const response = await (agent instanceof LongPollPool ? agent.use(signal, exchange) : exchange(agent, signal));
+      this.#admittedBy.add(address);
+      return response;
+    } catch (error) {
+      const code = String((error as NodeJS.ErrnoException).code ?? '');
+      this.#logTlsFault(address, code);
+      throw new PeerUnreachableError(`${address} gave no answer`, !NEVER_SENT.test(code), error);
+    }
+  }
+
+  disconnect(name: string): void {
+    for (const agent of this.#agents.get(name)?.values() ?? []) agent.destroy().catch(() => {});
+    this.#agents.delete(name);
+  }
+
+  async close(): Promise<void> {
+    const agents = [...this.#agents.values()].flatMap((byMethod) => [...byMethod.values()]);
+    await Promise.all(agents.map((agent) => agent.destroy()));
+  }
+
+  #poolOf(name: string, origin: string, method: string): Agent | LongPollPool {
+    const byMethod = this.#agents.get(name) ?? new Map<string, Agent | LongPollPool>();
+    const key = `${method} ${origin}`;
+    const known = byMethod.get(key);
+    if (known !== undefined) return known;
+    // Disables undici's time-outs, because each call has its own.
+    const options = {
+      connect: connectorOf(this.#tls),
+      keepAliveMaxTimeout: IDLE_MS,
+      headersTimeout: 0,
+      bodyTimeout: 0,
+    };
+    // In a bounded pool, the long polls of one key would block those of all other keys. Long polls need no bound here:
+    // each ends with a client's request, and this server limits those requests.
+    const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
+    const pool = isLongPoll
+      ? new LongPollPool(origin, options)
+      : new Agent({ ...options, connections: POOL_CONNECTIONS });
+    this.#agents.set(name, byMethod.set(key, pool));
+    return pool;
+  }
+
+  #logTlsFault(address: string, code: string): void {
+    // With TLS 1.3, a peer that rejects this server's certificate only closes the connection.
+    const isRefused = code === 'UND_ERR_SOCKET' && address.startsWith('https:') && !this.#admittedBy.has(address);
+    if ((!isRefused && !TLS_FAULT.test(code)) || this.#loggedFaults.has(`${address} ${code}`)) return;
+    this.#loggedFaults.add(`${address} ${code}`);
+    this.#log.warn({ address, code }, 'failed to call a peer; check the certificates of both servers');
+  }
+}
+
+const NEVER_SENT = /^(?:ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
+/** The error codes of failed certificate checks, from OpenSSL and Node. */
+const TLS_FAULT = /^(?:ERR_TLS_|ERR_SSL_|CERT_|UNABLE_TO_|SELF_SIGNED_|DEPTH_ZERO_|INVALID_CA|INVALID_PURPOSE|EPROTO)/;
+
+/** Makes a connector that uses the current certificates, also after their renewal. */
+function connectorOf(source: TlsSource): buildConnector.connector {
+  let known: TlsCredentials | null = null;
+  let connector = buildConnector({});
+  return (options, callback) => {
+    const tls = currentTls(source);
+    if (tls !== known) {
+      known = tls;
+      connector = buildConnector({ ...tls, minVersion: 'TLSv1.2' });
+    }
+    connector(options, callback);
+  };
+}

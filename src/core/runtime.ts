@@ -1,0 +1,31 @@
+/** A runtime gives code its timers, its monotonic clock and its randomness. The simulator passes in its own. */
+export interface Runtime {
+  /** Milliseconds since an arbitrary moment. Clock corrections do not affect it. */
+  monotonic(): number;
+  /** A number from 0 up to 1, for jitter. */
+  random(): number;
+  /** Returns a random name that no other call returns. It has no slash. */
+  token(): string;
+  /** Calls back after `ms` milliseconds. The returned function cancels the timer. */
+  timer(ms: number, call: () => void): () => void;
+  /** Calls back in the next turn of the event loop. */
+  soon(call: () => void): void;
+}
+
+export const pause = ({ timer }: Pick<Runtime, 'timer'>, ms: number): Promise<void> =>
+  new Promise((resolve) => timer(ms, resolve));
+
+export const nextTurn = ({ soon }: Pick<Runtime, 'soon'>): Promise<void> => new Promise((resolve) => soon(resolve));
+
+/** Rejects with the error from `timedOut` if the work takes longer than `ms`. The work itself goes on. */
+export function withTimeout<T>(
+  { timer }: Pick<Runtime, 'timer'>,
+  work: Promise<T>,
+  ms: number,
+  timedOut: (message: string) => Error,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const cancel = timer(ms, () => reject(timedOut(`no answer within ${ms} ms`)));
+    work.then(resolve, reject).finally(cancel);
+  });
+}

@@ -1,0 +1,45 @@
+/** Creates a missing keyspace, with the replication that the address asks for. */
+import { invalid } from '../../../core/errors.ts';
+import type { StoreLog } from '../wide-column.ts';
+import type { CassandraAddress } from './address.ts';
+import type { CqlClient } from './client.ts';
+import { replicationOf } from './node-checks.ts';
+
+/** The default replication factor. */
+const REPLICAS = 3;
+
+export async function createKeyspace(client: CqlClient, address: CassandraAddress, log: StoreLog): Promise<void> {
+  if ((await replicationOf(client)) !== null) return;
+  const factors = factorsFor(client, address);
+  const options = Object.entries(factors).map(([dc, count]) => `, '${dc}': ${count}`);
+  log.info({ keyspace: client.keyspace, replication: factors }, 'creating the keyspace');
+  if (address.replication === null && Object.values(factors).some((count) => count < REPLICAS)) {
+    log.warn(
+      { keyspace: client.keyspace, replication: factors },
+      'using fewer than three replicas of each task, because there are fewer than three nodes. Set the number (replication=3), or change it later (ALTER KEYSPACE, then nodetool repair --full)',
+    );
+  }
+  await client.define(
+    `CREATE KEYSPACE IF NOT EXISTS ${client.keyspace} WITH replication = {'class': 'NetworkTopologyStrategy'${options.join('')}}`,
+  );
+}
+
+/** The replication factor of each datacenter. @throws QueueError if it exceeds the number of local nodes */
+function factorsFor(client: CqlClient, { replication }: CassandraAddress): Readonly<Record<string, number>> {
+  const nodes = (dc: string): number => client.hosts.filter((host) => host.datacenter === dc).length;
+  if (replication === null) return { [client.dc]: Math.min(REPLICAS, nodes(client.dc)) };
+  const factors = typeof replication === 'number' ? { [client.dc]: replication } : replication;
+  for (const [dc, count] of Object.entries(factors)) {
+    const available = nodes(dc);
+    // With local consistency, the driver may not see the nodes of other datacenters.
+    if (dc === client.dc && count > available) {
+      throw invalid(
+        'replication',
+        count,
+        `at most the number of nodes in ${dc} that are up`,
+        `replication=${available}`,
+      );
+    }
+  }
+  return factors;
+}
