@@ -34,7 +34,13 @@ const MAX_HOPS = 10;
 /** Starts or continues a crawl. @returns whether the crawl is complete */
 export async function crawl(queue: Queue, pages: Pages, get: Get, options: CrawlOptions): Promise<boolean> {
   const { seeds, concurrency, delayMs, backoffMs, leaseMs, log, maxPages = Infinity, maxDepth = Infinity } = options;
-  await queue.configure(ALL_HOSTS, { maxInFlight: 1, cooldownMs: delayMs || null, backoffMs, dedupWindowMs: null });
+  await queue.configure(ALL_HOSTS, {
+    maxInFlight: 1,
+    cooldownMs: delayMs || null,
+    backoffMs,
+    maxAttempts: 5,
+    dedupWindowMs: null,
+  });
   const client = new Client(queue, { onError: (error) => log(String(error)) });
   const publisher = client.publisher();
   const subscriber = client.subscriber(ALL_HOSTS, { leaseMs, prefetch: 0 });

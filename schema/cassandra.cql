@@ -32,6 +32,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.task (
   priority bigint,                     -- The priority that the producer gave.
   attempt bigint,                      -- The number of attempts, including the current one.
   max_attempts bigint,                 -- Null: the topic's setting applies.
+  max_run_ms bigint,                   -- The time-out of an attempt. Null: the topic's setting applies.
   era bigint,                          -- The topic's era at the enqueue. A purge cancels tasks of earlier eras.
   enqueued_at bigint,                  -- When the producer enqueued the task.
   expires_at bigint,                   -- A waiting task expires at this time. Null: never.
@@ -135,6 +136,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   priority bigint,                     -- The priority that the producer gave.
   attempt bigint,                      -- The number of attempts, including the current one.
   max_attempts bigint,                 -- Null: the topic's setting applies.
+  max_run_ms bigint,                   -- The time-out of an attempt. Null: the topic's setting applies.
   era bigint,                          -- The topic's era at the enqueue. A purge cancels tasks of earlier eras.
   enqueued_at bigint,                  -- When the producer enqueued the task.
   expires_at bigint,                   -- A waiting task expires at this time. Null: never.

@@ -29,6 +29,7 @@ CREATE TABLE task (
   priority INTEGER NOT NULL,           -- The priority that the producer gave.
   attempt INTEGER NOT NULL,            -- The number of attempts, including the current one.
   max_attempts INTEGER,                -- Null: the topic's setting applies.
+  max_run_ms INTEGER,                  -- The time-out of an attempt. Null: the topic's setting applies.
   era INTEGER NOT NULL,                -- The topic's era at the enqueue. A purge cancels tasks of earlier eras.
   enqueued_at INTEGER NOT NULL,        -- When the producer enqueued the task.
   expires_at INTEGER,                  -- A waiting task expires at this time. Null: never.
@@ -115,6 +116,7 @@ CREATE TABLE delayed (
   priority INTEGER NOT NULL,           -- The priority that the producer gave.
   attempt INTEGER NOT NULL,            -- The number of attempts, including the current one.
   max_attempts INTEGER,                -- Null: the topic's setting applies.
+  max_run_ms INTEGER,                  -- The time-out of an attempt. Null: the topic's setting applies.
   era INTEGER NOT NULL,                -- The topic's era at the enqueue. A purge cancels tasks of earlier eras.
   enqueued_at INTEGER NOT NULL,        -- When the producer enqueued the task.
   expires_at INTEGER,                  -- A waiting task expires at this time. Null: never.

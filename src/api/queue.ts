@@ -55,8 +55,9 @@ export interface LeaseRequest extends LeaseOptions {
 }
 
 export type SettleItem =
-  | (Pick<SettleOutcome, 'leaseId' | 'leaseUntil'> & { readonly ok: true })
-  | (Required<Pick<SettleOutcome, 'leaseId' | 'code' | 'detail'>> & { readonly ok: false });
+  | (Pick<SettleOutcome, 'leaseId' | 'leaseUntil' | 'maxRunMs'> & { readonly ok: true })
+  | (Required<Pick<SettleOutcome, 'leaseId' | 'code' | 'detail'>> &
+      Pick<SettleOutcome, 'cause'> & { readonly ok: false });
 
 /** One result for each item of the request, in the same order. */
 export type SettleResult = { readonly [Kind in keyof SettleRequest]-?: readonly SettleItem[] };

@@ -25,6 +25,7 @@ export type LeaseOrder = Infer<typeof S.LeaseOrder>;
 export type LeaseOptions = Infer<typeof S.LeaseOptions>;
 export type LeasedTask = Infer<typeof S.LeasedTask>;
 export type TaskChange = Infer<typeof S.TaskChange>;
+export type EndedLease = Infer<typeof S.EndedLease>;
 export type SettleRequest = Infer<typeof S.SettleRequest>;
 export type SettleOutcome = Infer<typeof S.SettleOutcome>;
 

@@ -1,4 +1,5 @@
 /** Validates tasks, schedules and lease requests, and converts them to the form that the engine stores. */
+import { cut } from '../core/attempt-error.ts';
 import {
   CATCH_UP_MS,
   DELAY_MS,
@@ -10,6 +11,7 @@ import {
   METADATA_BYTES,
   PAYLOAD_BYTES,
   REASON_BYTES,
+  RUN_MS,
   TIERS,
   WAIT_MS,
   WORKER_BYTES,
@@ -35,6 +37,7 @@ export interface CheckedTask {
   readonly dueAt: number | null;
   readonly expiresAt: number | null;
   readonly maxAttempts: number | null;
+  readonly maxRunMs: number | null;
   readonly onDuplicate: OnDuplicate;
   readonly maxDelayMs: number | null;
 }
@@ -66,6 +69,7 @@ export function checkTask(
     dueAt: dueAt !== null && dueAt > now ? dueAt : null,
     expiresAt: ttlMs === null ? null : now + ttlMs,
     maxAttempts: optionalInteger(input.maxAttempts, `${path}/maxAttempts`, MAX_ATTEMPTS.min, MAX_ATTEMPTS.max),
+    maxRunMs: optionalInteger(input.maxRunMs, `${path}/maxRunMs`, RUN_MS.min, RUN_MS.max),
     onDuplicate: checkOnDuplicate(input.onDuplicate, `${path}/onDuplicate`),
     maxDelayMs,
   };
@@ -161,7 +165,14 @@ export function checkCount(list: unknown, path: string, most: number, example: s
 export function checkReason(value: unknown, path: string): string | null {
   if (value === undefined || value === null) return null;
   if (typeof value !== 'string') throw invalid(path, value, 'a string', '"host unreachable"');
-  return value.slice(0, REASON_BYTES).replace(/[\ud800-\udbff]$/, '');
+  return cut(value, REASON_BYTES);
+}
+
+export function checkLeaseIds(leaseIds: readonly string[]): readonly string[] {
+  const example = '["pBLH0mH7xyzw2OeQ3yIcfA.5.17.mail/welcome"]';
+  checkCount(leaseIds, '/leaseIds', LEASE_TASKS, example);
+  if (leaseIds.length > 0 && leaseIds.every((leaseId) => typeof leaseId === 'string')) return leaseIds;
+  throw invalid('/leaseIds', leaseIds, 'a list of at least one lease id', example);
 }
 
 /** Validates the name of a schedule. The rules are the same as for topic names. */

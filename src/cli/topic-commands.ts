@@ -98,14 +98,12 @@ export function addTopicCommands(program: Command, context: CliContext): void {
 
   const purge = program
     .command('purge')
-    .description(
-      'Cancel all waiting tasks of a topic, or of all topics below a prefix. Tasks that workers have go on, without a retry.',
-    )
+    .description('Cancel all tasks of a topic, or of all topics below a prefix, also those that workers have.')
     .argument('<topic>', TOPICS, topicSelector)
     .option('--forget', 'Free all message ids, so that the same tasks can be enqueued anew.');
   withQueue(purge, context, async ({ queue }, options: QueueOptions & { readonly forget?: boolean }, name: string) => {
     await queue.purge(name, { forget: options.forget === true });
-    print(options, { topic: name, purged: true }, () => `All waiting tasks of ${safeText(name)} are cancelled.`);
+    print(options, { topic: name, purged: true }, () => `All tasks of ${safeText(name)} are cancelled.`);
   });
   examples(purge, 'ebbmark purge mail/welcome', "ebbmark purge 'crawl/*' --forget");
 

@@ -36,6 +36,7 @@ import type { Suspect } from '../engine/suspect.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { enqueueAtOwners } from './enqueue-many.ts';
 import { Leasing } from './lease-fan-out.ts';
+import { watchOnOwners } from './lease-watch.ts';
 import { Membership, type ServerContext } from './membership.ts';
 import { PeerHandler } from './peer-handler.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
@@ -94,6 +95,7 @@ export class ClusterQueue extends QueueBase implements Queue {
   async #route(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
     const { route } = OPERATIONS[name];
     if (route === 'meta') return this.#router.of(null, name, args as never);
+    if (route === 'leases') return watchOnOwners(this.#router, this.#self.joined, args[0] as never);
     if (route === 'all') {
       const answers = await this.#router.each(name, args as never);
       return invoke(MERGES, name as keyof typeof MERGES, [answers, ...args]);

@@ -1,6 +1,23 @@
-import { HISTORY_ATTEMPTS, REASON_BYTES } from './bounds.ts';
+/** The history of a task lists its ended attempts. The task's row stores it as JSON, so its size is bounded. */
 
-export type AttemptOutcome = 'done' | 'nack' | 'dead' | 'lapsed' | 'released' | 'cancelled';
+import type { AttemptError } from './attempt-error.ts';
+import { HISTORY, REASON_BYTES } from './bounds.ts';
+
+export const ATTEMPT_OUTCOMES = [
+  'done',
+  'nack',
+  'dead',
+  'lapsed',
+  'timed-out',
+  'aborted',
+  'released',
+  'cancelled',
+] as const;
+export type AttemptOutcome = (typeof ATTEMPT_OUTCOMES)[number];
+
+/** Why a lease has ended without its worker. `lease-lost` covers all other cases, such as a lease that ran out. */
+export const END_CAUSES = ['cancelled', 'purged', 'timed-out', 'aborted', 'lease-lost'] as const;
+export type EndCause = (typeof END_CAUSES)[number];
 
 /** An attempt that has ended. */
 export interface PastAttempt {
@@ -10,18 +27,32 @@ export interface PastAttempt {
   readonly endedAt: number;
   readonly outcome: AttemptOutcome;
   readonly reason: string | null;
+  readonly error?: AttemptError;
+}
+
+/** How an attempt has ended. */
+export interface Ending {
+  readonly outcome: AttemptOutcome;
+  readonly reason: string | null;
+  readonly error?: AttemptError | null;
 }
 
 export const parseHistory = (text: string | null): readonly PastAttempt[] =>
   text === null ? [] : (JSON.parse(text) as PastAttempt[]);
 
-/** Appends an ended attempt to the JSON history of its task, and drops the oldest attempts beyond HISTORY_ATTEMPTS. */
+/** Appends an ended attempt to the JSON history of its task, and keeps the history within its bounds. */
 export function withAttempt(
   history: string | null,
   delivery: Pick<PastAttempt, 'attempt' | 'worker'> & { readonly leasedAt: number | null },
-  ended: { readonly at: number; readonly outcome: AttemptOutcome; readonly reason: string | null },
+  ended: Ending & { readonly at: number },
 ): string | null {
   if (delivery.leasedAt === null) return history;
+  const earlier = [...parseHistory(history)];
+  if (earlier.length >= HISTORY.attempts) {
+    // Drops a release first, so that many snoozes cannot push the failures out.
+    const release = earlier.findIndex(({ outcome }) => outcome === 'released');
+    earlier.splice(Math.max(0, release), 1);
+  }
   const past: PastAttempt = {
     attempt: delivery.attempt + 1,
     worker: delivery.worker,
@@ -29,6 +60,31 @@ export function withAttempt(
     endedAt: ended.at,
     outcome: ended.outcome,
     reason: ended.reason?.slice(0, REASON_BYTES) ?? null,
+    ...(ended.error && { error: ended.error }),
   };
-  return JSON.stringify([...parseHistory(history), past].slice(-HISTORY_ATTEMPTS));
+  return withinSize([...earlier, past]);
+}
+
+/** Serializes attempts. While the text is too long, the oldest attempts lose their stacks, and then are dropped. */
+function withinSize(attempts: readonly PastAttempt[]): string {
+  const texts = attempts.map((attempt) => JSON.stringify(attempt));
+  const isTooLong = (): boolean => texts.reduce((sum, text) => sum + text.length + 1, 1) > HISTORY.characters;
+  for (let index = 0; index < attempts.length - 1 && isTooLong(); index++) {
+    const { error, ...attempt } = attempts[index]!;
+    if (error?.stack !== undefined)
+      texts[index] = JSON.stringify({ ...attempt, error: { ...error, stack: undefined } });
+  }
+  while (texts.length > 1 && isTooLong()) texts.shift();
+  return `[${texts.join()}]`;
+}
+
+/**
+ * Whether a task may be what kills its workers: its last two attempts lapsed. One lapse is enough before the last attempt.
+ * Otherwise it proves nothing, because a worker that dies loses all of its leases.
+ */
+export function isSuspect(history: string | null, isLastAttempt: boolean): boolean {
+  if (history === null || !history.includes('"lapsed"')) return false;
+  const failures = parseHistory(history).filter(({ outcome }) => outcome !== 'released');
+  const needed = isLastAttempt ? 1 : 2;
+  return failures.length >= needed && failures.slice(-needed).every(({ outcome }) => outcome === 'lapsed');
 }

@@ -21,8 +21,10 @@ export const TOPIC_BYTES = 255;
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
 export const REASON_BYTES = 1024;
-/** The history of a task keeps this many attempts. */
-export const HISTORY_ATTEMPTS = 20;
+/** The maximum size of a task's history. Each change of the task writes the history again. */
+export const HISTORY = { attempts: 20, characters: 24_000 } as const;
+/** How much of an attempt's error the queue keeps: the number of causes, and the characters of each text. */
+export const ATTEMPT_ERROR = { causes: 4, name: 128, message: 256, stack: 2048 } as const;
 
 export const ENQUEUE_TASKS = 1_000;
 export const PRODUCER_ID_CHARACTERS = 64;
@@ -37,6 +39,7 @@ export const REFUSALS_SHOWN = 1_000;
 export const WAIT_MS = 60_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
+export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;
 export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
 export const DELAY_MS = { max: 366 * 86_400_000 } as const;
 /** The timer resolution for delayed tasks. Tasks that are due in the same tick become ready together, at most one tick late. */

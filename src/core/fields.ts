@@ -10,6 +10,7 @@ export const TASK_FIELDS: ReadonlySet<string> = new Set([
   'ttlMs',
   'metadata',
   'maxAttempts',
+  'maxRunMs',
   'onDuplicate',
   'maxDelayMs',
 ]);

@@ -2,7 +2,7 @@
  * The table of topic settings. The type, the defaults, the validation, the HTTP schema, the CLI, the dashboard's form and
  * the documentation derive from it. The build copies each `about` into the type declarations, so editors show it.
  */
-import { LEASE_MS, MAX_ATTEMPTS, TIERS } from './bounds.ts';
+import { LEASE_MS, MAX_ATTEMPTS, RUN_MS, TIERS } from './bounds.ts';
 
 /** A token bucket: `tasks` leases in `perMs` milliseconds on average, and up to `burst` at once. */
 export interface RateSettings {
@@ -50,10 +50,10 @@ export const RATE_BOUNDS = {
 export const TOPIC_SETTINGS = {
   leaseMs: { type: 'duration', ...LEASE_MS, default: 30_000,
     about: 'How long a lease lasts, unless the worker asks for another duration.' },
-  maxAttempts: { type: 'count', ...MAX_ATTEMPTS, default: 5,
-    about: 'After this many failed attempts, a task becomes a dead letter.' },
-  maxRunMs: { type: 'duration', min: LEASE_MS.min, max: LONGEST_MS, default: null, example: HOUR_MS,
-    about: 'How long one attempt may run, including all extensions of its lease. Null: no limit.' },
+  maxAttempts: { type: 'count', ...MAX_ATTEMPTS, default: 15,
+    about: 'After this many failed attempts, a task becomes a dead letter. With the default back-off, they take 1.5 to 3 hours.' },
+  maxRunMs: { type: 'duration', ...RUN_MS, default: null, example: HOUR_MS,
+    about: 'The time-out of one attempt. The attempt then fails, and the signal of its handler aborts. Null: no limit.' },
   backoffMs: { type: 'duration', min: 0, max: DAY_MS, default: 1_000,
     about: 'The delay before the second attempt. It doubles with each further attempt.' },
   maxBackoffMs: { type: 'duration', min: 0, max: 30 * DAY_MS, default: HOUR_MS,

@@ -4,6 +4,7 @@ import type { FullArgs, Implementations, NamesWith, Output, QueueOperation } fro
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
 import { deleteSchedule, schedule, schedules, setSchedule } from './commands/cron-schedules.ts';
+import { endAttempt } from './commands/end-attempt.ts';
 import { purgeTopics } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule-task.ts';
@@ -15,6 +16,7 @@ import { mergeTopicPages, mergeTopTopics, mergeWorkers } from './queries/merge-a
 import { topTopics } from './queries/top-topics.ts';
 import { cursors, topic, topics } from './queries/topic-info.ts';
 import { waitForDrain, waitForTask } from './queries/wait-for.ts';
+import { watchLeases } from './queries/watch-leases.ts';
 import { why } from './queries/why.ts';
 import { endLeases, workers } from './queries/workers.ts';
 import type { EventWaits } from './scheduling/event-waits.ts';
@@ -31,6 +33,8 @@ export const bindOperations = (
   task: (name, id, options) => waitForTask(engine, events, name, id, options),
   taskByMessageId: (name, messageId) => taskByMessageId(engine, name, messageId),
   cancel: (name, id, { reason }) => cancel(engine, name, id, reason),
+  endAttempt: (name, id, { reason }) => endAttempt(engine, name, id, reason),
+  watchLeases: (request) => watchLeases(engine, events, request),
   reschedule: (name, id, change) => reschedule(engine, name, id, change),
   endLeases: (worker, only) => endLeases(engine, worker, only ?? null),
   topics: (request) => topics(engine, request),

@@ -158,6 +158,7 @@ export class DerivedState implements StateObserver {
     undo.record(this.#restoreTotals, change);
     if (after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER))
       undo.afterDecision(() => this.#on.settled(after.uid));
+    if (wasLeased && after.status !== 'leased') undo.afterDecision(() => this.#on.leaseEnded(before));
     if (before !== null && isFailure(before, after))
       undo.afterDecision(() => this.#on.failed(before, after.leaseId === null));
   }

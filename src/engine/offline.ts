@@ -10,7 +10,7 @@ export function offlineEngine(store: Store, environment: Environment): Engine {
     { ...environment, soon: setImmediate },
     {
       ...{ tasksDue: nothing, delayedDue: nothing, waitingDue: nothing, trimsDue: nothing, schedulesDue: nothing },
-      ...{ settled: nothing, changed: nothing, failed: nothing, damaged: nothing },
+      ...{ leaseEnded: nothing, settled: nothing, changed: nothing, failed: nothing, damaged: nothing },
     },
   );
 }

@@ -23,6 +23,7 @@ import type {
 import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/spans.ts';
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
+import { formatLeaseToken } from '../core/lease-token.ts';
 import { pagesOf, type Store } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
@@ -65,6 +66,9 @@ export class EngineQueue extends QueueBase implements Queue {
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
       settled: (uid) => this.#events.notify(uid),
+      leaseEnded: (task) => {
+        if (!this.#events.isIdle) this.#events.notify(formatLeaseToken(task.leaseId!, task));
+      },
       // A message id may be confidential, so the log names the task by its tier and id.
       failed: (task, isLost) =>
         warn(

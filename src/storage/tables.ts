@@ -20,6 +20,7 @@ const TASK_COLUMNS = {
   priority: ['integer', 'The priority that the producer gave.'],
   attempt: ['integer', 'The number of attempts, including the current one.'],
   maxAttempts: ['integer?', "Null: the topic's setting applies."],
+  maxRunMs: ['integer?', "The time-out of an attempt. Null: the topic's setting applies."],
   era: ['integer', "The topic's era at the enqueue. A purge cancels tasks of earlier eras."],
   enqueuedAt: ['integer', 'When the producer enqueued the task.'],
   expiresAt: ['integer?', 'A waiting task expires at this time. Null: never.'],

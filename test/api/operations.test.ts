@@ -12,7 +12,7 @@ const root = resolve(import.meta.dirname, '../..');
 test.each(HTTP_OPERATIONS)('the path of %s names its parameters in order, and GET means read', (name) => {
   const { http, params = [], writes } = OPERATIONS[name];
   expect(http!.match(/(?<=:)\w+/g) ?? []).toEqual(params.map((param) => param.name));
-  if (name !== 'presence') expect(writes).toBe(!http!.startsWith('GET'));
+  if (name !== 'presence' && name !== 'watchLeases') expect(writes).toBe(!http!.startsWith('GET'));
 });
 
 test('a peer accepts every operation of a queue, and no other method', () => {

@@ -1,7 +1,9 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parseHistory, withAttempt } from '../../src/core/attempt-history.ts';
-import { HISTORY_ATTEMPTS, REASON_BYTES } from '../../src/core/bounds.ts';
+import { backoffMs } from '../../src/core/backoff.ts';
+import { HISTORY, REASON_BYTES } from '../../src/core/bounds.ts';
+import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
 
 describe('history', () => {
   test('keeps the newest attempts, in order, with reasons cut short', () => {
@@ -12,7 +14,7 @@ describe('history', () => {
           history = withAttempt(history, { attempt, worker: 'w', leasedAt: 1 }, { at: 2, outcome: 'nack', reason });
         }
         const kept = parseHistory(history);
-        expect(kept.length).toBe(Math.min(reasons.length, HISTORY_ATTEMPTS));
+        expect(kept.length).toBe(Math.min(reasons.length, HISTORY.attempts));
         expect(kept.at(-1)).toMatchObject({ attempt: reasons.length, reason: reasons.at(-1)!.slice(0, REASON_BYTES) });
         expect(kept.map(({ attempt }) => attempt)).toEqual(
           [...kept].map(({ attempt }) => attempt).sort((a, b) => a - b),
@@ -20,6 +22,37 @@ describe('history', () => {
       }),
       { numRuns: 30 },
     );
+  });
+
+  const DELIVERY = { attempt: 0, worker: 'w', leasedAt: 1 };
+
+  test('snoozes do not push failures out', () => {
+    let history = withAttempt(null, DELIVERY, { at: 2, outcome: 'nack', reason: 'first' });
+    for (let count = 0; count < 50; count++)
+      history = withAttempt(history, DELIVERY, { at: 3, outcome: 'released', reason: null });
+    expect(parseHistory(history)).toHaveLength(HISTORY.attempts);
+    expect(parseHistory(history)[0]!.reason).toBe('first');
+  });
+
+  test.each([
+    ['x', HISTORY.attempts],
+    ['\u0000', 2],
+  ])('a long history loses old stacks first, and old attempts only then (%j)', (character, kept) => {
+    const error = { name: 'Error', stack: character.repeat(2_000) };
+    let history: string | null = null;
+    for (let count = 0; count < 30; count++)
+      history = withAttempt(history, DELIVERY, { at: 2, outcome: 'nack', reason: character.repeat(700), error });
+    expect(history!.length).toBeLessThanOrEqual(HISTORY.characters);
+    expect(parseHistory(history)).toHaveLength(kept);
+    expect(parseHistory(history)[0]!.error).toEqual({ name: 'Error' });
+    expect(parseHistory(history).at(-1)!.error).toEqual(error);
+  });
+
+  test('the default retries outlast an outage of an hour, even with the shortest back-offs', () => {
+    const waits = Array.from({ length: DEFAULT_SETTINGS.maxAttempts - 1 }, (_, index) =>
+      backoffMs(index + 1, DEFAULT_SETTINGS, 0),
+    );
+    expect(waits.reduce((sum, ms) => sum + ms)).toBeGreaterThan(3_600_000);
   });
 
   test('an entry that was never delivered adds nothing', () => {

@@ -63,8 +63,7 @@ test('a task is still found when a purge has freed its message id, and another t
   await queue.lease();
   await queue.purge('a', { forget: true });
   await queue.enqueue('a', { payload: 'new', messageId: 'm' });
-  expect(await queue.task('a', id!)).toMatchObject({ payload: 'old', state: 'leased' });
-  expect(await queue.cancel('a', id!)).toMatchObject({ payload: 'old', state: 'cancelled' });
+  expect(await queue.task('a', id!)).toMatchObject({ payload: 'old', state: 'cancelled' });
   expect(await queue.taskByMessageId('a', 'm')).toMatchObject({ payload: 'new', state: 'ready' });
 });
 

@@ -101,12 +101,12 @@ test('counts exclude the tasks of an interrupted purge, also after a restart', a
   await server.queue.enqueue('p/a', { payload: 6 });
   const expectCounts = async (): Promise<void> => {
     const infos = await Promise.all(['p/a', 'p/*'].map((name) => server.queue.topic(name)));
-    for (const { counts } of infos) expect(counts).toEqual({ ready: 1, delayed: 0, leased: 1, dead: 0 });
+    for (const { counts } of infos) expect(counts).toEqual({ ready: 1, delayed: 0, leased: 0, dead: 0 });
   };
   await expectCounts();
   // A held `soon` keeps the next server's purge finisher from starting.
   await server.start({ soon: () => {} });
-  expect(server.queue.status()).toMatchObject({ ready: 1, delayed: 0, leased: 1, dead: 0 });
+  expect(server.queue.status()).toMatchObject({ ready: 1, delayed: 0, leased: 0, dead: 0 });
   await server.start();
   await server.pass(1_000);
   await expectCounts();

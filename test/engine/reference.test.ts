@@ -91,7 +91,7 @@ class Comparison {
     const kind = random.pick(['ack', 'nack', 'nack', 'release'] as const);
     const item = { ack: { result: this.#payload() }, nack: { delayMs, dead, ...change }, release: change }[kind];
     expect((await this.server.queue.settle({ [kind]: [{ leaseId, ...item }] }))[kind]).toMatchObject([{ ok: true }]);
-    if (kind !== 'ack' && !task.isPurged) Object.assign(task, change);
+    if (kind !== 'ack') Object.assign(task, change);
     if (kind === 'ack') reference.end(task, 'done');
     else if (kind === 'nack') reference.fail(task, delayMs, dead);
     else reference.release(task);

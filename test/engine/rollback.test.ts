@@ -56,7 +56,7 @@ class AbortingEngine extends Engine {
     const [record, ignore] = [(event: unknown) => void events.push(event), () => {}];
     super(store, env, {
       ...{ tasksDue: ignore, delayedDue: ignore, waitingDue: ignore, trimsDue: ignore, schedulesDue: ignore },
-      ...{ settled: record, failed: record, changed: record, damaged: record },
+      ...{ leaseEnded: record, settled: record, failed: record, changed: record, damaged: record },
     });
     this.events = events;
     this.#store = store;

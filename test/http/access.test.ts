@@ -59,6 +59,8 @@ const PATTERN = '0 0 1 1 *';
 const scheduleFor = (topic: string) => ({ topic, pattern: PATTERN, payload: 2 });
 const taskFor = (topic: string) => ({ tasks: [{ topic, payload: 1 }] });
 const ackFor = async (topic: string) => ({ ack: leasesOf(await server.queue.lease({ topics: [topic] })) });
+const watchFor = async (topic: string) => ({ leaseIds: (await ackFor(topic)).ack.map(({ leaseId }) => leaseId) });
+const afterLease = (topic: string) => server.queue.lease({ topics: [topic] }).then(() => ({}));
 
 const KEYED: Readonly<Record<string, Keyed>> = {
   enqueue: ['POST /v1/topics/{topic}/tasks', ['produce'], 201, FORBIDDEN, { tasks: [{ payload: 1 }] }],
@@ -66,9 +68,11 @@ const KEYED: Readonly<Record<string, Keyed>> = {
   tasks: ['GET /v1/topics/{topic}/tasks', ROLES, 200, NO_TOPIC],
   task: ['GET /v1/topics/{topic}/tasks/{id}', ROLES, 200, NO_TASK],
   cancel: ['DELETE /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN],
+  endAttempt: ['POST /v1/topics/{topic}/tasks/{id}/end-attempt', ADMIN, 200, FORBIDDEN, afterLease],
   reschedule: ['PATCH /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN, { priority: 9 }],
   lease: ['POST /v1/leases', ['consume'], 200, FORBIDDEN, (topic) => ({ topics: [topic] })],
   settle: ['POST /v1/leases/settle', ['consume'], 200, NO_LEASE, ackFor],
+  watchLeases: ['POST /v1/leases/watch', ['consume'], 200, [200, { ended: [{ cause: 'lease-lost' }] }], watchFor],
   // A valid call is answered only when the server stops. test/client/presence.test.ts makes such calls.
   presence: ['POST /v1/leases/presence', ['consume'], 400, [400, { code: 'invalid-input' }], {}],
   topics: ['GET /v1/topics', ROLES, 200, [200, { topics: [] }]],

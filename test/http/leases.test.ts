@@ -20,6 +20,7 @@ describe('POST /v1/leases', () => {
       metadata: { k: 'v' },
       priority: 9,
       attempt: 1,
+      maxAttempts: 15,
       progress: null,
       enqueuedAt: expect.any(Number),
       leaseId: expect.any(String),

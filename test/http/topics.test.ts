@@ -16,7 +16,7 @@ describe('GET, PUT and DELETE /v1/topics/{topic}', () => {
     expect(answer.json).toMatchObject({
       topic: 't1',
       counts: { ready: 1, delayed: 1, leased: 1, dead: 0 },
-      settings: { leaseMs: 30_000, maxAttempts: 5, maxInFlight: null, rate: null, paused: false },
+      settings: { leaseMs: 30_000, maxAttempts: 15, maxInFlight: null, rate: null, paused: false },
     });
     expect(answer.json).not.toHaveProperty('drained');
   });

@@ -707,7 +707,7 @@ describe('topics', () => {
     expect((await waiting).length).toBe(1);
   });
 
-  test('purge ends what waits, lets leased tasks finish, and does not retry them', async () => {
+  test('purge ends waiting and leased tasks', async () => {
     const { queue, env } = await testQueue();
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }, { payload: 3 }, { payload: 4, delayMs: 1_000 }]);
     const [acked, nacked] = await queue.lease({ max: 2 });
@@ -715,8 +715,8 @@ describe('topics', () => {
     await env.advance(1);
     await purge;
     await queue.enqueue('t', { payload: 'new' });
-    expect((await ackAll(queue, [acked!])).ack[0]!.ok).toBe(true);
-    expect((await queue.settle({ nack: [{ leaseId: nacked!.leaseId, delayMs: 0 }] })).nack[0]!.ok).toBe(true);
+    expect((await ackAll(queue, [acked!])).ack[0]!.ok).toBe(false);
+    expect((await queue.settle({ nack: [{ leaseId: nacked!.leaseId, delayMs: 0 }] })).nack[0]!.ok).toBe(false);
     await env.advance(2_000);
     expect((await queue.lease({ max: 10 })).map((task) => task.payload)).toEqual(['new']);
     expect((await queue.topic('t')).counts).toEqual({ ready: 0, delayed: 0, leased: 1, dead: 0 });

@@ -13,6 +13,7 @@ export const common = {
   priority: 87,
   attempt: 3,
   maxAttempts: 7,
+  maxRunMs: 90_000,
   era: 2,
   enqueuedAt: 1_700_000_000_000,
   expiresAt: 1_900_000_000_000,

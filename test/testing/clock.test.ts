@@ -35,7 +35,7 @@ describe('where it begins', () => {
   test('settings are those given', async () => {
     const queue = await started({ settings: { mail: { maxAttempts: 2 }, sms: { leaseMs: 5_000 } } });
     expect((await queue.topic('mail')).settings).toMatchObject({ maxAttempts: 2, leaseMs: 30_000 });
-    expect((await queue.topic('sms')).settings).toMatchObject({ maxAttempts: 5, leaseMs: 5_000 });
+    expect((await queue.topic('sms')).settings).toMatchObject({ maxAttempts: 15, leaseMs: 5_000 });
   });
 });
 

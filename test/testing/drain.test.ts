@@ -215,8 +215,8 @@ describe('where it does not come to an end', () => {
     );
     expect(lines.slice(1)).toEqual([
       '2 tasks are not settled:',
-      expect.stringMatching(/^ {2}t \S+: ready, 0 of 5 attempts$/),
-      expect.stringMatching(/^ {2}t "late" \(\S+\): delayed, 0 of 5 attempts, due 2024-01-09T00:00:00.000Z$/),
+      expect.stringMatching(/^ {2}t \S+: ready, 0 of 15 attempts$/),
+      expect.stringMatching(/^ {2}t "late" \(\S+\): delayed, 0 of 15 attempts, due 2024-01-09T00:00:00.000Z$/),
       expect.stringMatching(/^ {2}t: .*paused.* What you can do: ebbmark resume t$/),
     ]);
     expect(error.left).toMatchObject([{ state: 'ready' }, { state: 'delayed' }]);

@@ -193,8 +193,8 @@ describe('in vain', () => {
       'waitFor {"topic":"t","state":"done"}: it did not happen until 2024-01-01T01:00:00.000Z (withinMs: 3600000). To allow more time: { withinMs: 7200000 }',
     );
     expect(lines[1]).toBe('2 tasks are not settled:');
-    expect(lines[2]).toMatch(/^ {2}t \S+: ready, 0 of 5 attempts$/);
-    expect(lines[3]).toMatch(/^ {2}t "one" \(\S+\): delayed, 0 of 5 attempts, due 2024-01-01T02:00:00.000Z$/);
+    expect(lines[2]).toMatch(/^ {2}t \S+: ready, 0 of 15 attempts$/);
+    expect(lines[3]).toMatch(/^ {2}t "one" \(\S+\): delayed, 0 of 15 attempts, due 2024-01-01T02:00:00.000Z$/);
     expect(lines[4]).toMatch(/^ {2}t: .*paused.* What you can do: ebbmark resume t$/);
     expect(error.left).toHaveLength(2);
     expect(queue.now).toBe(BEGINNING + 3_600_000);
@@ -205,7 +205,7 @@ describe('in vain', () => {
     await queue.enqueue('t', { payload: 1, messageId: 'one' });
     await queue.drain(() => null);
     const wait = queue.waitFor({ topic: 't', messageId: 'one', state: 'dead' }, { withinMs: 1_000, realMs: 10 });
-    await expect(wait).rejects.toThrow(/last seen as t "one" \(\S+\): done, 1 of 5 attempts: it did not/);
+    await expect(wait).rejects.toThrow(/last seen as t "one" \(\S+\): done, 1 of 15 attempts: it did not/);
     await expect(wait).rejects.toThrow(/\nAll tasks in the queue are settled\.$/);
   });
 
@@ -214,7 +214,7 @@ describe('in vain', () => {
     await queue.enqueue('t', tasksOf(25));
     const wait = queue.waitFor({ topic: 'u' }, { withinMs: 1, realMs: 10 });
     await expect(wait).rejects.toThrow(
-      /25 tasks are not settled:(\n {2}t \S+: ready, 0 of 5 attempts){20}\n {2}… and 5 more/,
+      /25 tasks are not settled:(\n {2}t \S+: ready, 0 of 15 attempts){20}\n {2}… and 5 more/,
     );
   });
 

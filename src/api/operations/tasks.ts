@@ -70,6 +70,14 @@ export const TASK_OPERATIONS = {
     params: [TOPIC], query: S.CancelQuery, body: S.CancelBody, output: S.CancelAnswer, errors: ['topic-invalid', 'outcome-unknown'],
     route: 'server', scope: 'custom', writes: true, repeatable: true,
   },
+  endAttempt: {
+    summary: 'End the running attempt of a task; it counts as failed',
+    description: 'The worker loses its lease. The task is retried after its back-off, or becomes a dead letter if no attempt is left.',
+    http: 'POST /v1/topics/:topic/tasks/:id/end-attempt', tag: 'tasks', roles: ['admin'],
+    params: [TOPIC, TASK_ID], body: S.EndAttemptBody, optionalBody: true, output: S.TaskInfo,
+    errors: ['topic-invalid', 'task-not-found', 'task-not-leased', 'outcome-unknown'],
+    route: 'topic', scope: 'topic', writes: true, repeatable: false,
+  },
   reschedule: {
     summary: 'Change the priority or the due time of a waiting task',
     http: 'PATCH /v1/topics/:topic/tasks/:id', tag: 'tasks', roles: ['produce', 'admin'],
@@ -92,6 +100,13 @@ export const TASK_OPERATIONS = {
     http: 'POST /v1/leases/settle', tag: 'leases', roles: ['consume'], budget: 'settle',
     body: S.SettleRequest, output: S.SettleAnswer, errors: ['outcome-unknown'],
     route: 'custom', scope: 'custom', writes: true, repeatable: true,
+  },
+  watchLeases: {
+    summary: 'Wait until one of these leases ends, and learn why',
+    description: 'With this call, a worker can stop its work as soon as a task is cancelled, purged or timed out.',
+    http: 'POST /v1/leases/watch', tag: 'leases', roles: ['consume'],
+    body: S.WatchBody, output: S.WatchAnswer,
+    route: 'leases', scope: 'custom', writes: false, waits: 'waitMs',
   },
   presence: {
     summary: 'Stay connected, so that tasks return soon if the worker dies',

@@ -52,7 +52,7 @@ export const TOPIC_OPERATIONS = {
     http: 'POST /v1/admin/topics/:topic/resume', tag: 'admin', body: NoBody, optionalBody: true, ...CHANGES_SETTINGS,
   },
   purge: {
-    summary: 'Purge a topic or a prefix: cancel all waiting tasks. Leased tasks can finish, but are not retried',
+    summary: 'Purge a topic or a prefix: cancel all of its tasks. Workers lose their leases',
     http: 'DELETE /v1/topics/:topic', tag: 'topics', roles: ['admin'],
     params: [TOPIC_OR_PREFIX], query: S.PurgeQuery, errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
     route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true, bulk: true,

@@ -1,4 +1,5 @@
-/** The schemas of the workers' calls: lease, settle and presence. */
+/** The schemas of the workers' calls: lease, settle, watch and presence. */
+import { END_CAUSES } from '../../core/attempt-history.ts';
 import {
   DELAY_MS,
   LEASE_MS,
@@ -27,7 +28,7 @@ import {
   Time,
   Within,
 } from './schema.ts';
-import { Payload, Priority, Progress } from './tasks.ts';
+import { AttemptError, Payload, Priority, Progress } from './tasks.ts';
 
 const TASKS = { min: 1, max: LEASE_TASKS };
 const WorkerName = (description: string, example: string) =>
@@ -89,6 +90,11 @@ export const LeasedTask = Strict({
   metadata: Strings(),
   priority: Integer(),
   attempt: Count('1 for the first delivery.'),
+  maxAttempts: Count('If the attempt with this number fails, the task becomes a dead letter.'),
+  maxRunMs: Optional(Count('The attempt times out this many milliseconds after the lease began. Absent: never.')),
+  suspect: Optional(
+    Flag('Workers died while they had this task. Run one such task at a time, so that it cannot take others along.'),
+  ),
   progress: Progress,
   enqueuedAt: Time(),
   leaseId: Text('Pass it to `settle`. Only the worker with the current lease can settle the task or extend the lease.'),
@@ -153,6 +159,8 @@ export const SettleRequest = Strict(
           examples: ['503 from upstream'],
         }),
       ),
+      error: Optional(AttemptError),
+      timedOut: Optional(Flag('Records the attempt as `timed-out`.', { examples: [true] })),
       dead: Optional(Flag('Makes the task a dead letter now, even if it has attempts left.', { examples: [true] })),
       ...taskChange,
     }),
@@ -164,10 +172,32 @@ export const SettleRequest = Strict(
       { position: JsonOrBytes('The next attempt gets this as `progress`. At most 64 KiB.', inBase64('a `position`')) },
       requiring('position'),
     ),
-    release: Settlements('Returns tasks without counting the attempt.', taskChange),
+    release: Settlements('Returns tasks without counting the attempt.', {
+      delayMs: Optional(
+        Within({ min: 0, max: DELAY_MS.max }, 'Snoozes the task for this many milliseconds. Default: 0.', 60_000),
+      ),
+      ...taskChange,
+    }),
   },
   undefined,
   { examples: [{ ack: [{ leaseId: LEASE_ID }] }] },
+);
+
+const EndCause = OneOf(
+  END_CAUSES,
+  'Why the lease has ended. `aborted`: an operator ended the attempt. `lease-lost`: any other reason.',
+);
+
+export const WatchBody = Strict({
+  leaseIds: List(leaseId, 'The leases to watch.', { minItems: 1, maxItems: LEASE_TASKS, examples: [[LEASE_ID]] }),
+  waitMs: Optional(
+    Within({ min: 0, max: WAIT_MS }, 'How long to wait if no lease has ended, in milliseconds. Default: 0.', 10_000),
+  ),
+});
+export const EndedLease = Strict({ leaseId: Text(), cause: EndCause, detail: Text('The cause, in a sentence.') });
+export const WatchAnswer = Strict(
+  { ended: List(EndedLease) },
+  'Leases that have ended. The list can be incomplete, or empty before `waitMs` is over: call again with the others.',
 );
 
 /** The result of one settlement, accepted or refused. It is no union, because serializing a union validates each item. */
@@ -175,6 +205,8 @@ export const SettleOutcome = Strict({
   leaseId: Text(),
   ok: Flag(),
   leaseUntil: Optional(Time('The end of an extended lease.')),
+  maxRunMs: Optional(Count('The time-out of an extended attempt. A new setting of the topic can change it.')),
+  cause: Optional(EndCause),
   code: Optional(
     Text(
       'Why the item was refused: `lease-lost`, `lease-invalid`, `run-limit` (extend), `result-too-large` (ack, progress), `payload-too-large`, `topic-full` (a larger payload), `topic-damaged`, or `invalid-input`.',

@@ -1,4 +1,5 @@
 /** The schemas of tasks: input, state and lists. */
+import { ATTEMPT_OUTCOMES } from '../../core/attempt-history.ts';
 import {
   DELAY_MS,
   ENQUEUE_TASKS,
@@ -6,6 +7,7 @@ import {
   MESSAGE_ID_BYTES,
   PAGE_TASKS,
   PRODUCER_ID_CHARACTERS,
+  RUN_MS,
   WAIT_MS,
 } from '../../core/bounds.ts';
 import { pageRequest, Refusal, TaskId, TOPIC } from './common.ts';
@@ -96,6 +98,9 @@ const taskFields = {
     ),
   ),
   ...timing,
+  maxRunMs: Optional(
+    Within(RUN_MS, "The time-out of each attempt, in milliseconds. Default: the topic's `maxRunMs`.", 60_000),
+  ),
   onDuplicate: Optional(OnDuplicate),
   maxDelayMs: Optional(
     Within(
@@ -182,6 +187,24 @@ export const EnqueueAnswer = Strict(
   'One result for each task, in the same order. Check each `id`: null means that the task was refused.',
 );
 
+const errorKind = {
+  name: Text('The class of the error.', { examples: ['TypeError'] }),
+  code: Optional(Text(undefined, { examples: ['ECONNREFUSED'] })),
+};
+export const AttemptError = Strict(
+  {
+    ...errorKind,
+    stack: Optional(Text('The stack trace. The queue keeps the first 2,048 characters.')),
+    causes: Optional(
+      List(
+        Strict({ ...errorKind, message: Text() }),
+        'The errors behind this one, the nearest first. The queue keeps four, each with 256 characters of its message.',
+      ),
+    ),
+  },
+  'The error that failed the attempt. Its message is the `reason`.',
+);
+
 export const AttemptInfo = Strict({
   attempt: Count(),
   worker: Nullable(Text()),
@@ -189,11 +212,12 @@ export const AttemptInfo = Strict({
   endedAt: Nullable(Time()),
   outcome: Nullable(
     OneOf(
-      ['done', 'nack', 'dead', 'lapsed', 'released', 'cancelled'],
-      'How the attempt ended. Null: it is still running.',
+      ATTEMPT_OUTCOMES,
+      'How the attempt ended. `lapsed`: its lease ran out. `aborted`: an operator ended it. Null: it is still running.',
     ),
   ),
   reason: Nullable(Text()),
+  error: Nullable(AttemptError),
 });
 
 export const TaskState = OneOf(TASK_STATES);
@@ -210,7 +234,11 @@ export const TaskInfo = Component(
     metadata: Strings(),
     attempt: Count('The number of attempts so far, including the current one.'),
     maxAttempts: Count(),
-    attempts: List(AttemptInfo, 'The last twenty attempts, oldest first.'),
+    maxRunMs: Nullable(Count('The time-out of each attempt, in milliseconds. Null: none.')),
+    attempts: List(
+      AttemptInfo,
+      'The last twenty attempts, oldest first. In a long history, old errors have no `stack`.',
+    ),
     progress: Progress,
     result: JsonOrBytes(
       'The result that the worker sent. Null: none.',
@@ -241,7 +269,7 @@ export const ListRequest = Strict({
   ),
   preview: Optional(
     Flag(
-      'Omits progress and results, and gives only the first 200 characters of each payload, as text. Default: false.',
+      'Omits progress, results and the errors of attempts, and gives only the first 200 characters of each payload, as text. Default: false.',
     ),
   ),
   ...pageRequest('tasks', PAGE_TASKS, 8192),
@@ -276,6 +304,10 @@ export const CancelQuery = Strict({
   reason: Optional(
     Text('Why the task is cancelled, for people to read.', { maxLength: 1024, examples: ['no longer wanted'] }),
   ),
+});
+
+export const EndAttemptBody = Strict({
+  reason: Optional(Text('Why the attempt is ended, for people to read.', { maxLength: 1024, examples: ['it hangs'] })),
 });
 
 export const CancelBody = Strict(

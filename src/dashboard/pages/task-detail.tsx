@@ -188,6 +188,8 @@ const OUTCOMES = {
   nack: 'failed',
   dead: 'given up',
   lapsed: 'lease ran out',
+  'timed-out': 'timed out',
+  aborted: 'ended by an operator',
   released: 'given back',
   cancelled: 'cancelled',
 } as const;

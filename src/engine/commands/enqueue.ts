@@ -168,7 +168,7 @@ function insert(
   heldBy: string | null,
 ): string {
   const { state } = engine;
-  const { payload, metadata, priority, messageId, expiresAt, maxAttempts } = task;
+  const { payload, metadata, priority, messageId, expiresAt, maxAttempts, maxRunMs } = task;
   const dueAt = heldBy === null ? task.dueAt : HELD;
   const placed = place(
     state,
@@ -179,6 +179,7 @@ function insert(
       priority,
       attempt: 0,
       maxAttempts,
+      maxRunMs,
       era: topic.era,
       enqueuedAt: now,
       expiresAt,

@@ -8,6 +8,7 @@
 
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
+import { isSuspect } from '../../core/attempt-history.ts';
 import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -22,7 +23,7 @@ import { damageError, type State } from '../state/state.ts';
 import { rowsWithinBytes } from '../state/steps.ts';
 import { contentOf, decode, metadataOf } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { inlineBytes, isRetry, successor, taskBytes } from '../state/task-row.ts';
+import { inlineBytes, isRetry, maxRunMsOf, successor, taskBytes } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
@@ -139,8 +140,11 @@ function throwMisses({ misses }: Call): void {
 const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
 
 /** Whether a task may be prefetched. Never on its last attempt: a worker crash would dead-letter it before it has run. */
-const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts }: TaskRow): boolean =>
-  allowsPrefetch(settings) && attempt + 1 < (maxAttempts ?? settings.maxAttempts);
+const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
+  allowsPrefetch(settings) &&
+  maxRunMs === null &&
+  attempt + 1 < (maxAttempts ?? settings.maxAttempts) &&
+  !isSuspect(history, false);
 
 /** Serves `order: 'priority'` from the first `width` topics of each tier. @returns whether more topics may be ready */
 function takeByTier(engine: Engine, call: Call, width: number): boolean {
@@ -282,7 +286,9 @@ function nextRetry({ undo }: State, log: Log): TaskRow | null | undefined {
 function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void {
   const { leaseId, now, request } = call;
   const { settings, leaseCalls } = log.topic;
-  const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, settings.maxRunMs ?? Number.POSITIVE_INFINITY);
+  const maxAttempts = row.maxAttempts ?? settings.maxAttempts;
+  const maxRunMs = maxRunMsOf(row, settings);
+  const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
   // Its entry must go now. If the task came back before the next lease, it would keep its old place ahead of other retries.
   if (isRetry(row)) log.open?.dropFirstRetry(state.undo);
@@ -305,10 +311,13 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
     metadata: metadataOf(row),
     priority: row.priority,
     attempt,
+    maxAttempts,
     progress: decode(row.progress),
     enqueuedAt: row.enqueuedAt,
     leaseId: formatLeaseToken(leaseId, row),
     leaseUntil,
+    ...(maxRunMs !== null && { maxRunMs }),
+    ...(isSuspect(row.history, attempt >= maxAttempts) && { suspect: true }),
   });
 }
 

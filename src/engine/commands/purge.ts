@@ -1,5 +1,5 @@
 /**
- * A purge cancels all waiting tasks of a topic, or of all topics below a prefix.
+ * A purge cancels all tasks of a topic, or of all topics below a prefix.
  *
  * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit of a
  * purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them. `finishPurge` then
@@ -17,7 +17,7 @@ import { known } from '../queries/topic-info.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { stepsOf } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
-import { isPurged } from '../state/task-row.ts';
+import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
@@ -84,8 +84,8 @@ export async function finishPurge(engine: Engine, name: string): Promise<void> {
 }
 
 function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void {
-  const earlier = tasks.filter((task) => isPurged(state.topic(task.topic), task));
-  forAll(earlier, (row) => end(state, row, 'cancelled', { reason: 'purged' }, env.now()));
+  const earlier = tasks.filter((task) => !isSettled(task) && task.era < state.topic(task.topic).era);
+  forAll(earlier, (row) => end(state, row, 'cancelled', { reason: 'purged', leaseId: null }, env.now()));
 }
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {

@@ -3,7 +3,8 @@
  * where such a task goes. It stays in its row, moves to another log or to the delayed tasks, or becomes a dead letter.
  */
 
-import { type AttemptOutcome, withAttempt } from '../../core/attempt-history.ts';
+import { type Ending, withAttempt } from '../../core/attempt-history.ts';
+import { backoffMs } from '../../core/backoff.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -11,20 +12,20 @@ import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
-import { changed } from '../state/task-row.ts';
+import { changed, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /** The maximum back-off that a retry spends in its row. With more, it becomes a delayed task and frees the completion cursor. */
 const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
 
-interface Failure {
-  readonly outcome: AttemptOutcome;
-  readonly reason: string | null;
+interface Failure extends Ending {
+  /** The worker has reported the failure itself. */
+  readonly byWorker: boolean;
   /** The back-off before the next attempt. */
   readonly waitMs: number;
   /** The worker has asked for a dead letter, even if attempts are left. */
-  readonly isDead: boolean;
+  readonly isDead?: boolean;
   /** The worker's new payload or priority. */
   readonly change?: Partial<TaskRow>;
 }
@@ -35,36 +36,59 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
   const isEarlier = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
   if (topic.settings.ordered && row.era >= topic.era && [...engine.leases.of(topic)].some(isEarlier))
     requeue(engine, row, { ...released(row, reason, now), leaseId: null }, null, now);
-  else fail(engine, topic, row, { outcome: 'lapsed', reason, waitMs: 0, isDead: false }, now);
+  else
+    fail(
+      engine,
+      topic,
+      row,
+      timeOutOf(engine, topic, row) ?? { outcome: 'lapsed', reason, waitMs: 0, byWorker: false },
+      now,
+    );
 }
 
-/** Returns a task without counting its attempt. @param change the worker's new payload or priority */
-export function release(engine: Engine, topic: Topic, row: TaskRow, change: Partial<TaskRow>, now: number): void {
+/** The failure of an attempt whose lease has lasted until its time-out. Null: the lease ran out earlier. */
+function timeOutOf({ env }: Engine, { settings }: Topic, row: TaskRow): Failure | null {
+  const maxRunMs = maxRunMsOf(row, settings);
+  if (maxRunMs === null || row.leaseUntil! < row.leasedAt! + maxRunMs) return null;
+  const waitMs = backoffMs(row.attempt, settings, env.random());
+  return { outcome: 'timed-out', reason: `timed out after ${maxRunMs} ms`, waitMs, byWorker: false };
+}
+
+/** Returns a task without counting its attempt. With a wait, this is a snooze. */
+export function release(
+  engine: Engine,
+  topic: Topic,
+  row: TaskRow,
+  { waitMs, change }: Pick<Failure, 'waitMs' | 'change'>,
+  now: number,
+): void {
   if (row.era < topic.era) end(engine.state, row, 'cancelled', { reason: 'purged' }, now);
-  else requeue(engine, row, { ...released(row, null, now), ...change }, null, now);
+  else requeue(engine, row, { ...released(row, null, now), ...change }, dueAfter(row, waitMs, now), now);
 }
 
 /** Ends a failed attempt. The task waits for a retry, or becomes a dead letter if it has no attempt left. */
 export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failure, now: number): void {
   const { state } = engine;
-  const { outcome, reason, waitMs, isDead, change } = failure;
+  const { outcome, reason, waitMs, byWorker, isDead, change } = failure;
   if (row.era < topic.era) {
     end(state, row, 'cancelled', { reason: 'purged' }, now);
     return;
   }
-  const byWorker = outcome === 'nack';
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
-    const history = historyWith(row, byWorker ? 'dead' : outcome, reason, now);
+    const history = historyWith(row, outcome === 'nack' ? { ...failure, outcome: 'dead' } : failure, now);
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
     if (topic.settings.ordered && topic.settings.stopAtDead) releaseFollowers(state, topic, row, byWorker, now);
     return;
   }
-  // The back-off ends no later than the time to live, so that the task expires on time.
-  const dueAt = waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
+  const dueAt = dueAfter(row, waitMs, now);
   // After a nack the row keeps the lease id, so that a repeated nack gets the same answer.
   const leaseId = byWorker ? row.leaseId : null;
-  requeue(engine, row, { history: historyWith(row, outcome, reason, now), leaseId, ...change }, dueAt, now);
+  requeue(engine, row, { history: historyWith(row, failure, now), leaseId, ...change }, dueAt, now);
 }
+
+/** When a wait ends. Null: at once. It ends no later than the time to live, so that the task expires on time. */
+const dueAfter = (row: TaskRow, waitMs: number, now: number): number | null =>
+  waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
 
 function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
   const { state, memory } = engine;
@@ -109,8 +133,8 @@ function releaseFollowers(state: State, topic: Topic, first: TaskRow, byWorker: 
 /** The columns that record a release, and take its attempt back. */
 const released = (row: TaskRow, reason: string | null, now: number): Pick<TaskRow, 'attempt' | 'history'> => ({
   attempt: row.attempt - 1,
-  history: historyWith(row, 'released', reason, now),
+  history: historyWith(row, { outcome: 'released', reason }, now),
 });
 
-const historyWith = (row: TaskRow, outcome: AttemptOutcome, reason: string | null, at: number): TaskRow['history'] =>
-  withAttempt(row.history, { ...row, attempt: row.attempt - 1 }, { at, outcome, reason });
+const historyWith = (row: TaskRow, ending: Ending, at: number): TaskRow['history'] =>
+  withAttempt(row.history, { ...row, attempt: row.attempt - 1 }, { ...ending, at });

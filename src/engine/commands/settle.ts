@@ -2,8 +2,11 @@
  * A settle call carries a worker's reports on its leases: ack, nack, release, extend and progress. Each report needs the current
  * lease id of its task (Q3), and is accepted or refused on its own.
  */
+
+import { checkBoolean } from '../../api/check-settings.ts';
 import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../api/queue.ts';
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
+import { checkAttemptError } from '../../core/attempt-error.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
@@ -15,13 +18,14 @@ import { priorityFault } from '../../core/priority.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { contentBytes, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { whyEnded } from '../queries/watch-leases.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { replaceContent, storeContent, withOwnBytes } from '../state/task-content.ts';
-import { changed, taskBytes } from '../state/task-row.ts';
+import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { fail, release } from './retry.ts';
@@ -39,21 +43,23 @@ interface Item<K extends Kind = Kind> {
   readonly input: Input<K>;
   readonly token: LeaseToken;
   /**
-   * The start of a nack's back-off, and its random factor. Both are fixed before the decision, because large content may be
+   * The start of a back-off or a snooze, and its random factor. Both are fixed before the decision, because large content may be
    * written ahead under a key that contains the due time.
    */
   readonly receivedAt: number;
   readonly jitter: number;
 }
 
-/** Applies one report to a leased task. @returns the end of the lease if the lease goes on */
+type Terms = { readonly leaseUntil: number; readonly maxRunMs?: number };
+
+/** Applies one report to a leased task. @returns the terms of the lease if the lease goes on */
 type Handler<K extends Kind> = (
   engine: Engine,
   topic: Topic,
   row: LeasedRow,
   item: Item<K>,
   now: number,
-) => number | undefined;
+) => Terms | undefined;
 
 const HANDLERS: { readonly [K in Kind]: Handler<K> } = { extend, progress, ack, nack, release: releaseItem };
 
@@ -121,22 +127,20 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   const { kind, input } = item;
   const { leaseId, place } = item.token;
   const row = state.get('task', place);
-  if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');
+  if (row?.leaseId !== leaseId) return lost(state, item, row);
   // An earlier ack, nack or release has ended this lease. Repeating that report succeeds again (idempotence).
   if (row.status !== 'leased') {
     const isSame =
       row.status === 'done' ? kind === 'ack' : (kind === 'nack' || kind === 'release') && row.status !== 'cancelled';
-    return isSame ? { leaseId: input.leaseId, ok: true } : refused(input.leaseId, 'lease-lost');
+    return isSame ? { leaseId: input.leaseId, ok: true } : lost(state, item, row);
   }
   const changesBefore = state.changedRows.length;
   try {
     const topic = state.topic(row.topic);
     if (topic.damage !== null) throw damageError(topic);
     assertLease(row);
-    const leaseUntil = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);
-    return leaseUntil === undefined
-      ? { leaseId: input.leaseId, ok: true }
-      : { leaseId: input.leaseId, ok: true, leaseUntil };
+    const terms = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);
+    return { leaseId: input.leaseId, ok: true, ...terms };
   } catch (error) {
     // An item that has already changed a row cannot be refused alone. Rethrowing rolls the whole decision back.
     if (!(error instanceof QueueError) || state.changedRows.length > changesBefore) throw error;
@@ -144,25 +148,26 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   }
 }
 
-function extend(
-  { state }: Engine,
-  { settings }: Topic,
-  row: LeasedRow,
-  { input }: Item<'extend'>,
-  now: number,
-): number {
+/** Refuses an item whose lease has ended. The worker of an extension is still running, so it learns the cause. */
+const lost = (state: State, { kind, input: { leaseId } }: Item, row: TaskRow | null): SettleItem =>
+  kind === 'extend'
+    ? { leaseId, ok: false, code: 'lease-lost', ...whyEnded(state, row) }
+    : refused(leaseId, 'lease-lost');
+
+function extend({ state }: Engine, { settings }: Topic, row: LeasedRow, { input }: Item<'extend'>, now: number): Terms {
   const leaseMs = integer(input.leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max);
-  const runLimit = settings.maxRunMs === null ? Number.POSITIVE_INFINITY : row.leasedAt + settings.maxRunMs;
+  const maxRunMs = maxRunMsOf(row, settings);
+  const runLimit = row.leasedAt + (maxRunMs ?? Number.POSITIVE_INFINITY);
   if (runLimit <= now) throw new QueueError('run-limit');
   const leaseUntil = Math.min(now + leaseMs, runLimit);
   state.put('task', row, changed(row, { leaseUntil }));
-  return leaseUntil;
+  return maxRunMs === null ? { leaseUntil } : { leaseUntil, maxRunMs };
 }
 
-function progress({ state }: Engine, _topic: Topic, row: LeasedRow, { input }: Item<'progress'>): number {
+function progress({ state }: Engine, _topic: Topic, row: LeasedRow, { input }: Item<'progress'>): Terms {
   const position = encodePayload(input.position, '/position', PROGRESS_BYTES);
   state.put('task', row, changed(row, { progress: position }));
-  return row.leaseUntil;
+  return { leaseUntil: row.leaseUntil };
 }
 
 function ack(engine: Engine, _topic: Topic, row: LeasedRow, { input }: Item<'ack'>, now: number): undefined {
@@ -180,16 +185,19 @@ function nack(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'nack'>, 
   const { input, receivedAt, jitter } = item;
   const reason = checkReason(input.reason, '/reason');
   const delayMs = optionalInteger(input.delayMs, '/delayMs', 0, DELAY_MS.max);
-  if (input.dead !== undefined && typeof input.dead !== 'boolean') {
-    throw invalid('/dead', input.dead, 'true or false', 'true');
-  }
+  const isDead = checkBoolean(input.dead ?? false, '/dead');
+  const outcome = checkBoolean(input.timedOut ?? false, '/timedOut') ? 'timed-out' : 'nack';
+  const error = input.error === undefined ? null : checkAttemptError(input.error, '/error');
   const waitMs = receivedAt + (delayMs ?? backoffMs(row.attempt, topic.settings, jitter)) - now;
   const change = applyChange(engine, topic, row, input);
-  fail(engine, topic, row, { outcome: 'nack', reason, waitMs, isDead: input.dead ?? false, change }, now);
+  fail(engine, topic, row, { outcome, reason, error, waitMs, byWorker: true, isDead, change }, now);
 }
 
-function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, { input }: Item<'release'>, now: number): undefined {
-  release(engine, topic, row, applyChange(engine, topic, row, input), now);
+function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'release'>, now: number): undefined {
+  const { input, receivedAt } = item;
+  const delayMs = optionalInteger(input.delayMs, '/delayMs', 0, DELAY_MS.max);
+  const waitMs = delayMs ? receivedAt + delayMs - now : 0;
+  release(engine, topic, row, { waitMs, change: applyChange(engine, topic, row, input) }, now);
 }
 
 /** Checks the new priority and payload of a nack or a release, and stores a large payload. @returns the changed columns */
@@ -222,10 +230,10 @@ const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[
 const ITEM = '{"leaseId": "pBLH0mH7xyzw2OeQ3yIcfA.5.17.mail/welcome"}';
 const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
   ack: new Set(['leaseId', 'result']),
-  nack: new Set(['leaseId', 'delayMs', 'reason', 'dead', 'payload', 'priority']),
+  nack: new Set(['leaseId', 'delayMs', 'reason', 'error', 'timedOut', 'dead', 'payload', 'priority']),
   extend: new Set(['leaseId', 'leaseMs']),
   progress: new Set(['leaseId', 'position']),
-  release: new Set(['leaseId', 'payload', 'priority']),
+  release: new Set(['leaseId', 'delayMs', 'payload', 'priority']),
 };
 const LISTS: ReadonlySet<string> = new Set(Object.keys(FIELDS));
 

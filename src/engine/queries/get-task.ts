@@ -11,6 +11,7 @@ import type { Engine } from '../engine.ts';
 import type { State } from '../state/state.ts';
 import { decode, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
+import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 import { largeRead } from './decode-budget.ts';
@@ -65,9 +66,11 @@ export const withContent = (state: State, task: AnyTask): AnyTask => ({
 export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
   infoOf(state.topic(task.topic), withContent(state, task), now);
 
-/** Describes a task without its payload, progress and result. */
-export const outlineOf = (topic: Topic, task: AnyTask, now: number): TaskInfo =>
-  infoOf(topic, { ...task, payload: 'null', progress: null, result: null }, now);
+/** Describes a task without its payload, progress and result, and without the errors of its attempts. */
+export function outlineOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
+  const info = infoOf(topic, { ...task, payload: 'null', progress: null, result: null }, now);
+  return { ...info, attempts: info.attempts.map((attempt) => ({ ...attempt, error: null })) };
+}
 
 /** Converts a task's row to its API form. @param task must hold its large values, not references (see `withContent`) */
 export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
@@ -83,6 +86,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
     metadata: metadataOf(task),
     attempt: task.attempt,
     maxAttempts: task.maxAttempts ?? topic.settings.maxAttempts,
+    maxRunMs: maxRunMsOf(task, topic.settings),
     attempts: attemptsOf(task),
     progress: decode(task.progress),
     result: decode(task.result),
@@ -101,13 +105,13 @@ const reasonOf = (task: AnyTask, state: TaskState): string | null =>
 
 function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
   const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;
-  const past: AttemptInfo[] = [...parseHistory(history)];
+  const past: AttemptInfo[] = parseHistory(history).map((ended) => ({ error: null, ...ended }));
   if (leaseUntil === null) return past;
   const isOver = status !== 'leased';
   const outcome = status === 'done' ? 'done' : status === 'cancelled' ? 'cancelled' : isOver ? 'lapsed' : null;
   past.push({
     ...{ attempt, worker, leasedAt: leasedAt!, endedAt: isOver ? changedAt : null },
-    ...{ outcome, reason: isOver ? reason : null },
+    ...{ outcome, reason: isOver ? reason : null, error: null },
   });
   return past;
 }

@@ -22,7 +22,7 @@ export async function waitForTask(
   if (ms === 0) return getTask(engine, name, id);
   // Returns null for an unsettled task, so that a wait keeps no copy of the payload.
   const readSettled = () => getTask(engine, name, id).then((task) => (task.settledAt === null ? null : task));
-  const settled = await events.until(String(id).slice(0, ULID_LENGTH), ms, signal, readSettled, Boolean);
+  const settled = await events.until([String(id).slice(0, ULID_LENGTH)], ms, signal, readSettled, Boolean);
   return settled ?? getTask(engine, name, id);
 }
 
@@ -40,5 +40,5 @@ export function waitForDrain(
     const { ready, delayed, leased } = (await topic(engine, name)).counts;
     return ready + delayed + leased === 0;
   };
-  return events.until(`drained/${name}`, ms, signal, isDrained, Boolean);
+  return events.until([`drained/${name}`], ms, signal, isDrained, Boolean);
 }

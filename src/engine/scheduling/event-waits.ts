@@ -17,12 +17,12 @@ export class EventWaits {
   }
 
   /**
-   * Calls `read` now and after each event, until `isDone` accepts the value, the time is over, or the caller aborts.
+   * Calls `read` now and after each of the events, until `isDone` accepts the value, the time is over, or the caller aborts.
    * @param timeoutMs null: no time limit
    * @returns the last value that was read
    */
   async until<T>(
-    event: string,
+    events: readonly string[],
     timeoutMs: number | null,
     signal: AbortSignal | undefined,
     read: () => Promise<T>,
@@ -34,14 +34,14 @@ export class EventWaits {
       if (left === 0 || signal?.aborted || this.#isStopped) return read();
       // The call subscribes before it reads, so it cannot miss an event in between.
       const { promise, resolve } = deferred<void>();
-      addTo(this.#waiting, event, resolve);
+      for (const event of events) addTo(this.#waiting, event, resolve);
       const cancel = whenOver(this.#env, left, signal, resolve);
       try {
         const value = await read();
         if (isDone(value)) return value;
         await promise;
       } finally {
-        deleteFrom(this.#waiting, event, resolve);
+        for (const event of events) deleteFrom(this.#waiting, event, resolve);
         cancel();
       }
     }

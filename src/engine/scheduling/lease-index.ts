@@ -8,6 +8,7 @@ import { assertLease } from '../state/invariants.ts';
 import type { Log, Topic } from '../state/topic.ts';
 
 export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'> {
+  readonly leaseId: string;
   readonly leasedAt: number;
   /** The id of the API key that took the lease. Null: the caller had no key. */
   readonly key: string | null;
@@ -20,8 +21,8 @@ export class LeaseIndex {
   /** Adds the lease of a leased task. */
   add(log: Log, row: TaskRow): void {
     assertLease(row);
-    const { topic, tier, id, worker, leasedAt } = row;
-    const lease = { topic, tier, id, worker, leasedAt, key: keyOfLease(row.leaseId) };
+    const { topic, tier, id, worker, leaseId, leasedAt } = row;
+    const lease = { topic, tier, id, worker, leaseId, leasedAt, key: keyOfLease(leaseId) };
     const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
     if (leases.size === 0) this.#byLog.set(log, leases);
     leases.set(id, lease);
@@ -39,6 +40,10 @@ export class LeaseIndex {
 
   deleteTopic({ logs }: Topic): void {
     for (const log of logs) for (const id of this.#byLog.get(log)?.keys() ?? []) this.delete(log, id);
+  }
+
+  has(log: Log | undefined, id: number, leaseId: string): boolean {
+    return log !== undefined && this.#byLog.get(log)?.get(id)?.leaseId === leaseId;
   }
 
   countOf(key: string): number {

@@ -40,6 +40,8 @@ export interface DelayedRun {
 
 /** The events that the engine reports to the queue. Each `…Due` event has the topics whose timers of that kind have fired. */
 export interface Listeners {
+  /** @param task the row as it was during the lease */
+  leaseEnded(task: TaskRow): void;
   tasksDue(topics: readonly string[]): void;
   delayedDue(topics: readonly string[]): void;
   waitingDue(topics: readonly string[]): void;

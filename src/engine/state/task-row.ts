@@ -1,5 +1,6 @@
 /** Pure functions of a task's row: its stage, its next deadline, its size, and its next version. */
 import { DEAD_TIER } from '../../core/bounds.ts';
+import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/row-accessors.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
 
@@ -29,6 +30,9 @@ export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
   before.status === 'leased' &&
   (after.status === 'ready' || after.status === 'moved') &&
   after.attempt === before.attempt;
+
+/** The time-out of a task's attempts, in milliseconds. Null: none. */
+export const maxRunMsOf = (task: Task, settings: TopicSettings): number | null => task.maxRunMs ?? settings.maxRunMs;
 
 /** The task's next deadline: the end of its lease, of its back-off, or of its time to live. Null: it has none. */
 export function dueTime(row: TaskRow): number | null {

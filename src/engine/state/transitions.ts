@@ -59,6 +59,7 @@ const freshRow = (topic: string, content: Content, tier: number, id: number): Ta
   priority: content.priority,
   attempt: content.attempt,
   maxAttempts: content.maxAttempts,
+  maxRunMs: content.maxRunMs,
   era: content.era,
   enqueuedAt: content.enqueuedAt,
   expiresAt: content.expiresAt,

@@ -10,6 +10,7 @@
 import { randomUUID } from 'node:crypto';
 import { enqueueInParts, refusal } from '../../api/enqueue-parts.ts';
 import {
+  type FullArgs,
   type Implementations,
   invoke,
   type NamesWith,
@@ -31,7 +32,7 @@ import type {
   TopicSummary,
 } from '../../api/queue.ts';
 import { mayUse, narrowPrefix } from '../../core/api-key.ts';
-import { QueueError } from '../../core/errors.ts';
+import { ERROR_CODES, QueueError } from '../../core/errors.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { checkSelector, checkTopics, isPrefix } from '../../core/names.ts';
 import { outsidePrefixes, scopedSchedules } from './scoped-schedules.ts';
@@ -59,7 +60,11 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
     super((name, args) => this.#dispatch(name, args));
     this.#queue = queue;
     this.#prefixes = prefixes;
-    this.#custom = { ...scopedSchedules(queue, prefixes), topics: (request) => this.#listTopics(request) };
+    this.#custom = {
+      ...scopedSchedules(queue, prefixes),
+      topics: (request) => this.#listTopics(request),
+      watchLeases: (request) => this.#watchLeases(request),
+    };
   }
 
   async #dispatch(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
@@ -125,6 +130,13 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
     };
   }
 
+  async #watchLeases(...[request]: FullArgs<'watchLeases'>) {
+    const foreign = request.leaseIds.filter((leaseId) => this.#isForeign(leaseId));
+    if (foreign.length === 0) return this.#queue.watchLeases(request);
+    const detail = ERROR_CODES['lease-lost'];
+    return { ended: foreign.map((leaseId) => ({ leaseId, cause: 'lease-lost' as const, detail })) };
+  }
+
   async #listTopics({
     prefix = '',
     limit = 100,
@@ -169,10 +181,12 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
   }
 
   #maskLeaseIds<T extends { readonly leaseId: string }>(items: readonly T[]): readonly T[] {
-    return items.map((item) => {
-      const token = parseLeaseToken(item.leaseId);
-      return token === null || mayUse(this.#prefixes, token.place.topic) ? item : { ...item, leaseId: NO_LEASE };
-    });
+    return items.map((item) => (this.#isForeign(item.leaseId) ? { ...item, leaseId: NO_LEASE } : item));
+  }
+
+  #isForeign(leaseId: string): boolean {
+    const token = parseLeaseToken(leaseId);
+    return token !== null && !mayUse(this.#prefixes, token.place.topic);
   }
 }
 

@@ -16,6 +16,7 @@ export const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
   'request-timeout': 408,
   'task-settled': 409,
   'task-leased': 409,
+  'task-not-leased': 409,
   'task-replaced': 409,
   'sequence-reused': 409,
   'lease-lost': 409,

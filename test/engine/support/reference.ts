@@ -31,7 +31,6 @@ export interface Task {
   position: number;
   /** A worker has had the task since it got this position. */
   hasBegun: boolean;
-  isPurged: boolean;
   isReplaced: boolean;
 }
 
@@ -76,7 +75,7 @@ export class Reference {
     if (owner) owner.isReplaced = true;
     const task: Task = {
       ...{ id: '', messageId, state: 'ready', payload, priority, attempt: 0, maxAttempts, expiresAt, until: 0 },
-      ...{ settledAt: null, position: ++this.#positions, hasBegun: false, isPurged: false, isReplaced: false },
+      ...{ settledAt: null, position: ++this.#positions, hasBegun: false, isReplaced: false },
     };
     this.#move(task, dueAt);
     this.tasks.push(task);
@@ -99,16 +98,14 @@ export class Reference {
   }
 
   fail(task: Task, delayMs: number, isDead: boolean): void {
-    if (task.isPurged) this.end(task, 'cancelled');
-    else if (isDead || task.attempt >= task.maxAttempts) {
+    if (isDead || task.attempt >= task.maxAttempts) {
       this.end(task, 'dead');
       task.position = ++this.#positions;
     } else Object.assign(task, { state: delayMs > 0 ? 'delayed' : 'ready', until: this.now + delayMs });
   }
 
   release(task: Task): void {
-    if (task.isPurged) this.end(task, 'cancelled');
-    else Object.assign(task, { state: 'ready', attempt: task.attempt - 1 });
+    Object.assign(task, { state: 'ready', attempt: task.attempt - 1 });
   }
 
   end(task: Task, state: TaskState): void {
@@ -146,8 +143,7 @@ export class Reference {
   }
 
   purge(forget: boolean): void {
-    for (const task of this.in('ready', 'delayed', 'dead')) this.end(task, 'cancelled');
-    for (const task of this.in('leased')) task.isPurged = true;
+    for (const task of this.in('ready', 'delayed', 'leased', 'dead')) this.end(task, 'cancelled');
     if (forget) this.#owners.clear();
   }
 

@@ -78,14 +78,17 @@ function readyAgain(
   const failed = delivery.task.attempt >= (maxAttempts ?? settings.maxAttempts);
   const [first, second] = endings;
   if (second !== undefined) return null;
+  const backoff = Math.min(settings.maxBackoffMs, settings.backoffMs * 2 ** (delivery.task.attempt - 1));
   if (first === undefined) {
     if (failed) return null;
-    return { from: latestExpiry(delivery) - facts.history.epoch + STALLED_BACK_MS, why: 'its lease ran out' };
+    const expiry = latestExpiry(delivery);
+    const isTimedOut = settings.maxRunMs !== null && expiry >= delivery.claimedAt + settings.maxRunMs;
+    const waitMs = isTimedOut ? backoff + facts.history.delayedLateMs : 0;
+    return { from: expiry - facts.history.epoch + STALLED_BACK_MS + waitMs, why: 'its lease ran out' };
   }
   const at = first.call.ended!.at;
   if (first.kind === 'release') return { from: at, why: 'it was released' };
   if (failed) return null;
-  const backoff = Math.min(settings.maxBackoffMs, settings.backoffMs * 2 ** (delivery.task.attempt - 1));
   const delayMs = first.delayMs ?? backoff;
   return { from: at + delayMs + (delayMs > 0 ? facts.history.delayedLateMs : 0), why: 'it was given back' };
 }

@@ -215,8 +215,8 @@ export const MUTANTS: readonly Mutant[] = [
     'any-lease-settles',
     'a worker can settle a task with a stale lease',
     SETTLE,
-    "if (row?.leaseId !== leaseId) return refused(input.leaseId, 'lease-lost');",
-    "if (row === null) return refused(input.leaseId, 'lease-lost');",
+    'if (row?.leaseId !== leaseId) return lost(state, item, row);',
+    'if (row === null) return lost(state, item, row);',
   ),
   one(
     'contradiction-accepted',
@@ -240,13 +240,7 @@ export const MUTANTS: readonly Mutant[] = [
     'isDead || row.attempt >= (row',
     'isDead || row.attempt > (row',
   ),
-  one(
-    'retry-at-once',
-    'a retry ignores its delay',
-    RETRY,
-    'const dueAt = waitMs > 0 ?',
-    'const dueAt = waitMs > 1e9 ?',
-  ),
+  one('retry-at-once', 'a retry ignores its delay', RETRY, 'waitMs > 0 ? Math.min(', 'waitMs > 1e9 ? Math.min('),
   one(
     'lease-ends-early',
     'a task is leased again before its lease expires',

@@ -65,6 +65,19 @@ describe.skipIf(database === null)('two servers behind proxies', () => {
     expect((await other.queue.enqueue(topic, floats)).filter(({ id }) => id !== null)).toHaveLength(7);
   });
 
+  it('watch the leases of both owners in one call', async () => {
+    const topics = servers.map((server) => topicOf(server, 'watched-'));
+    const { queue } = servers[0]!;
+    for (const topic of topics) await queue.enqueue(topic, [{ payload: 1 }]);
+    const tasks = [];
+    for (const topic of topics) tasks.push(...(await queue.lease({ topics: [topic], waitMs: SOON_MS })));
+    for (let task = tasks.at(-1); task !== undefined; tasks.pop(), task = tasks.at(-1)) {
+      const watching = queue.watchLeases({ leaseIds: tasks.map(({ leaseId }) => leaseId), waitMs: SOON_MS });
+      await queue.cancel(task.topic, task.id);
+      expect((await watching).ended).toMatchObject([{ leaseId: task.leaseId, cause: 'cancelled' }]);
+    }
+  });
+
   it('release the tasks of a lease call whose answer was lost between them', async () => {
     const [owner, other] = servers as [Proxied, Proxied];
     const topic = topicOf(owner, 'lost-');

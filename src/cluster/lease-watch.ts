@@ -1,0 +1,37 @@
+/** Watches leases on all of their owners, and answers as soon as one owner does. */
+import type { FullArgs, Output } from '../api/operations/index.ts';
+import { checkLeaseIds } from '../api/validate.ts';
+import { parseLeaseToken } from '../core/lease-token.ts';
+import { shardOf } from '../core/message-keys.ts';
+import type { Session } from './membership.ts';
+import type { Router } from './router.ts';
+
+/** An owner that loses a shard answers early, so the worker's next call groups the leases anew. */
+export async function watchOnOwners(
+  router: Router,
+  { members, store }: Session,
+  ...[{ signal, ...request }]: FullArgs<'watchLeases'>
+): Promise<Output<'watchLeases'>> {
+  const byOwner = new Map<string | undefined, { readonly topic: string; readonly leaseIds: string[] }>();
+  for (const leaseId of checkLeaseIds(request.leaseIds)) {
+    const topic = parseLeaseToken(leaseId)?.place.topic ?? '';
+    const owner = members.ownerOf(shardOf(topic, store.shards))?.name;
+    const group = byOwner.get(owner) ?? { topic, leaseIds: [] };
+    group.leaseIds.push(leaseId);
+    byOwner.set(owner, group);
+  }
+  const over = new AbortController();
+  const end = (): void => over.abort();
+  if (signal?.aborted) end();
+  signal?.addEventListener('abort', end);
+  const calls = [...byOwner.values()].map(({ topic, leaseIds }) =>
+    router.of(topic, 'watchLeases', [{ ...request, leaseIds, signal: over.signal }]),
+  );
+  try {
+    if (request.waitMs) return await Promise.race(calls);
+    return { ended: (await Promise.all(calls)).flatMap(({ ended }) => ended) };
+  } finally {
+    signal?.removeEventListener('abort', end);
+    end();
+  }
+}

@@ -1,0 +1,108 @@
+/** An attempt error is what the queue keeps of the error that failed an attempt. Its message is the attempt's `reason`. */
+import { ATTEMPT_ERROR, REASON_BYTES } from './bounds.ts';
+import { invalid, textOfError } from './errors.ts';
+import { checkFields } from './fields.ts';
+
+interface ErrorKind {
+  /** The class of the error. */
+  readonly name: string;
+  readonly code?: string;
+}
+
+export interface AttemptError extends ErrorKind {
+  readonly stack?: string;
+  /** The errors behind this one, the nearest first. */
+  readonly causes?: readonly (ErrorKind & { readonly message: string })[];
+}
+
+const ERROR_FIELDS: ReadonlySet<string> = new Set<keyof AttemptError>(['name', 'code', 'stack', 'causes']);
+const CAUSE_FIELDS: ReadonlySet<string> = new Set(['name', 'code', 'message']);
+const EXAMPLE = '{"name": "TypeError"}';
+
+/** Cuts a text to a length, without leaving half of a surrogate pair. */
+export const cut = (text: string, length: number): string => text.slice(0, length).replace(/[\ud800-\udbff]$/, '');
+
+/** Validates an attempt error, and cuts it to its bounds. @throws QueueError `invalid-input` */
+export function checkAttemptError(value: unknown, path: string): AttemptError {
+  const { stack, causes = [], ...kind } = fieldsOf(value, path, ERROR_FIELDS);
+  if (!Array.isArray(causes)) throw invalid(`${path}/causes`, causes, 'an array', '[{"name": "Error", "message": ""}]');
+  const checkedCauses = causes.slice(0, ATTEMPT_ERROR.causes).map((cause: unknown, index) => {
+    const at = `${path}/causes/${index}`;
+    const fields = fieldsOf(cause, at, CAUSE_FIELDS);
+    return { ...checkKind(fields, at), message: checkText(fields.message, `${at}/message`, ATTEMPT_ERROR.message) };
+  });
+  return {
+    ...checkKind(kind, path),
+    ...(stack !== undefined && { stack: checkText(stack, `${path}/stack`, ATTEMPT_ERROR.stack) }),
+    ...(checkedCauses.length > 0 && { causes: checkedCauses }),
+  };
+}
+
+function fieldsOf(value: unknown, path: string, known: ReadonlySet<string>): Readonly<Record<string, unknown>> {
+  if (typeof value !== 'object' || value === null) throw invalid(path, value, 'an object with a name', EXAMPLE);
+  checkFields(value, path, 'an error', known, EXAMPLE);
+  return value as Record<string, unknown>;
+}
+
+const checkKind = ({ name, code }: Readonly<Record<string, unknown>>, path: string): ErrorKind => ({
+  name: checkText(name, `${path}/name`, ATTEMPT_ERROR.name),
+  ...(code !== undefined && { code: checkText(code, `${path}/code`, ATTEMPT_ERROR.name) }),
+});
+
+function checkText(value: unknown, path: string, length: number): string {
+  if (typeof value !== 'string') throw invalid(path, value, 'a string', '"ECONNREFUSED"');
+  return cut(value, length);
+}
+
+/**
+ * Describes a thrown value for a nack, within the bounds. It never throws. It recognises errors by their fields, because those of
+ * another realm are no instances of `Error`.
+ * @returns a reason that is never empty for an error, and the error's details
+ */
+export function describeFailure(thrown: unknown): { readonly reason: string; readonly error?: AttemptError } {
+  const message = read(thrown, 'message');
+  const stack = read(thrown, 'stack');
+  if (typeof message !== 'string' || typeof stack !== 'string')
+    return { reason: cut(textOfError(thrown), REASON_BYTES) };
+  const causes = causesOf(thrown).map((cause) => ({ ...kindOf(cause), message: messageOf(cause) }));
+  // V8 repeats the message above the frames. A long message would leave no room for them.
+  const frames = stack.slice(Math.max(0, stack.search(/^ {4}at /m)));
+  const error = checkAttemptError({ ...kindOf(thrown), stack: frames, causes }, '/error');
+  const reason = message || causes.find((cause) => cause.message !== '')?.message || error.name;
+  return { reason: cut(reason, REASON_BYTES), error };
+}
+
+/** Collects `cause` and the `errors` of an AggregateError, breadth first. The bound also ends a cycle. */
+function causesOf(error: unknown): readonly unknown[] {
+  const found = [error];
+  for (let index = 0; index < found.length && found.length <= ATTEMPT_ERROR.causes; index++) {
+    const errors = read(found[index], 'errors');
+    const next = [read(found[index], 'cause'), ...(Array.isArray(errors) ? errors.slice(0, ATTEMPT_ERROR.causes) : [])];
+    found.push(...next.filter((cause) => cause !== undefined && cause !== null && !found.includes(cause)));
+  }
+  return found.slice(1);
+}
+
+function kindOf(error: unknown): ErrorKind {
+  const [name, code] = [read(error, 'name'), read(error, 'code')];
+  // A subclass that sets no name inherits "Error".
+  const className = typeof name === 'string' && name !== 'Error' ? name : read(read(error, 'constructor'), 'name');
+  return {
+    name: typeof className === 'string' && className !== '' ? className : 'Error',
+    ...((typeof code === 'string' || typeof code === 'number') && { code: String(code) }),
+  };
+}
+
+function messageOf(error: unknown): string {
+  const message = read(error, 'message');
+  return typeof message === 'string' ? message : textOfError(error);
+}
+
+/** Reads a property of any value. Returns undefined if a getter or a proxy throws. */
+export function read(value: unknown, property: string | symbol): unknown {
+  try {
+    return (value as Record<string | symbol, unknown>)[property];
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * A watch is a long poll that ends when one of a worker's leases does. So a worker learns at once that a task was cancelled,
+ * however long its lease is.
+ */
+import type { EndedLease } from '../../api/queue.ts';
+import { checkLeaseIds } from '../../api/validate.ts';
+import { type EndCause, parseHistory } from '../../core/attempt-history.ts';
+import { WAIT_MS } from '../../core/bounds.ts';
+import { ERROR_CODES } from '../../core/errors.ts';
+import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
+import { uidKey } from '../../core/message-keys.ts';
+import { isTopic } from '../../core/names.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import type { EventWaits } from '../scheduling/event-waits.ts';
+import { forAll } from '../state/cache-miss.ts';
+import type { State } from '../state/state.ts';
+import { largeBytesOf, withinBytes } from '../state/steps.ts';
+import { resolvePointer } from '../state/transitions.ts';
+
+interface Watched extends LeaseToken {
+  readonly text: string;
+}
+
+type Why = { readonly cause: EndCause; readonly detail: string };
+const LOST: Why = { cause: 'lease-lost', detail: ERROR_CODES['lease-lost'] };
+
+export async function watchLeases(
+  engine: Engine,
+  events: EventWaits,
+  request: { readonly leaseIds: readonly string[]; readonly waitMs?: number; readonly signal?: AbortSignal },
+): Promise<{ readonly ended: readonly EndedLease[] }> {
+  const leaseIds = checkLeaseIds(request.leaseIds);
+  const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
+  const watched: Watched[] = [];
+  const unknown: EndedLease[] = [];
+  for (const text of leaseIds) {
+    const token = parseLeaseToken(text);
+    // A forged lease id must not make the engine load a topic (Q10).
+    if (token !== null && isTopic(token.place.topic) && !engine.hasNoTasks(token.place.topic))
+      watched.push({ ...token, text });
+    else unknown.push({ leaseId: text, ...LOST });
+  }
+  if (unknown.length > 0) return { ended: unknown };
+  const read = () =>
+    engine.execute(
+      () => endedAmong(engine, watched),
+      (ended) => ended !== null && ended.length > 0,
+    );
+  const ended = await events.until(leaseIds, waitMs, request.signal, read, (some) => some?.length !== 0);
+  return { ended: ended ?? [] };
+}
+
+/** Finds ended leases, as many as one decision may load. @returns null if another server now owns one of the topics */
+function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]): readonly EndedLease[] | null {
+  if (!watched.every(({ place }) => owns('task', place))) return null;
+  const isHeld = forAll(watched, ({ leaseId, place }) =>
+    leases.has(state.topic(place.topic).find(place.tier), place.id, leaseId),
+  );
+  const ended = withinBytes(
+    watched.filter((_, index) => !isHeld[index]),
+    ({ place }) => largeBytesOf(state.topics, place),
+  );
+  return forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));
+}
+
+/** Tells why the last ended attempt of a task has ended. @param row the row that a lease id names @throws CacheMiss */
+export function whyEnded(state: State, row: TaskRow | null): Why {
+  if (row === null) return LOST;
+  const topic = state.topic(row.topic);
+  const task = row.status === 'moved' ? resolvePointer(state, topic, uidKey(row.uid), row.uid) : row;
+  if (task === null) return LOST;
+  if (task.status === 'cancelled') {
+    if (task.era < topic.era) return { cause: 'purged', detail: 'The topic was purged.' };
+    return { cause: 'cancelled', detail: `The task was cancelled${task.reason === null ? '.' : `: ${task.reason}`}` };
+  }
+  const last = parseHistory(task.history).at(-1);
+  if (last?.outcome !== 'timed-out' && last?.outcome !== 'aborted') return LOST;
+  return { cause: last.outcome, detail: `The attempt has ended: ${last.reason}` };
+}
