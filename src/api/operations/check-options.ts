@@ -1,24 +1,26 @@
 /** Checks the optional last argument of a method. A caller in plain JavaScript passes neither the compiler nor a schema. */
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
-import { needsOptions, type Operation, optionFields, takesOptions } from './operation.ts';
+import { type Operation, optionFields } from './operation.ts';
 
 /**
- * Refuses options that are no object, unknown fields, and flags that are no booleans. An ignored option could widen a call:
- * `redrive(topic, { id })` would redrive all dead letters. Commands check the other values themselves.
- * @throws QueueError `invalid-input`
+ * Makes a check that refuses options that are no object, unknown fields, and flags that are no booleans. An ignored option could
+ * widen a call: `redrive(topic, { id })` would redrive all dead letters. Commands check the other values themselves.
+ * @returns a function that throws QueueError `invalid-input`
  */
-export function checkOptions(name: string, operation: Operation, args: readonly unknown[]): void {
-  if (!takesOptions(operation) || needsOptions(operation)) return;
-  const options = args[operation.params?.length ?? 0];
+export function optionsCheck(name: string, operation: Operation): (options: unknown) => void {
   const fields = optionFields(operation);
-  const example = `{ ${Object.keys(fields)[0]}: … }`;
-  if (typeof options !== 'object' || options === null || Array.isArray(options))
-    throw invalid('options', options, `an object with the options of ${name}`, example);
-  const known = new Set([...Object.keys(fields), ...(operation.waits === undefined ? [] : ['signal'])]);
-  checkFields(options, '', `the options of ${name}`, known, example);
-  for (const [field, value] of Object.entries(options)) {
-    if (fields[field]?.type === 'boolean' && value !== undefined && typeof value !== 'boolean')
-      throw invalid(`/${field}`, value, 'true or false', 'true');
-  }
+  const names = Object.keys(fields);
+  const known = new Set(operation.waits === undefined ? names : [...names, 'signal']);
+  const flags = names.filter((field) => fields[field]?.type === 'boolean');
+  const [subject, example] = [`the options of ${name}`, `{ ${names[0]}: … }`];
+  return (options) => {
+    if (typeof options !== 'object' || options === null || Array.isArray(options))
+      throw invalid('options', options, `an object with ${subject}`, example);
+    checkFields(options, '', subject, known, example);
+    for (const flag of flags) {
+      const value = (options as Record<string, unknown>)[flag];
+      if (value !== undefined && typeof value !== 'boolean') throw invalid(`/${flag}`, value, 'true or false', 'true');
+    }
+  };
 }

@@ -3,7 +3,7 @@
  * of API keys, the HTTP client and the test queue all derive from it. CONTRIBUTING.md shows how to add a row.
  */
 import type { Infer } from '../schemas/schema.ts';
-import { checkOptions } from './check-options.ts';
+import { optionsCheck } from './check-options.ts';
 import { needsOptions, type Operation, takesOptions } from './operation.ts';
 import { SCHEDULE_OPERATIONS } from './schedules.ts';
 import { SERVER_OPERATIONS } from './servers.ts';
@@ -74,15 +74,17 @@ export function classWith<Methods, N extends OperationName>(
 ): new (
   dispatch: Dispatch<N>,
 ) => Methods {
+  const methods = names.map((name) => {
+    const operation = OPERATIONS[name];
+    const check = takesOptions(operation) && !needsOptions(operation) ? optionsCheck(name, operation) : null;
+    return { name, check, optionsAt: operation.params?.length ?? 0 };
+  });
   return class {
     constructor(dispatch: Dispatch<N>) {
-      for (const name of names) {
-        const operation = OPERATIONS[name];
-        const optionsAt = operation.params?.length ?? 0;
-        const hasDefault = takesOptions(operation) && !needsOptions(operation);
+      for (const { name, check, optionsAt } of methods) {
         const method = async (...args: unknown[]): Promise<unknown> => {
-          if (hasDefault && args[optionsAt] === undefined) args[optionsAt] = {};
-          checkOptions(name, operation, args);
+          if (check !== null && args[optionsAt] === undefined) args[optionsAt] = {};
+          else check?.(args[optionsAt]);
           return dispatch(name, args);
         };
         Object.assign(this, { [name]: method });
