@@ -13,6 +13,7 @@ import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';
+import { hasOpenMark } from './scheduling/retention.ts';
 import type { Listeners, Scheduler } from './scheduling/scheduler.ts';
 import {
   advanceCursors,
@@ -65,6 +66,13 @@ export class DerivedState implements StateObserver {
       state.undo.record(() => state.prefixes.configure(after.prefix, before));
       state.prefixes.configure(after.prefix, after);
     }
+  }
+
+  onRowDecided({ table, before, after }: RowChange): void {
+    if (table !== 'task' || after === null) return;
+    if (after.status !== 'moved' && (isSettled(after) || after.tier === DEAD_TIER)) this.#on.settled(after.uid);
+    if (before?.status === 'leased' && after.status !== 'leased') this.#on.leaseEnded(before);
+    if (before !== null && isFailure(before, after)) this.#on.failed(before, after.leaseId === null);
   }
 
   onTopicChanged(topic: Topic): void {
@@ -146,21 +154,16 @@ export class DerivedState implements StateObserver {
   #onTaskChanged(change: TaskChange): void {
     const { topic, before, after } = change;
     const { state, scheduler, env } = this.#engine;
-    const { undo } = state;
     const log = topic.log(after.tier);
     const { scanCursor } = log;
     const wasLeased = before?.status === 'leased';
     if (wasLeased !== (after.status === 'leased')) this.#updateLimits(topic, wasLeased);
     applyTaskChange(state, log, before, after);
-    if (isSettled(after) || log.scanCursor > scanCursor + 1) scheduler.retention.mark(log, env.now());
+    const needsMark = isSettled(after) || log.scanCursor > scanCursor + 1;
+    if (needsMark && !hasOpenMark(log, after.changedAt)) scheduler.retention.mark(log, env.now());
     this.#replaceInTotals(log, before, after);
     countTransition(this.#engine, before, after, 1);
-    undo.record(this.#restoreTotals, change);
-    if (after.status !== 'moved' && (isSettled(after) || log.tier === DEAD_TIER))
-      undo.afterDecision(() => this.#on.settled(after.uid));
-    if (wasLeased && after.status !== 'leased') undo.afterDecision(() => this.#on.leaseEnded(before));
-    if (before !== null && isFailure(before, after))
-      undo.afterDecision(() => this.#on.failed(before, after.leaseId === null));
+    state.undo.record(this.#restoreTotals, change);
   }
 
   readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {

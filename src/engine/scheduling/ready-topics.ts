@@ -86,7 +86,8 @@ export class ReadyTopics {
     for (let index = 0; index < treeCount; index++) {
       if (tiers !== null && !tiers.has(index % TIERS)) continue;
       selected |= 1 << index;
-      for (const prefix of ranges) search.addRange(this.#trees[index]!, prefix);
+      const tree = this.#trees[index]!;
+      if (tree.root !== null) for (const prefix of ranges) search.addRange(tree, prefix);
     }
     for (const name of names ?? []) {
       const topic = this.#topics.get(name);

@@ -15,6 +15,12 @@ import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '.
 const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
 const trimTime = (log: Log, { at }: TrimMark): number => at + windowMs(log) + log.topic.settings.retentionMs;
 
+/** Whether the log's last trim mark already covers a task that was settled at this time. */
+export function hasOpenMark(log: Log, settledAt: number): boolean {
+  const last = log.marks.at(-1);
+  return last?.segments === null && settledAt <= last.at + windowMs(log);
+}
+
 export class Retention {
   readonly #state: State;
   readonly #store: Pick<Store, 'segmentSize' | 'trimRows'>;
@@ -26,9 +32,9 @@ export class Retention {
 
   /** Makes sure that an open trim mark covers the tasks that the running decision has settled in a log. */
   mark(log: Log, now: number): void {
+    if (hasOpenMark(log, now)) return;
     const last = log.marks.at(-1);
     if (last?.segments === null) {
-      if (now <= last.at + windowMs(log)) return;
       // The timer that closes the window is late. Moving the window gives the new settlement its full retention.
       this.#setMarks(log, log.marks.with(-1, { ...last, at: Math.ceil(now - windowMs(log)) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {

@@ -17,6 +17,8 @@ export interface CacheEntry {
   stored: Rows[CachedTable] | null;
   /** Whether a decision has written the row since the last commit was sent. */
   isDirty: boolean;
+  /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
+  isEvicted: boolean;
   /** The cache's write count when the row was last loaded, written or sent. It tells whether a pin protects the row. */
   sequence: number;
   /** The estimated memory of the row. */

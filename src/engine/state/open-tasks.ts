@@ -28,9 +28,7 @@ export class OpenTasks extends Deadlines {
     if (!isRetry(after) || isRetry(before)) return;
     // In an ordered topic all retries have the same rank, so they follow their ids.
     const retry = { id: after.id, rank: isOrdered ? 0 : after.changedAt, isRolledBack: false };
-    undo.record(() => {
-      retry.isRolledBack = true;
-    });
+    undo.record(Reflect.set, retry, 'isRolledBack', true);
     this.#retries ??= new TinyQueue<Retry>([], (a, b) => a.rank - b.rank || a.id - b.id);
     this.#retries.push(retry);
   }

@@ -60,6 +60,8 @@ export class Prefix {
   isHandedOver = false;
   /** The number of resident topics in the prefix. */
   topics = 0;
+  /** Whether the running decision has changed the count of completed tasks. `State` owns this field. */
+  isInDecision = false;
   readonly ready: number = 0;
   readonly delayed: number = 0;
   readonly leased: number = 0;

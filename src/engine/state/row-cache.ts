@@ -70,6 +70,7 @@ export class RowCache {
       row,
       stored: row,
       isDirty: false,
+      isEvicted: false,
       sequence: this.#writes,
       bytes: 0,
       older: null,
@@ -102,7 +103,7 @@ export class RowCache {
       // A read that began between the write and this commit returns the old row, so that read's pin must cover this row too.
       cached.sequence = this.#writes;
       if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
-      else if (this.#has(cached)) this.#order.push(cached);
+      else if (!cached.isEvicted) this.#order.push(cached);
     }
     this.#dirty = [];
     return changes;
@@ -151,12 +152,9 @@ export class RowCache {
     return this.#bytes < this.maxBytes / 2 || !isUntouched(task) || task.id <= log.scanCursor + KNOBS.frontTasks;
   }
 
-  #has(cached: CacheEntry): boolean {
-    return (cached.log === null ? this.#rows : cached.log.cached)?.get(cached.name) === cached;
-  }
-
   #delete(cached: CacheEntry): void {
-    if (!this.#has(cached)) return;
+    if (cached.isEvicted) return;
+    cached.isEvicted = true;
     const { log, name, bytes } = cached;
     this.#order.delete(cached);
     this.#bytes -= bytes;

@@ -34,6 +34,8 @@ export type CheckpointDraft = {
 export interface StateObserver {
   /** Runs inside the decision, to update derived state through the undo log. */
   onRowChanged(change: RowChange): void;
+  /** Runs after a decision has succeeded, once for each of its row changes. */
+  onRowDecided(change: RowChange): void;
   /** Runs after a decision has succeeded, once for each topic that it has changed. */
   onTopicChanged(topic: Topic): void;
   /** Runs after a rollback, once for each topic that the refused commits had changed. */
@@ -49,8 +51,21 @@ export interface Commit {
   readonly topics: ReadonlySet<Topic>;
 }
 
-/** For each log or prefix that was changed in place, its row from before the first change. */
-type Snapshots = Map<Log | Prefix, CheckpointRow | PrefixCountRow>;
+/** A log or prefix that was changed in place, and its row from before the first change. */
+interface Snapshot {
+  readonly target: Log | Prefix;
+  readonly before: CheckpointRow | PrefixCountRow;
+}
+
+/** The changes of one decision. While it runs, each of its topics, logs and prefixes has the flag `isInDecision`. */
+interface Decision {
+  readonly rows: RowChange[];
+  readonly snapshots: Snapshot[];
+  readonly topics: Topic[];
+}
+
+/** For each log or prefix that was changed since the last commit, its row as the store has it. */
+type StoredRows = Map<Log | Prefix, Snapshot['before']>;
 
 export class State {
   readonly undo = new UndoLog();
@@ -60,10 +75,9 @@ export class State {
   readonly #cache: RowCache;
   readonly #observer: StateObserver;
   readonly #owns: (table: Table, key: object) => boolean;
-  /** The changes of the running decision. */
-  #decision = { rows: [] as RowChange[], snapshots: new Map() as Snapshots, topics: new Set<Topic>() };
+  #decision: Decision = { rows: [], snapshots: [], topics: [] };
   /** The changes for the next commit, apart from dirty rows. */
-  #unsent = { trimmed: [] as TrimmedRange[], snapshots: new Map() as Snapshots, topics: new Set<Topic>() };
+  #unsent = { trimmed: [] as TrimmedRange[], stored: new Map() as StoredRows, topics: new Set<Topic>() };
 
   /** @param owns whether this server owns the shard of a row */
   constructor(residents: Residents, observer: StateObserver, owns: (table: Table, key: object) => boolean) {
@@ -129,16 +143,11 @@ export class State {
    * @throws the decision's own errors; QueueError `topic-damaged` if it changes a quarantined topic
    */
   attempt<A>(decide: () => A): A | CacheMiss {
-    const decision = { rows: [], snapshots: new Map() as Snapshots, topics: new Set<Topic>() };
+    const decision: Decision = { rows: [], snapshots: [], topics: [] };
     this.#decision = decision;
     let answer: A;
     try {
-      answer = this.undo.decide(() => {
-        const decided = decide();
-        for (const [log, before] of decision.snapshots)
-          if (log instanceof Log) assertCheckpoint(before as CheckpointRow, log, log.open?.size ?? 0);
-        return decided;
-      });
+      answer = this.undo.decide(() => runChecked(decide, decision));
     } catch (error) {
       if (error instanceof CacheMiss) return error;
       if (!(error instanceof InvariantViolation)) throw error;
@@ -147,6 +156,7 @@ export class State {
       this.quarantine(topic, error.message);
       return this.attempt(decide);
     }
+    for (const change of decision.rows) this.#observer.onRowDecided(change);
     for (const topic of decision.topics) {
       this.#unsent.topics.add(topic);
       this.#observer.onTopicChanged(topic);
@@ -198,7 +208,7 @@ export class State {
 
   /** Returns the checkpoint of a log for writing, valid until the decision ends. The next commit stores it. */
   edit(log: Log): CheckpointDraft {
-    if (!this.#decision.snapshots.has(log)) {
+    if (!log.isInDecision) {
       this.#touch(log.topic);
       this.#snapshot(log);
     }
@@ -208,7 +218,7 @@ export class State {
   /** Counts a completed task in all prefixes of its topic. */
   countCompleted(topic: Topic): void {
     for (let { prefix } = topic; prefix.parent !== null; prefix = prefix.parent) {
-      if (!this.#decision.snapshots.has(prefix)) this.#snapshot(prefix);
+      if (!prefix.isInDecision) this.#snapshot(prefix);
       prefix.countCompleted();
     }
   }
@@ -222,25 +232,24 @@ export class State {
 
   #touch(topic: Topic): void {
     if (topic.damage !== null) throw damageError(topic);
-    this.#decision.topics.add(topic);
+    if (!topic.isInDecision) this.#decision.topics.push(topic);
+    topic.isInDecision = true;
   }
 
   #snapshot(target: Log | Prefix): void {
     const before = target.toRow();
-    const unsent = this.#unsent.snapshots;
-    const isFirstChange = !unsent.has(target);
-    this.undo.record(() => {
-      target.restore(before as never);
-      if (isFirstChange) unsent.delete(target);
-    });
-    this.#decision.snapshots.set(target, before);
-    if (isFirstChange) unsent.set(target, before);
+    const { stored } = this.#unsent;
+    const isFirstChange = !stored.has(target);
+    this.undo.record(restoreSnapshot, target, before, isFirstChange ? stored : null);
+    if (isFirstChange) stored.set(target, before);
+    this.#decision.snapshots.push({ target, before });
+    target.isInDecision = true;
   }
 
   // ── committing ──────────────────────────────────────────────────────────────────────────────────────────────────
 
   get hasChanges(): boolean {
-    return this.#cache.hasChanges || this.#unsent.snapshots.size > 0;
+    return this.#cache.hasChanges || this.#unsent.stored.size > 0;
   }
 
   /** Whether a topic has changes that no commit has sent yet. A direct read of the store would miss them. */
@@ -250,10 +259,10 @@ export class State {
 
   /** Collects all changes since the previous commit. */
   takeCommit(): Commit {
-    const { trimmed, snapshots, topics } = this.#unsent;
-    this.#unsent = { trimmed: [], snapshots: new Map(), topics: new Set() };
+    const { trimmed, stored, topics } = this.#unsent;
+    this.#unsent = { trimmed: [], stored: new Map(), topics: new Set() };
     const changes = this.#cache.takeChanges();
-    for (const [target, before] of snapshots)
+    for (const [target, before] of stored)
       changes.push({
         table: target.table,
         before: before.version === 0 ? null : before,
@@ -274,6 +283,25 @@ export class State {
       this.residents.update(topic);
     }
   }
+}
+
+/** Runs a decision, and asserts the invariants of each checkpoint that it has changed. */
+function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
+  try {
+    const answer = decide();
+    for (const { target, before } of snapshots)
+      if (target instanceof Log) assertCheckpoint(before as CheckpointRow, target, target.open?.size ?? 0);
+    return answer;
+  } finally {
+    for (const { target } of snapshots) target.isInDecision = false;
+    for (const topic of topics) topic.isInDecision = false;
+  }
+}
+
+/** @param stored null: an earlier decision has changed the target too, so the next commit must still store it */
+function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
+  target.restore(before as never);
+  stored?.delete(target);
 }
 
 /** The error for a call that would change a quarantined topic. */

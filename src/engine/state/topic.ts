@@ -62,6 +62,8 @@ export class Log {
   readonly lastLeaseCall: number = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
   cached: Map<string | number, CacheEntry> | null = null;
+  /** Whether the running decision has changed the checkpoint. `State` owns this field. */
+  isInDecision = false;
 
   constructor(topic: Topic, tier: number, row: CheckpointRow | null) {
     this.topic = topic;
@@ -162,6 +164,8 @@ export class Topic {
   readyTrees = 0;
   /** The value of `estimatedBytes` that `Residents.bytes` includes. */
   countedBytes = 0;
+  /** Whether the running decision has changed the topic. `State` owns this field. */
+  isInDecision = false;
   #logs: readonly Log[];
 
   constructor(name: string, prefix: Prefix, row: TopicRow | null, checkpoints: readonly CheckpointRow[]) {

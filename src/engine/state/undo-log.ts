@@ -10,8 +10,17 @@
 import assert from 'node:assert';
 import type { CheckpointRow } from '../../storage/tables.ts';
 
+/** An entry is a function with its arguments. A closure would take twice the memory, and most changes are never rolled back. */
+interface UndoEntry {
+  inverse(a: unknown, b: unknown, c: unknown): void;
+  readonly a: unknown;
+  readonly b: unknown;
+  readonly c: unknown;
+  readonly older: UndoEntries;
+}
+
 /** The entries of one commit, as a linked list with the newest first. Null: the list is empty. */
-export type UndoEntries = { inverse(subject: unknown): void; subject: unknown; older: UndoEntries } | null;
+export type UndoEntries = UndoEntry | null;
 
 export class UndoLog {
   #entries: UndoEntries = null;
@@ -38,19 +47,17 @@ export class UndoLog {
     return answer;
   }
 
-  /** Records the inverse of a change that the running decision makes. @param subject its argument, to save a closure for each row */
-  record<S>(inverse: (subject: S) => void, subject?: S): void {
+  /** Records the inverse of a change that the running decision makes. A rollback calls `inverse(a, b, c)`. */
+  record<A, B, C>(inverse: (a: A, b: B, c: C) => void, a?: A, b?: B, c?: C): void {
     assert(this.#effects !== null, 'state changed outside a decision');
-    this.#entries = { inverse, subject, older: this.#entries };
+    this.#entries = { inverse, a, b, c, older: this.#entries };
   }
 
   /** Assigns a read-only field that exists only in memory. The columns of a checkpoint change through `State.edit`. */
   set<T extends object, F extends Exclude<keyof T, keyof CheckpointRow>>(target: T, field: F, value: T[F]): void {
     const before = target[field];
     if (value === before) return;
-    this.record(() => {
-      target[field] = before;
-    });
+    this.record(Reflect.set, target, field, before);
     target[field] = value;
   }
 
@@ -74,5 +81,6 @@ export class UndoLog {
 }
 
 function undoUntil(entries: UndoEntries, end: UndoEntries): void {
-  for (let entry = entries; entry !== null && entry !== end; entry = entry.older) entry.inverse(entry.subject);
+  for (let entry = entries; entry !== null && entry !== end; entry = entry.older)
+    entry.inverse(entry.a, entry.b, entry.c);
 }

@@ -5,7 +5,7 @@
 
 /** Records how to undo each change. The undo log implements it. */
 export interface Recorder {
-  record<S>(inverse: (subject: S) => void, subject?: S): void;
+  record<A, B, C>(inverse: (a: A, b: B, c: C) => void, a?: A, b?: B, c?: C): void;
 }
 
 /** A recorder that discards undo entries, for a map that is still being built. */
@@ -37,8 +37,8 @@ export class Deadlines {
 
   /** Sets the deadline of an id. @param at Infinity: the id is never due. Undefined: delete the id */
   set(id: number, at: number | undefined, undo: Recorder): void {
-    undo.record(Deadlines.#write, { map: this, id, at: this.#times.get(id) });
-    Deadlines.#write({ map: this, id, at });
+    undo.record(Deadlines.#write, this, id, this.#times.get(id));
+    Deadlines.#write(this, id, at);
   }
 
   delete(id: number, undo: Recorder): void {
@@ -63,7 +63,7 @@ export class Deadlines {
     return due.sort((a, b) => a - b);
   }
 
-  static #write({ map, id, at }: { map: Deadlines; id: number; at: number | undefined }): void {
+  static #write(map: Deadlines, id: number, at: number | undefined): void {
     if (at === undefined) map.#times.delete(id);
     else map.#times.set(id, at);
     if (at !== undefined && at < map.nextAt) map.nextAt = at;

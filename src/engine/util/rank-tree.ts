@@ -41,13 +41,18 @@ export class RankTree<T extends Ranked> {
   }
 }
 
+/** A single item, or a subtree that the search has not expanded yet. `item` is then the subtree's root. */
+interface Candidate<T> {
+  readonly rank: number;
+  readonly item: T;
+  readonly subtree: Node<T> | null;
+}
+
+const byRank = (a: Candidate<unknown>, b: Candidate<unknown>): number => a.rank - b.rank;
+
 /** One search: add ranges of trees and single items, and then call `lowest`. */
 export class RankSearch<T extends Ranked> {
-  /** A min-heap of single items, and of subtrees that are not expanded yet. */
-  readonly #candidates = new TinyQueue<{ readonly rank: number; readonly item: T; readonly subtree: Node<T> | null }>(
-    [],
-    (a, b) => a.rank - b.rank,
-  );
+  readonly #candidates = new TinyQueue<Candidate<T>>([], byRank);
 
   add(item: T): void {
     this.#candidates.push({ rank: item.rank, item, subtree: null });

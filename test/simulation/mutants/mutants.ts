@@ -347,8 +347,8 @@ export const MUTANTS: readonly Mutant[] = [
     'trim-given-up',
     'a refused deletion is never retried',
     UNDO,
-    'this.record(() => { target[field] = before; });',
-    "if (field !== 'marks') this.record(() => { target[field] = before; });",
+    'this.record(Reflect.set, target, field, before);',
+    "if (field !== 'marks') this.record(Reflect.set, target, field, before);",
     { profile: 'hours', seeds: 1_000 },
   ),
   one(
@@ -378,8 +378,8 @@ export const MUTANTS: readonly Mutant[] = [
     'limits-survive-abort',
     "an aborted decision still counts against the topic's limits",
     UNDO,
-    'this.record(() => { target[field] = before; });',
-    "if (field !== 'limits') this.record(() => { target[field] = before; });",
+    'this.record(Reflect.set, target, field, before);',
+    "if (field !== 'limits') this.record(Reflect.set, target, field, before);",
     { test: 'test/engine/rollback.test.ts' },
   ),
   // ── caught by tests ───────────────────────────────────────────────────────────────────────────────────────────
