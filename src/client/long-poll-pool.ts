@@ -1,4 +1,4 @@
-import { Limiter } from './limiter.ts';
+import { Semaphore } from '../core/semaphore.ts';
 
 const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
@@ -12,10 +12,9 @@ const SHORTEST_MS = 100;
  */
 export class LongPollPool {
   readonly #longMs: number;
-  readonly #longLimit: number;
-  readonly #long: Limiter;
-  readonly #firstPolls: Limiter;
-  readonly #short: Limiter;
+  readonly #long: Semaphore;
+  readonly #firstPolls: Semaphore;
+  readonly #short: Semaphore;
   readonly #shortLimit: number;
 
   /**
@@ -25,11 +24,10 @@ export class LongPollPool {
    */
   constructor(limit: number, longMs: number) {
     this.#longMs = longMs;
-    this.#longLimit = limit / 2;
     this.#shortLimit = limit / 4;
-    this.#long = new Limiter(this.#longLimit);
-    this.#firstPolls = new Limiter(this.#shortLimit);
-    this.#short = new Limiter(this.#shortLimit);
+    this.#long = new Semaphore(limit / 2);
+    this.#firstPolls = new Semaphore(this.#shortLimit);
+    this.#short = new Semaphore(this.#shortLimit);
   }
 
   /**
@@ -39,7 +37,7 @@ export class LongPollPool {
    * @throws the signal's reason, if it is aborted before a connection is free
    */
   take<T>(signal: AbortSignal, isFirst: boolean, wait: (ms: number) => Promise<T>): Promise<T> {
-    if (this.#long.running < this.#longLimit) return this.#long.run(() => wait(this.#longMs), signal);
+    if (!this.#long.isFull) return this.#long.run(() => wait(this.#longMs), signal);
     if (isFirst) return this.#firstPolls.run(() => wait(0), signal);
     return this.#short.run(() => wait(this.#shortMs()), signal);
   }

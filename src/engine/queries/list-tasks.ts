@@ -95,7 +95,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= ROWS_PER_PAGE || page.readBytes >= BYTES_PER_PAGE) return at;
     // While other lists wait for memory, a page ends after one read of a log. So long searches cannot hold them up.
-    if (at !== from && engine.loader.budget.pages.isContended) return at;
+    if (at !== from && engine.loader.budget.pages.waiting > 0) return at;
     // An unfiltered list usually needs only `limit` rows. The step grows when the page has skipped many rows.
     const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);

@@ -2,7 +2,7 @@
  * The read budget limits the bytes of large rows that calls have read from the store and still hold (Q10). It has one pool for
  * each kind of read. A call takes the pools in the order of this class, so two calls cannot wait for each other.
  */
-import { Semaphore } from '../util/semaphore.ts';
+import { Semaphore } from '../../core/semaphore.ts';
 import { STEP_BYTES } from './steps.ts';
 
 const POOL_BYTES = 8 * STEP_BYTES;

@@ -8,6 +8,7 @@
  */
 
 import { KNOBS } from '../../core/knobs.ts';
+import { Semaphore } from '../../core/semaphore.ts';
 import { piecesOf } from '../pieces.ts';
 import type { TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
@@ -15,7 +16,6 @@ import type { ActiveLogs } from './active-logs.ts';
 import { batched } from './batching.ts';
 import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
 import type { Write } from './record.ts';
-import { atMost } from './request-limits.ts';
 import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
@@ -37,7 +37,7 @@ export class TableWriter {
   readonly #database: WideColumnDatabase;
   readonly #active: ActiveLogs;
   readonly #now: () => number;
-  readonly #limited = atMost(KNOBS.concurrentBatches);
+  readonly #slots = new Semaphore(KNOBS.concurrentBatches);
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<void>;
 
   /** @param now the database's clock, in milliseconds since 1970 */
@@ -70,7 +70,7 @@ export class TableWriter {
   }
 
   #writeBatch(writes: readonly RowWrite[]): Promise<void> {
-    return this.#limited(() => this.#database.write(writes.flatMap((write) => this.#mutationsOf(write))));
+    return this.#slots.run(() => this.#database.write(writes.flatMap((write) => this.#mutationsOf(write))));
   }
 
   /**

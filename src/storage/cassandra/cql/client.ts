@@ -7,9 +7,9 @@
  */
 import cassandra, { type Client, type Host, type QueryOptions } from 'cassandra-driver';
 import { withTimeout } from '../../../core/runtime.ts';
+import { Semaphore } from '../../../core/semaphore.ts';
 import { throttledWarnings, type Warn } from '../../../core/throttled-warnings.ts';
 import { StoreUnavailableError } from '../../store.ts';
-import { atMost } from '../request-limits.ts';
 import { type Access, type CassandraAddress, describeAddress } from './address.ts';
 import { serializeRefreshes } from './control-connection.ts';
 import { RingOrderPolicy } from './coordinator-policy.ts';
@@ -55,7 +55,7 @@ export class CqlClient {
   readonly #quorum: number;
   readonly #serial: number;
   readonly #inFlight = new Set<Promise<unknown>>();
-  readonly #limited = atMost(MAX_REQUESTS);
+  readonly #slots = new Semaphore(MAX_REQUESTS);
   #closing: Promise<void> | null = null;
 
   private constructor(address: CassandraAddress, access: Access, log: { warn: Warn }) {
@@ -216,7 +216,7 @@ export class CqlClient {
 
   async #run<T>(send: () => Promise<T>, ms = CALL_MS): Promise<T> {
     if (this.#closing !== null) throw new StoreUnavailableError(`${this.name} is closed`);
-    const run = this.#limited(() => withTimeout(systemRuntime, send(), ms, timedOut));
+    const run = this.#slots.run(() => withTimeout(systemRuntime, send(), ms, timedOut));
     this.#inFlight.add(run);
     try {
       return await run;
