@@ -1,4 +1,4 @@
-/** An allowance says how many tasks of a topic workers may lease now under the topic's limits, and when that number grows. */
+/** An allowance is the number of leases that a topic's limits permit now, and the time at which that number grows. */
 import type { TopicSettings } from './settings.ts';
 
 type LimitSettings = Pick<
@@ -36,7 +36,7 @@ export function tokensAt(state: LimitState, rate: NonNullable<LimitSettings['rat
   return Math.min(rate.burst, state.tokens + refill);
 }
 
-/** Returns the first millisecond at which the bucket has a whole token. It corrects rounding errors of the estimate. */
+/** Returns the first millisecond at which the bucket has a whole token, free of rounding errors. */
 function firstTokenAt(state: LimitState, rate: NonNullable<LimitSettings['rate']>): number {
   const estimate = state.refilledAt + Math.ceil(((1 - state.tokens) * rate.perMs) / rate.tasks);
   return [estimate - 1, estimate].find((at) => tokensAt(state, rate, at) >= 1) ?? estimate + 1;

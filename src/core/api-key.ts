@@ -46,7 +46,7 @@ export const endOf = ({ revokedAt, expiresAt }: ApiKey): number | null =>
 export const mayUse = (prefixes: readonly string[], topic: string): boolean =>
   prefixes.some((prefix) => topic.startsWith(prefix));
 
-/** Sorts prefixes, and removes each prefix that another one covers: `a/` covers `a/b`. */
+/** Sorts prefixes, and removes the redundant ones: `a/` covers `a/b`. */
 export function minimalPrefixes(prefixes: readonly string[]): readonly string[] {
   const kept: string[] = [];
   for (const one of [...prefixes].sort()) if (kept.length === 0 || !one.startsWith(kept.at(-1)!)) kept.push(one);

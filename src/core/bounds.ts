@@ -4,9 +4,9 @@
 export const SEGMENT_SIZE = 10_000;
 /** The maximum number of items that the client sends in one call. */
 export const BATCH_ENTRIES = 200;
-/** The maximum size of one call of the client. A single larger task is sent alone. */
+/** The maximum bytes that the client sends in one call. It sends a larger task in a call of its own. */
 export const BATCH_BYTES = 1024 * 1024;
-/** The maximum size of the tasks in one answer to a lease call. A single larger task is sent alone. */
+/** The maximum bytes of tasks in the answer to a lease call. A larger task gets an answer of its own. */
 export const ANSWER_BYTES = 4 * 1024 * 1024;
 
 /** The maximum size of a payload in a schedule or in the outbox. Other payloads are limited by MAX_PAYLOAD_BYTES. */
@@ -47,7 +47,7 @@ export const DUE_TICK_MS = 25;
 
 export const SCHEDULE_PATTERN_CHARACTERS = 256;
 export const SCHEDULE_PAGE = 1_000;
-/** The range and the default of `catchUpMs`, the maximum lateness at which a schedule still enqueues a missed run. */
+/** The range and the default of `catchUpMs`. A schedule still enqueues a missed firing that is at most this late. */
 export const CATCH_UP_MS = { min: 0, max: 86_400_000, default: 60_000 } as const;
 /** The maximum number of runs (firings) that a schedule enqueues at once. */
 export const FIRINGS_AT_ONCE = 20;
@@ -63,7 +63,9 @@ export const KEY_NAME_BYTES = 128;
 export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
-/** The fraction of a budget that one API key may hold, out of what other keys leave. `confined` is for keys with prefixes. */
+/**
+ * One API key may take this fraction of a budget's capacity that no other key uses. `confined` applies to keys with prefixes.
+ */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
 export const KEY_TIME = {
@@ -71,12 +73,12 @@ export const KEY_TIME = {
   sliceMs: 1,
   /** How long a call may block the event loop without a penalty for its key. */
   freeMs: 4,
-  /** Each millisecond that a call blocks the event loop beyond `freeMs` adds this many milliseconds to its key's penalty. */
+  /** The penalty factor. A key's penalty grows by this multiple of the time by which a call exceeds `freeMs`. */
   pauseFactor: 200,
-  /** A key is paused only while its penalty exceeds this. So one garbage collection during a call pauses no key. */
+  /** The scheduler pauses a key only above this penalty. The margin tolerates one garbage collection during a call. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
-  /** Throttles a paused key: after running or refusing a call, the scheduler waits this multiple of the call's cost. */
+  /** Throttles a paused key. After each of its calls, the scheduler waits for this multiple of the call's duration. */
   restFactor: 50,
   longestRestMs: 5_000,
   /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */
@@ -84,11 +86,11 @@ export const KEY_TIME = {
   /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
 } as const;
-/** The maximum number of schedules of a key with prefixes: in total, and with a seconds field in the cron pattern. */
+/** The quota of schedules for a key with prefixes. A second, lower quota applies to cron patterns with a seconds field. */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
 /** The maximum number of dead letters that one redrive moves. */
 export const REDRIVE_TASKS = 1_000_000_000;
-/** The maximum number of disconnected workers whose reconnection a server awaits with a timer. */
+/** The maximum number of disconnected workers for which a server keeps a reconnection timer. */
 export const ABSENT_WORKERS = 10_000;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;

@@ -2,7 +2,7 @@ import { FIRING_WINDOW_MS } from './bounds.ts';
 import { isFiringId } from './schedule.ts';
 import type { TopicSettings } from './settings.ts';
 
-/** The two kinds of keys in the table `message`: the uid of a moved task, and a message id. */
+/** The table `message` finds tasks by two kinds of keys: by message id, and by uid for a task that has moved. */
 export const uidKey = (uid: string): string => `u${uid}`;
 export const messageIdKey = (messageId: string): string => `m${messageId}`;
 

@@ -18,7 +18,7 @@ export function defaultPriority(settings: Pick<TopicSettings, 'bands'>): number 
 /**
  * Returns the tier (priority level) in which a new task is stored.
  *
- * - With bands: the last band that begins at or below the priority, or tier 0 if the bands have changed and none does.
+ * - With bands: the band that contains the priority. If new bands exclude the priority, the result is tier 0.
  * - With buckets: the tiers are used round robin, and the priority is ignored.
  * - An ordered topic has a single tier.
  *

@@ -28,11 +28,12 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
 }
 
 /**
- * Returns how much more of a budget an API key may use: its share of what other keys leave, minus its own usage (Q10).
+ * Returns how much more of a budget an API key may use (Q10). The key's limit is a share of the capacity that no other key
+ * uses.
  * @param total the use of all keys, including this one
  */
 export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>
   Math.ceil((limit - (total - own)) * share) - own;
 
-/** The `ahead` of a lease whose `max` is lowered to `room`. Prefetched tasks are cut first, so `ahead` stays below `max`. */
+/** Lowers the prefetch count (`ahead`) of a lease call whose `max` was lowered to `room`. Prefetched tasks are cut first. */
 export const aheadWithin = (room: number, max: number, ahead: number): number => Math.max(0, ahead - (max - room));

@@ -15,7 +15,7 @@ export interface ScheduleDefinition {
   readonly priority: number | null;
   readonly ttlMs: number | null;
   readonly maxAttempts: number | null;
-  /** The schedule skips a firing that is late by more than this many milliseconds, if a later firing is due. */
+  /** The maximum lateness of a firing, in milliseconds. The schedule skips older firings, except the most recent one. */
   readonly catchUpMs: number;
   /** 1 if the schedule is paused, otherwise 0. A resumed schedule does not catch up on the skipped firings. */
   readonly paused: number;
@@ -130,7 +130,7 @@ export function dueFirings(
 /** The assumed maximum clock skew between two servers. */
 const CLOCKS_DIFFER_MS = 60_000;
 
-/** Whether a schedule has fired for future times. This happens when a clock was ahead and was corrected. */
+/** Whether the last firing of a schedule lies in the future. This happens after a fast clock was set back. */
 export const isAhead = ({ firedUpTo }: Pick<ScheduleState, 'firedUpTo'>, now: number): boolean =>
   firedUpTo > now + CLOCKS_DIFFER_MS;
 

@@ -21,7 +21,10 @@ interface Values {
   bands: readonly number[];
 }
 
-/** One row of the table of settings. A null default requires an `example`. With another default, `nullable` permits null. */
+/**
+ * The definition of one setting. If its default is null, it needs an `example`. Otherwise it accepts null only if `nullable` is
+ * set.
+ */
 type Definition<T extends keyof Values> = { readonly type: T; readonly about: string } & (
   | { readonly default: Values[T]; readonly example?: Values[T]; readonly nullable?: true }
   | { readonly default: null; readonly example: Values[T] }

@@ -27,7 +27,7 @@ export function safeText(text: string, max = SHOWN_NAME): string {
     if (length > max) break;
   }
   if (length <= max) return pieces.join('');
-  // Truncates by whole pieces, so that no escape sequence is cut in two.
+  // Truncates between characters, so that it never cuts an escape sequence in two.
   while (length > max - 1) {
     const piece = pieces.pop()!;
     length -= piece.startsWith('\\u{') ? piece.length : 1;

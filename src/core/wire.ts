@@ -45,7 +45,7 @@ export interface PeerAnswers {
   readonly present: PresentWorker[];
   /** Whether the secret matches this server's secret. Peers read the secret from the database. */
   knows(secret: string): boolean;
-  /** Handles one call of a peer. Returns the response body, and a callback for the case that it cannot be sent. */
+  /** Handles one call of a peer. Returns the response body, and a callback that runs if sending the body fails. */
   answer(
     method: string,
     body: Uint8Array,

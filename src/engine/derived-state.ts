@@ -108,7 +108,7 @@ export class DerivedState implements StateObserver {
     state.residents.update(topic);
   }
 
-  /** Moves the cursors of a log past settled tasks that were loaded after they ended. @returns how far the scan cursor moved */
+  /** Moves the cursors of a log past settled tasks, once their rows are cached. @returns how far the scan cursor moved */
   skipSettled(log: Log): number {
     if (!canAdvanceScan(log)) return 0;
     const { state, scheduler, env } = this.#engine;

@@ -174,7 +174,7 @@ export class Engine {
         if (loads > USUAL_LOADS) await this.env.yieldToEventLoop?.();
       }
     } catch (error) {
-      // This error reveals a settlement, which may not be durable yet.
+      // This error tells the caller that a task is settled. That settlement must be durable first.
       if (error instanceof QueueError && error.code === 'task-settled') await commits.join();
       // Triggers a commit, because cache eviction runs only after commits. Otherwise failing calls would fill the heap.
       else if (unpin !== null) void commits.join();
@@ -237,8 +237,8 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // A lease searches a limited number of topics. It may have seen only topics that are now evicted, and missed ready ones.
-      // So all waiting calls search again.
+      // A lease call searches a bounded number of topics. If all of those were handed over, it has missed the ready topics
+      // behind them. So all waiting calls search again.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -263,7 +263,7 @@ export class Engine {
   #onDurable(wasLate: boolean): void {
     if (wasLate) {
       this.extendLeaseGrace();
-      // Lease calls got no tasks while the store was down.
+      // The engine gave no tasks to lease calls while the store was down, so they must try again.
       this.scheduler.waiters.wakeAll();
     }
     this.state.residents.evict(this.commits.inFlight, this.memory.isTight);

@@ -62,7 +62,10 @@ export class Loader {
     return loaded.bytes;
   }
 
-  /** Loads many topics with few reads. It joins reads in flight, because with two reads the older result could arrive last. */
+  /**
+   * Loads many topics with few reads. It shares reads that are in flight. With a second read of a topic, the older result could
+   * arrive last.
+   */
   async loadTopics(names: readonly string[]): Promise<void> {
     const loading = this.#loadTopics(names.filter((name) => !this.#reads.has(name)));
     await Promise.all([loading, ...names.map((name) => this.#share(name, () => loading))]);
@@ -134,7 +137,9 @@ export class Loader {
     }
   }
 
-  /** Joins a read that is in flight, or starts one. If the shared read fetches too little, the decision misses again. */
+  /**
+   * Joins a read that is in flight, or starts one. If the shared read lacks some rows, the decision gets another cache miss.
+   */
   #share(key: string | Log, load: () => Promise<void>): Promise<void> {
     const inFlight = this.#reads.get(key);
     if (inFlight !== undefined) return inFlight;

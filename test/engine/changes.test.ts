@@ -19,7 +19,7 @@ test.each([
   const payload = { next: 1 };
   const give = () => queue.settle({ [kind]: [{ leaseId: held!.leaseId, payload, ...change }] });
   expect((await give())[kind]).toMatchObject([{ ok: true }]);
-  // A repeated call changes nothing more.
+  // Repeating the call has no further effect.
   expect((await give())[kind]).toMatchObject([{ ok: true }]);
   if (waitMs !== null) await server.pass(waitMs + 100);
   const tasks = await queue.lease({ max: 10 });

@@ -1,4 +1,4 @@
-/** Features in combination, and calls whose cost must stay bounded for any input. */
+/** Edge cases in which two features interact, and calls whose cost must stay bounded for any input. */
 import { expect, test, vi } from 'vitest';
 import { State } from '../../src/engine/state/state.ts';
 import { Server } from './support/server.ts';

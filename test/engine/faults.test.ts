@@ -104,7 +104,7 @@ test('counts exclude the tasks of an interrupted purge, also after a restart', a
     for (const { counts } of infos) expect(counts).toEqual({ ready: 1, delayed: 0, leased: 0, dead: 0 });
   };
   await expectCounts();
-  // A held `soon` keeps the next server's purge finisher from starting.
+  // Blocking `soon` prevents the restarted server's purge finisher from running.
   await server.start({ soon: () => {} });
   expect(server.queue.status()).toMatchObject({ ready: 1, delayed: 0, leased: 0, dead: 0 });
   await server.start();
@@ -257,7 +257,7 @@ test('the lease reaper does not restart while it waits for rows', async () => {
   await server.start();
   const read = server.store.read.bind(server.store);
   let reads = 0;
-  // The first task loads at once. The second must be requeued with it, and its read never ends.
+  // The engine must requeue both tasks together. The first task loads at once, but the read of the second never ends.
   server.store.read = (table, keys) => (++reads === 1 || reads > 10 ? read(table, keys) : new Promise(() => {}));
   await server.pass(5_000);
   expect(reads).toBe(2);
@@ -341,7 +341,7 @@ test('a waiting worker gets its task when the store refuses a pause', async () =
 test('a worker that was woken right before a refusal gets its task from the next commit', async () => {
   const server = new Server(START);
   const queue = await server.start({ soon: setImmediate });
-  // A failed call that had to load its topic would start a commit by itself.
+  // Loads the topic in advance. Otherwise the failing call below would load it, and so trigger a commit.
   await queue.resume('other');
   await queue.enqueue('a', { payload: 1 });
   await queue.configure('a', { blockedUntil: START + 100 });

@@ -1,6 +1,5 @@
 /**
- * Tests commits that a remote store answers late: after the caller got `outcome-unknown`, or while the store counts as
- * down.
+ * A remote store answers a commit late. By then the caller got `outcome-unknown`, or the engine considers the store down.
  */
 import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
@@ -11,7 +10,7 @@ import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Table } from '../../src/storage/tables.ts';
 import { Server } from './support/server.ts';
 
-/** Starts a queue whose store blocks all commits from the first change of `table` on, until the test settles `answer`. */
+/** Starts a queue whose store stalls at the first commit that changes `table`. The test resumes the store through `answer`. */
 async function start(table: Table) {
   const server = new Server();
   const store = new MemoryStore(server.tables, server.clock.environment.now);

@@ -1,4 +1,4 @@
-/** Ordered topics: a task is handed out only when all before it are settled. */
+/** An ordered topic leases a task only after all earlier tasks are settled. */
 import { expect, test } from 'vitest';
 import type { LeaseRequest, SettingsPatch } from '../../src/api/queue.ts';
 import { leasesOf } from '../support/queue.ts';

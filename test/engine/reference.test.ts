@@ -1,4 +1,7 @@
-/** Compares the engine with a reference queue, under random calls that combine its features, with restarts and an audit. */
+/**
+ * A model-based test: makes the same random calls on the engine and on a reference queue, and compares the results. It also
+ * restarts the engine, and audits the store.
+ */
 import { expect, test } from 'vitest';
 import { LIST_ORDERS, TASK_STATES, type TaskInfo, type TaskInput } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';

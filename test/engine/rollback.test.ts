@@ -1,6 +1,6 @@
 /**
- * Each decision of each command is aborted at each point: by a cache miss or an error after each changed row and at its end, and
- * by a refused commit. Afterwards all state must equal the state before the decision.
+ * Tests that a rollback restores all state. It aborts each decision of each command after every changed row, and at its end.
+ * The cause is a cache miss, an error, or a refused commit.
  */
 import { expect, test } from 'vitest';
 import { checkLease } from '../../src/api/validate.ts';
@@ -41,7 +41,7 @@ function fieldsOf(topic: Topic) {
   const prefixes = [];
   for (let prefix = topic.prefix; prefix.parent !== null; prefix = prefix.parent)
     prefixes.push({ ...prefix, parent: null, row: prefix.toRow(), settings: prefix.settings });
-  // A refused commit may cost a topic its position among the ready topics.
+  // A rollback of a commit need not restore the topic's position in the round robin.
   return { ...topic, rank: null, prefix: null, logs, prefixes };
 }
 
@@ -72,9 +72,10 @@ class AbortingEngine extends Engine {
     };
     for (let miss = state.attempt(dryRun); miss.requests.length > 0; miss = state.attempt(dryRun))
       await this.loader.load(miss.requests);
-    // The dry run may have created empty logs. They stay, and count towards the topic's size.
+    // An aborted run may leave empty logs behind, which add to the topic's estimated size.
     for (const topic of state.topics.values()) state.residents.update(topic);
-    // A task whose columns have another order gets a second shape in V8, which slows down all code that reads tasks.
+    // All task rows must have the same column order. A second order gives V8 a second hidden class, which slows down every
+    // read.
     for (const { table, before, after } of rows)
       if (table === 'task' && before === null) expect(Object.keys(after!)).toEqual(COLUMNS.task.names);
     const stored = await Promise.all(
@@ -141,7 +142,7 @@ test.each([
 
   await configure(engine, 'p/*', { retentionMs: 300_000 });
   await configure(engine, TOPIC, settings);
-  // The first query of the limits caches their state, outside any decision's changes.
+  // The first read of a topic's limits caches them without an undo entry.
   engine.state.topic(TOPIC).allowance(clock.environment);
   const plain = [1, 2, 3, 4, 5, 6].map((payload) => ({ payload, messageId: `m${payload}` }));
   const special = [{ delayMs: 2_000 }, { delayMs: 90_000 }, { ttlMs: 3_000 }, { ttlMs: 99_000 }];

@@ -6,7 +6,7 @@ import { pagesOf, type Store } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { forCallers } from '../store-errors.ts';
 
-/** The key of the row whose version rises with each change of any API key. */
+/** The id of a marker row. Each change of an API key raises that row's version. */
 export const KEYS_VERSION = { id: '' };
 
 const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>

@@ -26,7 +26,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
     changePrefix(engine, name, { settings: JSON.stringify(own) }, patch.paused === true);
   });
-  // Reschedules the prefix's topics even if the commit fails: the new settings applied until the rollback.
+  // Recomputes the topics' timers even if the commit fails, because the new settings were in force until the rollback.
   await changing.finally(() => engine.topicScan.offer(name));
   return prefix(engine, name);
 }

@@ -95,7 +95,7 @@ export async function schedules(
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
   await engine.execute(() => engine.state.put('schedule', known(engine, name), null));
-  // Calls resume in the order of their decisions. So this cannot clear the timer of a later schedule with the same name.
+  // A later call may recreate the schedule. It resumes after this call, so this line cannot clear its timer.
   engine.schedules.clear(name);
 }
 

@@ -32,8 +32,7 @@ import {
 import { replace } from './replace.ts';
 
 /**
- * The client numbers its tasks under one idempotency key. An enqueue prefetches the message rows of this many next
- * numbers.
+ * Tasks under one idempotency key have consecutive message ids. An enqueue prefetches the rows of this many following ids.
  */
 const IDS_AHEAD = 32;
 
@@ -70,7 +69,8 @@ export async function enqueue(
     tasks ??= copies.map((input, index) => check(input, index, key, topic.settings, now, engine.maxPayloadBytes));
     const checked = tasks.slice(offset, offset + step.length);
     needMessages(engine, name, checked);
-    // Checked only once. Otherwise a task's own pre-written payload could fill the store, and the rerun would refuse it.
+    // Asks the store only in the first run. The task's own large payload may fill the store afterwards, and a second run must
+    // not refuse it.
     isStoreFull ??= engine.store.isFull();
     const call = { topic, now, uids, isStoreFull, tenant: options.tenant };
     return forAll(checked, (task, index) =>

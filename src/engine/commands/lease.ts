@@ -95,7 +95,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // A topic with many stale tasks loses its turn, so that the next run reaches other topics.
+  // A topic with many purged or expired tasks loses its turn, so that the next run reaches other topics.
   if (call.ended.length >= KNOBS.stepRows) scheduler.readyTopics.countTurns(call.ended.at(-1)!, 1, state.undo);
   if (call.tasks.length > 0) return call.tasks;
   if (call.ended.length + call.skipped > 0) return null;
@@ -258,12 +258,13 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // A cache miss would roll the scan cursor back. So commit a long advance first, which lets the cache evict those rows.
+    // A cache miss would roll the scan cursor back. So the call first commits a long advance, and the cache can evict the
+    // skipped rows.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;
     }
-    // Each read is longer than the one before while the reads find only settled or stale tasks.
+    // The read size grows exponentially while reads find only settled or stale tasks.
     call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;
@@ -290,7 +291,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   const maxRunMs = maxRunMsOf(row, settings);
   const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
-  // Its entry must go now. If the task came back before the next lease, it would keep its old place ahead of other retries.
+  // Removes the task from the retry queue at once. A leftover entry would put the task ahead of other retries when it returns.
   if (isRetry(row)) log.open?.dropFirstRetry(state.undo);
   const leased = successor(row);
   leased.status = 'leased';

@@ -48,7 +48,7 @@ export async function purgeTopics(
   for (let at = 0; at < topics.length; at += CONCURRENT_PURGES) {
     await Promise.all(topics.slice(at, at + CONCURRENT_PURGES).map((topic) => purgeTopic(topic, false)));
   }
-  // Message ids are freed last. Otherwise the purge could cancel a newly enqueued task, and leave its id taken.
+  // Frees the message ids last. Otherwise a new task could reuse an id and then be purged, which would block that id again.
   if (forget) await forgetBelow(engine, name);
 }
 

@@ -63,7 +63,8 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
 }
 
 /**
- * Redrives some dead letters in the running decision. Refusals do not count towards the limit, or they would hide later letters.
+ * Redrives some dead letters in the running decision. Refused letters do not count towards the limit. Otherwise they could
+ * block all later letters.
  * @param letters each dead letter, or the refusal for its id
  */
 function redriveSome({ state, env }: Engine, tally: Tally, limit: number, letters: readonly Letter[]): void {

@@ -16,7 +16,10 @@ import { changed, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
-/** The maximum back-off that a retry spends in its row. With more, it becomes a delayed task and frees the completion cursor. */
+/**
+ * The longest back-off for which a retry stays in its row. A longer one makes it a delayed task, so the completion cursor can
+ * advance.
+ */
 const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
 
 interface Failure extends Ending {
@@ -115,7 +118,8 @@ function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, due
 
 /**
  * In an ordered topic, releases the later tasks of the same lease. Otherwise the worker could complete them out of order.
- * @param byWorker the worker has returned the first task itself, so its reports on the others are still accepted
+ * @param byWorker the worker itself has returned the first task. The later tasks then keep their lease id, so its reports on
+ * them succeed
  */
 function releaseFollowers(state: State, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
   const keys = topic.logs
@@ -130,7 +134,7 @@ function releaseFollowers(state: State, topic: Topic, first: TaskRow, byWorker: 
   }
 }
 
-/** The columns that record a release, and take its attempt back. */
+/** Returns the columns of a released task. A release does not count as an attempt. */
 const released = (row: TaskRow, reason: string | null, now: number): Pick<TaskRow, 'attempt' | 'history'> => ({
   attempt: row.attempt - 1,
   history: historyWith(row, { outcome: 'released', reason }, now),

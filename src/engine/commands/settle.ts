@@ -128,7 +128,7 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   const { leaseId, place } = item.token;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return lost(state, item, row);
-  // An earlier ack, nack or release has ended this lease. Repeating that report succeeds again (idempotence).
+  // An earlier ack, nack or release has ended this lease. A repetition of that report succeeds, so settlements are idempotent.
   if (row.status !== 'leased') {
     const isSame =
       row.status === 'done' ? kind === 'ack' : (kind === 'nack' || kind === 'release') && row.status !== 'cancelled';

@@ -1,6 +1,6 @@
 /**
- * Limits the bytes of payloads and results that queries decode at the same time (Q10). Each caller gets its own copy, so
- * a thousand waits for one large result would otherwise hold a thousand copies until their commit.
+ * The decode budget limits the bytes of payloads and results that queries decode at the same time (Q10). Each caller gets its
+ * own copy. Without the budget, a thousand waits for one large result would hold a thousand copies.
  */
 import type { Engine } from '../engine.ts';
 

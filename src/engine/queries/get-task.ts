@@ -16,7 +16,7 @@ import type { Topic } from '../state/topic.ts';
 import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 import { largeRead } from './decode-budget.ts';
 
-/** The maximum size of payload, progress and result that is decoded without waiting for the `largeRead` limiter. */
+/** A task with at most this many bytes of payload, progress and result bypasses the decode budget. */
 const SMALL_BYTES = 16 * 1024;
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */

@@ -1,6 +1,6 @@
 /**
- * Lists the tasks of a topic page by page. Each page does a bounded amount of work. So a page can be short or empty and
- * still have a successor.
+ * Lists the tasks of a topic page by page. Each page does a bounded amount of work. So even a short or empty page may be
+ * followed by more pages.
  *
  * The list is not a snapshot: a task can move between two reads.
  */
@@ -96,7 +96,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     if (page.readRows >= ROWS_PER_PAGE || page.readBytes >= BYTES_PER_PAGE) return at;
     // While other lists wait for memory, a page ends after one read of a log. So long searches cannot hold them up.
     if (at !== from && engine.loader.budget.pages.waiting > 0) return at;
-    // An unfiltered list usually needs only `limit` rows. The step grows when the page has skipped many rows.
+    // An unfiltered list usually needs only `limit` rows. If a filter has skipped many rows, the next read is larger.
     const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());

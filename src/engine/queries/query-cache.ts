@@ -1,6 +1,6 @@
 import { LRUCache } from 'lru-cache';
 
-/** A result stays cached for this multiple of its scan's duration. So one query takes at most a tenth of the server's time. */
+/** Caches a result for this multiple of its scan's duration. So a repeated query takes at most a tenth of the server's time. */
 const CACHE_FACTOR = 10;
 /** After a scan that took longer than this, callers get the cached result while the next scan runs. */
 const SLOW_MS = 50;

@@ -116,7 +116,7 @@ function addTo(child: ReturnType<typeof emptyPrefix>, { ready, delayed, leased, 
   child.counts.dead += dead;
 }
 
-/** The time since which the topic has had ready tasks and no new lease. */
+/** The time at which the topic got stuck. Since then it has had ready tasks, but no new lease. */
 export function stuckSince(topic: Topic): number {
   const stats = emptyStats();
   readStats(topic, stats);

@@ -16,7 +16,10 @@ import type { Log, Topic } from '../state/topic.ts';
 const BUSIEST = 20;
 /** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
-/** `cursors` sorts only this many open ids. Tasks open in the order of their ids, so the lowest ids are among them. */
+/**
+ * `cursors` sorts only the first open ids, up to this number. They include the lowest ids, because leases follow the order of
+ * ids.
+ */
 const OPEN_SORTED = 10_000;
 
 /** Describes a topic or a prefix. @throws QueueError `topic-not-found` if the topic never had a task or a setting */
@@ -44,7 +47,7 @@ export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
     const generation = prefixesOf(name).reduce((sum, one) => sum + prefixes.generationOf(one), 0);
     let done = 0;
     for (const [index, key] of keys.entries()) {
-      // A prefix that was evicted during the read still holds its last counts.
+      // The engine may evict a prefix during the read. The evicted object still has the latest counts.
       const node = prefixes.find(key) ?? resident[index];
       const row = rows[absent.indexOf(key)];
       done += node?.done ?? (row?.generation === generation ? row.done : 0);

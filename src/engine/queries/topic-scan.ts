@@ -9,7 +9,10 @@ import { TopK } from '../util/top-k.ts';
 
 /** The number of topics in one slice. That is 0.02 to 2 ms of work. */
 const SLICE = { min: 50, max: 5_000 };
-/** The topics in the next slice for each millisecond that other work took. So a scan gets about a tenth of a busy server. */
+/**
+ * Sizes a slice on a busy server: this many topics for each millisecond of other work. So a scan gets about a tenth of the
+ * time.
+ */
 const TOPICS_PER_BUSY_MS = 250;
 /** Up to this many active topics, `readySince` computes an exact value at each call. */
 const FEW_TOPICS = 1_000;
@@ -86,8 +89,8 @@ export class TopicScan {
   }
 
   /**
-   * Yields between two steps of a long read. Each iteration of the event loop ends only one pause. So many long reads
-   * together delay other calls no more than one does.
+   * Yields between two steps of a long read. Only one paused read resumes in each turn of the event loop. So concurrent long
+   * reads delay other calls no more than a single read does.
    * @returns how long the last iteration took, in milliseconds
    */
   pause(): Promise<number> {

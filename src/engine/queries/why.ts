@@ -48,7 +48,7 @@ export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): re
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
     ...ofLimit(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
-    // `blockedUntil` is shown as it was set. A conversion between the clocks can be off by a millisecond.
+    // Shows `blockedUntil` unconverted, because a round trip through the monotonic clock can shift it by a millisecond.
     until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
     leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
   }));

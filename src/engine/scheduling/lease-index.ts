@@ -54,7 +54,7 @@ export class LeaseIndex {
     for (const log of logs) yield* this.#byLog.get(log)?.values() ?? [];
   }
 
-  /** Yields all leases. The caller may `await` between them: each loop ends at the size that its map had at the start. */
+  /** Yields all leases. The caller may `await` between them. Leases that are added meanwhile cannot prolong the iteration. */
   *all(): Generator<Lease> {
     for (const leases of first(this.#byLog.values(), this.#byLog.size)) yield* first(leases.values(), leases.size);
   }

@@ -1,8 +1,8 @@
 /**
  * A waiter is a lease call that waits for a task (a long poll). Woken waiters are served right before the next commit.
  *
- * A topic wakes only as many waiters as its ready tasks can satisfy. A woken waiter may then take fewer tasks, take them from
- * another topic, or leave. So the topic is offered again after its waiters were served.
+ * To offer a topic is to wake as many waiters as its ready tasks can satisfy. A woken waiter may take fewer tasks, lease from
+ * another topic, or leave. So the scheduler offers the topic again after serving those waiters.
  */
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
@@ -31,7 +31,7 @@ export class LeaseWaiters {
   readonly #all = new Set<Waiter>();
   readonly #byName = new Map<string, Set<Waiter>>();
   readonly #byPrefix = new Map<string, Set<Waiter>>();
-  /** The number of keys in `#byPrefix` for each length. A lookup tries only these lengths. */
+  /** Counts the prefixes in `#byPrefix` by their length. A lookup cuts a topic's name only at these lengths. */
   readonly #prefixLengths = new Map<number, number>();
   /** Maps each woken waiter to the topic that has woken it. */
   readonly #woken = new Map<Waiter, Topic | null>();
@@ -114,7 +114,7 @@ export class LeaseWaiters {
     for (const waiter of this.#all) this.remove(waiter);
   }
 
-  /** Serves the woken waiters in the order in which they were woken, and repeats that while the offers wake more. */
+  /** Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no waiter wakes. */
   serve(): void {
     if (this.#woken.size === 0) return;
     while (this.#woken.size > 0) {

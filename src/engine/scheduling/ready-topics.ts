@@ -17,7 +17,9 @@ import { RankSearch, RankTree } from '../util/rank-tree.ts';
 /** The part of a lease request that selects topics. */
 export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead'>;
 
-/** The size of the range of negative ranks. A topic with turns left gets such a rank, so it stays at the front. */
+/**
+ * The number of negative ranks. A topic that has turns left in this round gets a negative rank, which keeps it at the front.
+ */
 const NEGATIVE_RANKS = 2 ** 30;
 /** The approximate maximum number of topics of lost shards that one search removes from the trees. */
 const MAX_HANDED_OVER = 4_000;

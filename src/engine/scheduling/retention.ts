@@ -35,7 +35,8 @@ export class Retention {
     if (hasOpenMark(log, now)) return;
     const last = log.marks.at(-1);
     if (last?.segments === null) {
-      // The timer that closes the window is late. Moving the window gives the new settlement its full retention.
+      // The window is over, but its timer has not closed it yet. Extending the window gives the new settlement its full
+      // retention.
       this.#setMarks(log, log.marks.with(-1, { ...last, at: Math.ceil(now - windowMs(log)) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
       this.#setMarks(log, log.marks.concat({ at: now, to: log.completionCursor, segments: null }));

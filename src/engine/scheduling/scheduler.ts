@@ -145,7 +145,8 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // With `expiries`, each expirer run checks all blocks of the log. Rounding up limits that to once a tick.
+      // If a log has `expiries`, each run of the expirer checks all its blocks. Rounding the time up allows only one run in
+      // each tick.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

@@ -3,9 +3,11 @@
  * cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the index lacks.
  *
  * Timers and wake-ups do this work much sooner, but they live in memory, and a bug can lose one. The scanner reads only the
- * store. So it recovers from such a loss, and it is the audit that needs no stop. See docs/adr/0012-the-completion-scanner.md.
+ * store. So it recovers from such a loss, and audits the store while the servers run. See
+ * docs/adr/0012-the-completion-scanner.md.
  *
- * The walk only reports suspects, because the tables can be a second old. The owner of each topic decides, in `rescuer.ts`.
+ * The scanner repairs nothing itself, because the tables can be a second behind. It reports a suspect to the topic's owner,
+ * which decides in `rescuer.ts`.
  */
 
 import type { ScannerOptions } from '../../api/environment.ts';
@@ -93,7 +95,8 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * When a slice is next due. An unfinished pass comes first, then a slice whose last finish is unknown or lies in the future.
+   * Returns when a slice is due for its next pass. An interrupted pass is most urgent. Next are slices without a plausible
+   * finish time.
    */
   #dueAt({ afterTopic, lastFinishedAt }: ScannerRow): number {
     if (afterTopic !== '') return 0;
@@ -122,7 +125,7 @@ export class CompletionScanner implements Service {
     for await (const task of this.#openTasksOf(log)) {
       if (task.id === log.completionCursor) isCursorStuck = false;
       if (isOverdue(dueTime(task), this.#context.engine.env.now())) stalledIds.push(task.id);
-      // The rescuer starts the lease reaper for the rest.
+      // The list may be incomplete. The rescuer starts the lease reaper, which finds all other overdue tasks.
       if (stalledIds.length === KNOBS.stepRows) break;
     }
     return { stalledIds, isCursorStuck };

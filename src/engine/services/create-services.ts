@@ -52,7 +52,7 @@ export function createServices(context: ServiceContext) {
       store.shards > 1
         ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
         : null,
-    // Closing the store ends `reclaim`, so the queue does not wait for it.
+    // A stopping queue need not wait for `reclaim`, because closing the store aborts it.
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
   };
   const all: readonly Service[] = [...Object.values(jobs), ...Object.values(periodic)].filter((one) => one !== null);

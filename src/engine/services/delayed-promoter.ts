@@ -32,7 +32,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   if (log === undefined) return null;
   // An unconditional flush would cost one commit for each topic when many topics are due together.
   if (state.hasChangesOf(log.topic)) engine.commits.flush();
-  // No task is due before `wakeAt`. The cursor skips more deleted rows, but it is valid only if no new task lies before it.
+  // A read can always start at `wakeAt`. Starting at the cursor skips more tombstones, but would miss a new task with an
+  // earlier due time.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;

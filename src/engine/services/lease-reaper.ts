@@ -13,7 +13,7 @@ import { changed, dueTime } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** The delay before an overdue lease is checked again, while its worker's report waits for a write of large content. */
+/** The reaper postpones an overdue lease by this time if the worker's settlement is still writing large content. */
 const REPORTED_MS = 500;
 
 /** Handles the overdue open tasks of a topic, in the order of their ids. An ordered topic depends on that order. */

@@ -1,9 +1,9 @@
 /**
  * The rescuer is the owner's half of the completion scanner. It examines the logs that the walk suspects, and repairs them.
  *
- * A symptom is work that is overdue while no service is on it. A busy or paused server shows symptoms for a moment. So the
- * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. Each
- * one is logged and counted, and fails the simulator.
+ * A symptom is overdue work that no service is handling. A busy or paused server shows symptoms for a moment. So the
+ * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
+ * server logs and counts each repair, and the simulator treats a repair as a failure.
  */
 import { DELAYED_TIER, isActive, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
@@ -69,7 +69,7 @@ export class Rescuer {
     const isLoaded = (log: Suspect): boolean => loadedShards.has(shardOfRow('checkpoint', log, store.shards));
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isLoaded(suspect));
     const symptoms = await this.#ofIndex(owned);
-    // Skips these checks while the store is down or prefix settings are being applied: services are expected to lag then.
+    // Services normally lag while the store is down, or while prefix settings change. So these checks are skipped then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !isServed(log.topic)) continue;
@@ -117,7 +117,8 @@ export class Rescuer {
     return timers
       .filter(([, job, at]) => isOverdue(at, env.now()) && !job.has(topic.name))
       .map(([what, job, at]) => ({
-        // A change of the topic does not set the timer of earlier delayed tasks, so it proves nothing about that timer.
+        // A change of the topic does not renew its timer for delayed tasks. So this symptom counts even if the topic has
+        // changed.
         ...{
           kind: 'timers',
           topic: topic.name,
@@ -128,7 +129,7 @@ export class Rescuer {
       }));
   }
 
-  /** Finds a topic that can give a task, but is not among the ready topics, or has not woken a waiting worker. */
+  /** Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, or a worker still waits for it. */
   #ofWakeUps(topic: Topic): readonly Symptom[] {
     const { scheduler, env } = this.#context.engine;
     if (!topic.hasReady(null) || topic.allowance(env).allowed < 1) return [];
@@ -138,7 +139,7 @@ export class Rescuer {
     });
     if (!scheduler.readyTopics.has(topic)) return [symptom(null)];
     for (const waiter of scheduler.waiters.of(topic.name)) {
-      // A call that only prefetches may decline a ready task.
+      // A call that only prefetches may keep waiting although a task is ready.
       const { tiers, ahead, max } = waiter.request;
       if (ahead < max && topic.hasReady(tiers)) return [symptom(waiter)];
     }

@@ -32,7 +32,7 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
     await engine.step(() => {
       if (!isCurrent()) return;
       state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
-      // A short log keeps no blocks in memory: one block is cheap to read again.
+      // A short log needs no expiry times for its blocks, because rereading a single block is cheap.
       if (log.nextId - log.scanCursor <= KNOBS.stepRows) state.undo.set(log, 'expiries', null);
     });
   }
@@ -51,7 +51,7 @@ function markAllBlocksDue({ state }: Engine, log: Log): Deadlines {
 /** How far the expirer is in a block. A block of large tasks takes several steps. */
 interface Progress {
   readonly from: number;
-  /** The earliest expiry among the tasks so far that have not expired. */
+  /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
 }
 

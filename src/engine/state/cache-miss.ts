@@ -49,7 +49,7 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
-      // After a miss, an error may come from the half-done item. The next run throws it again if it is real.
+      // An earlier miss has left its item half done, which may have caused this error. A real error recurs in the next run.
       else if (requests.length === 0) throw error;
       return undefined as never;
     }

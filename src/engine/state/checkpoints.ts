@@ -94,7 +94,7 @@ function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // A log is in order of arrival, so the remaining tasks are no older than the task that has just left.
+  // A log is sorted by arrival. So no remaining task has waited longer than the task that has just left the ready state.
   else if (before !== null && isUntouched(before)) draft.readySince = Math.max(draft.readySince, before.changedAt);
   if (before?.status === after.status) return;
   if (after.status === 'leased') draft.leasedAt = after.leasedAt;

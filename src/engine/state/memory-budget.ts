@@ -24,9 +24,12 @@ const MAX_TOPIC_BYTES = 10_000 * MIB;
 export const MAX_CACHE_BYTES = 64 * MIB;
 
 const RESERVE = 0.25;
-/** Defines a small tenant, which may use the reserve: its number of topics times this size is below the budget. */
+/**
+ * A tenant counts as small if it has at most one topic for this many bytes of the budget. Only small tenants may use the
+ * reserve.
+ */
 const BYTES_PER_SMALL_TENANT_TOPIC = 20_000;
-/** One API key's quota for the settings of prefixes, which are never evicted: 1,000 prefixes, or a share of a small budget. */
+/** Prefix settings are never evicted, so each API key has a quota for them: 1,000 prefixes, or fewer if the budget is small. */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;

@@ -17,7 +17,7 @@ interface Retry {
 }
 
 export class OpenTasks extends Deadlines {
-  /** The retries that are ready. An entry can outlive its retry, so the reader must check the row. */
+  /** A priority queue of the ready retries. It may contain outdated entries, so the reader must check the task's row. */
   #retries: TinyQueue<Retry> | null = null;
   /** The number of deletions since `ranges` last returned a value. */
   #deletions = 0;
@@ -38,7 +38,10 @@ export class OpenTasks extends Deadlines {
     this.#deletions++;
   }
 
-  /** The lowest id, given that none is below `from`. The work is bounded by the number of ids, however wide the gap is. */
+  /**
+   * Returns the lowest open id. It takes at most linear time in the number of open tasks.
+   * @param from a lower bound of all ids
+   */
   lowestFrom(from: number): number {
     for (let id = from; id < from + this.size; id++) if (this.has(id)) return id;
     let lowest = Number.POSITIVE_INFINITY;

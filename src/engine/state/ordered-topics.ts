@@ -17,7 +17,7 @@ import { DEAD_TIER, DEFAULT_PRIORITY, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { CheckpointRow } from '../../storage/tables.ts';
 
-/** The tier for all tasks of an ordered topic. So they compete with other topics at the default priority. */
+/** The tier for all tasks of an ordered topic. It is the tier of the default priority. */
 export const ORDERED_TIER = DEFAULT_PRIORITY;
 /** The tier for the redriven dead letters of an ordered topic. */
 export const FRONT_TIER = TIERS - 1;

@@ -22,7 +22,7 @@ export class Residents {
   bytes = 0;
   /** How often this server has handed over shards. A read that spans a handover may return outdated rows. */
   handovers = 0;
-  /** The idle topics, the oldest first. The value is the number of the last commit that may contain a change of the topic. */
+  /** The idle topics, the oldest first. Each maps to the number of the last commit that may change it. */
   readonly #idle = new Map<Topic, number>();
   readonly #maxIdle: number;
   readonly #onEvicted: (topic: Topic) => void;

@@ -53,7 +53,7 @@ export class RowCache {
   }
 
   /**
-   * Caches a row as the store has it, unless the cache already has a row of that key.
+   * Caches a row that was read from the store. If the cache already has that key, it keeps its own row.
    * @returns the cached row. Null: the row is a task, and its topic is not resident
    */
   adopt<T extends CachedTable>(table: T, key: KeyOf<T>, row: Rows[T] | null): CacheEntry | null {
@@ -100,7 +100,8 @@ export class RowCache {
       if (!isSameRow(stored, row)) changes.push({ table, before: stored, after: row } as Change);
       cached.stored = row;
       cached.isDirty = false;
-      // A read that began between the write and this commit returns the old row, so that read's pin must cover this row too.
+      // A read that began before this commit still returns the old row. The new sequence number makes that read's pin protect
+      // the new row.
       cached.sequence = this.#writes;
       if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
       else if (!cached.isEvicted) this.#order.push(cached);

@@ -76,7 +76,7 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
   if (!isContentRef(task[name])) return task[name];
   const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
   if (row !== null) return row.value;
-  // The task was cached, but has since been deleted from the store, because its retention was shortened.
+  // The cache still has the task, but the store has deleted it. This happens after the retention was shortened.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missing(name, task.topic);
 }

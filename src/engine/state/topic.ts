@@ -313,9 +313,9 @@ export class Topic {
       Math.min(0, Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)) - clock.now()) + clock.monotonic();
     const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));
     const lastSettledAt = last(this.logs.map(({ settledAt }) => settledAt));
-    // The token bucket is not stored. Assuming that the last lease emptied it never permits too many leases.
+    // The store does not keep the token bucket. The safe assumption is that the last lease has emptied it.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // The result is cached, or a time in the future would count as now for ever.
+    // Caches the result. Otherwise each call would move a future time to the current time again, and the limit would not end.
     Object.assign(this, { limits });
     return limits;
   }

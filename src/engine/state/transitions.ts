@@ -103,7 +103,7 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // Warnings name a failed task as `UID.PLACE`, even if it has a message id. That id must stay valid after a move.
+  // Log lines name a failed task by its `UID.PLACE` id, even if it has a message id. So that id must stay valid after a move.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
@@ -130,7 +130,10 @@ export function move(
   return placed;
 }
 
-/** Whether a task of an ordered topic stays in its row. It leaves only as a dead letter, or for a delay before its first lease. */
+/**
+ * Whether a task of an ordered topic stays in its row. It moves only if it becomes a dead letter, or is delayed before its
+ * first lease.
+ */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
   task.status === 'ready' &&
@@ -180,8 +183,8 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * Returns the `message` rows that point to a task. The row by message id lasts until another task takes that id. The row by uid
- * exists after that, and also after the task has left the position that its id names.
+ * Returns the `message` rows that point to a task. A task has a row under its message id until another task reuses that id. It
+ * gets a row under its uid when that happens, or when it leaves the place in its `UID.PLACE` id.
  */
 export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
   if (messageId === null && taskId === null) return [];
@@ -204,7 +207,7 @@ export function pointByUid(state: State, task: AnyTask, settledAt: number | null
 function settlePointers(state: State, task: AnyTask, now: number): void {
   const { settings } = state.topic(task.topic);
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
-  // An expired dead letter stays for one more retention period, so its `message` rows must too.
+  // A dead letter expires at `keepUntil`, and then stays for the topic's retention. Its `message` rows must last as long.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
     // A dead letter keeps the dedup window that began when it died.

@@ -5,7 +5,7 @@
  */
 
 export interface TrimMark {
-  /** The start of the mark's window. All tasks that are settled within one window share a mark. */
+  /** The start of the mark's window. Tasks that are settled in the same time window share one mark. */
   readonly at: number;
   /** The completion cursor at the end of the window. */
   readonly to: number;

@@ -11,7 +11,10 @@ export interface Recorder {
 /** A recorder that discards undo entries, for a map that is still being built. */
 export const UNRECORDED: Recorder = { record: () => {} };
 
-/** The number of ids that `due` scans in about a millisecond. The next scan waits at least as long as the last one took. */
+/**
+ * The number of ids that `due` scans in about a millisecond. `due` pauses for the estimated duration of a scan before the next
+ * one.
+ */
 const IDS_PER_PAUSE_MS = 2_000;
 
 export class Deadlines {

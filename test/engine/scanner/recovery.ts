@@ -38,7 +38,10 @@ function skipFor<T extends object>(prefix: string, prototype: T, method: keyof T
   return restore;
 }
 
-/** @param copies the number of topics for each fault. With several servers, the walk and the owner then differ for some */
+/**
+ * @param copies the number of topics for each fault. In a cluster, some of them are then scanned by a server that does not own
+ * them
+ */
 export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Promise<void> {
   const topicsOf = (prefix: string): string[] => Array.from({ length: copies }, (_, index) => `${prefix}/${index}`);
   const leaseEach = (prefix: string) =>
@@ -50,7 +53,7 @@ export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Pr
   ];
   const sleepers = leaseEach('sleeper');
   await vi.waitFor(() => expect(queue.status().waiting).toBe(copies), PATIENT);
-  // A call through the same owner and commit follows each waiting call, so all of them are in line before the tasks arrive.
+  // A barrier: this call reaches the same owner after the long poll. So the long poll is waiting before its task arrives.
   for (const topic of topicsOf('sleeper')) await queue.configure(topic, { maxAttempts: 3 });
   const enqueueEach = (prefix: string, task: object = {}) =>
     Promise.all(topicsOf(prefix).map((topic) => queue.enqueue(topic, { payload: 1, ...task })));
@@ -74,7 +77,7 @@ export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Pr
 interface DamagedStore {
   readonly address: string;
   open(): Promise<Store>;
-  /** Runs `enqueue`, and leaves the index without the entry of the topic. */
+  /** Runs `enqueue`, but suppresses the topic's entry in the index of active logs. */
   loseIndexEntry(topic: string, enqueue: () => Promise<void>): Promise<void>;
 }
 

@@ -18,7 +18,7 @@ test('a pass stays within its budget of rows, and the next pass waits for the in
   expect((await queue.cursors('t/0')).scanner).toEqual({ lastPass: null, repairs: NO_REPAIRS, lastRepairAt: null });
   await server.pass(80_000);
   const { lastPass, repairs } = (await queue.cursors('t/0')).scanner;
-  // Each active log costs its checkpoint and its index entry.
+  // The scanner reads two rows for each active log: its checkpoint and its index entry.
   expect(queue.status().scannedRows).toBe(2_000);
   expect(lastPass!.finishedAt - lastPass!.startedAt).toBe(20_000);
   expect(repairs).toEqual(NO_REPAIRS);

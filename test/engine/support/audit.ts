@@ -62,14 +62,14 @@ async function auditLog(store: Store, log: CheckpointRow, tell: (fault: string) 
   }
 }
 
-/** Returns the count that includes a task. Null: the task is settled, or has moved. */
+/** Returns the name of the count that includes a task. Null: the task is settled, or has moved. */
 const placeOf = ({ status, dueAt }: TaskRow): 'ready' | 'delayed' | 'leased' | null => {
   if (status === 'leased') return 'leased';
   if (status !== 'ready') return null;
   return dueAt === null ? 'ready' : 'delayed';
 };
 
-/** A task that is not settled is found by its message id, or by its uid if it has moved. */
+/** The table `message` must find each unsettled task: by its message id, or by its uid if the task has moved. */
 async function auditMessage(
   store: Store,
   task: TaskRow | DelayedRow,
@@ -81,9 +81,9 @@ async function auditMessage(
   const key = messageId === null ? `u${uid}` : `m${messageId}`;
   const [row] = (await store.read('message', [{ topic, key }])) as readonly (MessageRow | null)[];
   const isDead = 'tier' in task && task.tier === TIERS;
-  // Another task may own the id of a dead letter by now.
+  // A newer task may have reused the message id of a dead letter.
   if (isDead && row?.uid !== uid) return;
-  // Another task may also own an id that a purge has freed.
+  // A newer task may also have reused a message id that a purge has freed.
   if (row !== null && row!.uid !== uid && row!.generation > 0) return;
   if (row?.uid !== uid) tell(`task ${uid} does not own its id ${key}`);
   else if (row.place !== place) tell(`task ${uid} stands at ${place}, and its row says ${row.place}`);

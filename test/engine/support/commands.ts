@@ -101,7 +101,7 @@ export async function take(world: World, { command, fault }: Step): Promise<void
   );
   const outcome = await Promise.race([done, store.died.then(() => 'died')]);
   store.failCommit(0);
-  // The clock keeps moving after a crash. Wait for it, so that it stands still in the next step.
+  // A crash does not stop a running advance of the clock. The advance must finish before the next step begins.
   if (command === 'lapse') await done;
   if (outcome === 'died') await world.start();
   // If the store refused background work, the server retries it within RETRY_MS.

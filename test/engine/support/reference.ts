@@ -11,7 +11,7 @@ export const SETTINGS = {
 };
 /** The engine requeues a task this long after its lease has ended. */
 const GRACE_MS = 100;
-/** The positions of redriven tasks begin here, so they come before all others of an ordered topic. */
+/** The first position for redriven tasks. It is so low that an ordered topic serves them before all other tasks. */
 const FRONT = -1e9;
 
 export interface Task {
@@ -23,13 +23,13 @@ export interface Task {
   attempt: number;
   maxAttempts: number;
   expiresAt: number | null;
-  /** When the state ends by itself: the delay, the lease, or the retention. */
+  /** The deadline of the current state: the end of the task's delay, lease or retention. */
   until: number;
   /** When the dedup window began. */
   settledAt: number | null;
   /** The position in an ordered topic. */
   position: number;
-  /** A worker has had the task since it got this position. */
+  /** Whether the task was leased at least once at its current position. */
   hasBegun: boolean;
   isReplaced: boolean;
 }
@@ -54,7 +54,7 @@ export class Reference {
     return task.settledAt === null || task.until > this.now;
   }
 
-  /** @returns what happened, and the task that has the message id now */
+  /** @returns the outcome, and the task that now owns the message id */
   enqueue(input: TaskInput): readonly [outcome: string, task?: Task] {
     const { payload, priority = 5, messageId = null, maxAttempts = SETTINGS.maxAttempts, onDuplicate } = input;
     const expiresAt = input.ttlMs === undefined ? null : this.now + input.ttlMs;
@@ -165,7 +165,7 @@ export class Reference {
     this.now = time;
   }
 
-  /** A task of an ordered topic keeps its position if it has begun. A delayed one gets its position when it is due. */
+  /** In an ordered topic, a task keeps its position once it was leased. A delayed task gets its position when it is due. */
   #move(task: Task, dueAt: number | null): void {
     if (!this.#order.ordered) task.hasBegun = false;
     if (task.state === 'delayed' && !task.hasBegun) task.position = ++this.#positions;

@@ -39,7 +39,7 @@ export class FaultyStore extends MemoryStore {
     this.#fault = index === 0 ? null : { at: this.commits + index, kind };
   }
 
-  /** Delays each range read until a call of `answerRange`. The answer has the rows from the start of the read. */
+  /** Delays each range read until the test calls `answerRange`. The read returns the rows as they were when it began. */
   holdRanges(): void {
     this.#held = [];
   }

@@ -1,10 +1,10 @@
 /**
- * A signature identifies a state of the exploration: states with equal signatures count as one. The signature leaves out these things, because no decision of the
- * sixteen commands depends on them:
+ * A signature identifies a state of the exploration. Two states with equal signatures count as the same state. The signature
+ * omits the following data, because none of the sixteen commands depends on it:
  *
- * - Uids, lease ids, versions, eras and generations: the engine only compares them, and the signature has the results.
+ * - Uids, lease ids, versions, eras and generations: the engine only compares them, so the signature records those comparisons.
  * - Payloads, attempts and histories: the topics have no quota, and no sequence reaches their limit of 1,000 attempts.
- * - Settled tasks, their rows in `message`, and logs with nothing else: no command names a settled task.
+ * - Settled tasks, their `message` rows, and fully settled logs: no command refers to a settled task.
  * - Ids and cursors: only the order of the tasks counts, however many settled rows lie between them.
  * - Leases that are over: they never become valid again, and `drain` checks that they change nothing.
  *
@@ -38,12 +38,12 @@ export function signatureOf(snapshot: Snapshot): string {
 
 const isSameLog = (a: TaskRow | CheckpointRow, b: TaskRow): boolean => a.topic === b.topic && a.tier === b.tier;
 
-/** Within a log, the time of the last change orders the tasks that wait, and the leases that run out. */
+/** Within a log, `changedAt` determines the order of waiting tasks, and the order in which leases expire. */
 const turnOf = (task: TaskRow, live: readonly TaskRow[]): number =>
   live.filter((other) => isSameLog(other, task) && other.status === task.status && other.changedAt < task.changedAt)
     .length;
 
-/** Whether the scan cursor has to pass settled rows right before this task. The engine has a separate path for that. */
+/** Whether the scan cursor must skip settled rows to reach this task. The engine has a separate path for that. */
 const isBehindGap = (task: TaskRow, live: readonly TaskRow[], logs: readonly CheckpointRow[]): boolean =>
   isUntouched(task) &&
   task.id > logs.find((log) => isSameLog(log, task))!.scanCursor &&

@@ -1,9 +1,10 @@
 /**
- * Tries each command in each state of a queue with few tasks, the shortest sequences first. At each commit, the store
- * refuses it, or the server dies before or after it. `signature.ts` says which states count as the same.
+ * A model checker: searches the states of a small queue breadth-first, by trying each command in each state. It injects three
+ * faults into each commit: a refusal, a crash before it, and a crash after it. `signature.ts` says which states count as the
+ * same.
  *
- * The memory of a server cannot be copied. So the explorer starts a server on the tables of the last crash, and repeats the
- * steps since then. It tries each state twice: on a server that has worked its way there, and on a server that starts there.
+ * The explorer cannot copy a server's memory. To restore a state, it starts a server on the tables of the last crash, and
+ * replays the later steps. It tries each state twice: with the warm cache of that replay, and with a cold cache.
  */
 import { commandsIn, nameOf, type Step, take } from './commands.ts';
 import { signatureOf } from './signature.ts';
@@ -42,7 +43,7 @@ export interface Coverage {
 export class Explorer {
   readonly #mostTasks: number;
   readonly #coverage: Coverage = { depth: 0, states: 0, commands: 0, refusals: 0, crashes: 0 };
-  /** The signatures of the states that running servers have reached, and that crashes have left. */
+  /** The signatures of all visited states, both of running servers and after crashes. */
   readonly #seen = { running: new Set<string>(), crashed: new Set<string>() };
   /** The states in which no command was tried yet. */
   #untried: State[] = [];
@@ -59,7 +60,8 @@ export class Explorer {
   async explore(mostDepth: number, onDepth = (_sofar: Coverage): void => {}): Promise<Coverage> {
     await this.#restart({ start: (await World.begin()).snapshot(), steps: [], story: 'start' });
     while (this.#coverage.depth < mostDepth && this.#untried.length > 0) {
-      // Only the first path to a state is explored. Long paths go first, because their servers have cached the most.
+      // The search keeps only the first path to each state. It prefers long paths, because they leave the most rows in the
+      // cache.
       const states = this.#untried.sort((a, b) => b.path.steps.length - a.path.steps.length);
       this.#untried = [];
       for (const state of states) await this.#tryState(state);
@@ -75,7 +77,7 @@ export class Explorer {
     await this.#tryRefusals(path, refusals);
   }
 
-  /** Tries a command without fault, and with each crash. @returns a refusal for each of its commits */
+  /** Tries a command without a fault, and with each crash. @returns the refusals still to try, one for each commit */
   async #tryCommand(from: Path, command: string): Promise<readonly Refusal[]> {
     this.#coverage.commands++;
     const world = await replay(from);
@@ -84,11 +86,11 @@ export class Explorer {
     const crashes = await along(path, () => world.crashesDuring(() => take(world, path.steps.at(-1)!)));
     const after = standingsOf(world);
     await this.#arrive(world, path, before, null);
-    // Drain also in a known state, because the memory of this server may differ.
+    // Drains the queue even in a visited state, because this server's memory may differ from that of the first visit.
     await check(path, () => drain(world));
     for (const [commits, start] of crashes.entries()) {
       const crash = crashed(path, start, commits);
-      // The first and the last crash leave the tables before and after the command, and those are checked already.
+      // The first snapshot equals the tables before the command, and the last equals those after it. Both were checked already.
       if (commits > 0 && commits < crashes.length - 1) await check(crash, () => faultsOf(start, before, after));
       await this.#restart(crash);
     }
@@ -117,10 +119,10 @@ export class Explorer {
     }
   }
 
-  /** Starts a server after a crash, and lets it crash at each commit of its start. */
+  /** Restarts a crashed server, and injects another crash into each commit of its recovery. */
   async #restart(path: Path): Promise<void> {
     this.#coverage.crashes++;
-    // A new server knows only the tables, so two crashes with the same signature have the same future.
+    // A restarted server knows only the tables. So it is enough to explore one crash for each signature.
     if (!isAdded(this.#seen.crashed, signatureOf(path.start))) return;
     const world = new World(path.start);
     const crashes = await along(path, () => world.crashesDuring(() => world.resume()));

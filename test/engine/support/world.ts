@@ -1,4 +1,4 @@
-/** A server with its callers, and the checks that the exploration makes on it. */
+/** A world is one server and its callers during the exploration. This file also checks a world's invariants. */
 import { DEAD_TIER } from '../../../src/core/bounds.ts';
 import { formatLeaseToken } from '../../../src/core/lease-token.ts';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
@@ -15,7 +15,7 @@ export const TOPICS = ['a', 'b'];
 
 const TABLE_NAMES = Object.keys(TABLES) as readonly Table[];
 
-/** Everything that outlives a crash. Rows never change, so snapshots can share them. */
+/** A snapshot holds all state that survives a crash. Rows never change, so snapshots can share them. */
 export interface Snapshot {
   readonly rows: { readonly [T in Table]: readonly Rows[T][] };
   readonly now: number;
@@ -26,7 +26,7 @@ export interface Snapshot {
 /** The state of each task, by its uid. */
 export type Standings = ReadonlyMap<string, string>;
 
-/** Tables that begin with the rows of a snapshot, and announce each commit that changes them. */
+/** In-memory tables that start from a snapshot, and call a listener for each commit that changes them. */
 class WatchedTables extends MemoryTables {
   beforeCommit = (): void => {};
   /** Null: the tables have changed since the last read of `rows`. */
@@ -98,8 +98,9 @@ export class World extends Server implements Snapshot {
   }
 
   /**
-   * Runs `work` without faults. A crash leaves only the tables, so the work need not be repeated for each crash.
-   * @returns what a crash would have left after 0, 1, 2, … of its commits. An empty list: it made no commit
+   * Runs `work` once, and takes a snapshot at each commit. Only the tables survive a crash, so each snapshot stands for one
+   * crash.
+   * @returns the snapshots after 0, 1, 2, … commits. An empty list: the work made no commit
    */
   async crashesDuring(work: () => Promise<void>): Promise<readonly Snapshot[]> {
     const crashes: Snapshot[] = [];
@@ -107,7 +108,7 @@ export class World extends Server implements Snapshot {
     await work();
     this.tables.beforeCommit = () => {};
     if (crashes.length > 0) crashes.push({ ...crashes.at(-1)!, rows: this.rows });
-    // The clock keeps moving after a crash, so each snapshot gets the final time.
+    // A crash does not stop the clock, so each snapshot gets the time at which the work ended.
     return crashes.map((crash) => ({ ...crash, now: this.now }));
   }
 }
@@ -136,8 +137,8 @@ export const uidsOf = (standings: Standings, where: readonly string[]): readonly
   [...standings.keys()].filter((uid) => where.includes(standings.get(uid)!));
 
 /**
- * The tables must agree with each other. Each task must have its state from before the step, or the state that
- * the step gives it without a fault.
+ * Checks that the tables are consistent, and that the step was atomic for each task. A task must have either its old state, or
+ * its state after a fault-free step.
  * @param after null: the step had no fault, or its result is not known
  * @returns a description of each fault
  */
@@ -156,7 +157,7 @@ export async function faultsOf(snapshot: Snapshot, before: Standings, after: Sta
   return faults;
 }
 
-/** Settles all leases that have ended, which must change nothing (Q3). Returns the faults. */
+/** Sends settlements with outdated lease ids, which must change nothing (Q3). Returns the faults. */
 async function settleLate(world: World): Promise<readonly string[]> {
   const [{ rows }, valid] = [world, validLeases(world)];
   const late = world.leases.filter((leaseId) => !valid.includes(leaseId)).map((leaseId) => ({ leaseId }));
