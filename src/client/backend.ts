@@ -5,3 +5,6 @@ import type { HttpQueue, QueueCalls } from './http-queue.ts';
  * An aborted `lease` call must still return the tasks that it has already leased.
  */
 export type Backend = Pick<QueueCalls, 'enqueue' | 'lease' | 'settle' | 'task'> & Partial<Pick<HttpQueue, 'presence'>>;
+
+/** The backend of each `Client`. Pipelines and the outbox use it, and it is no part of the client's public interface. */
+export const clientBackends = new WeakMap<object, Backend>();

@@ -2,7 +2,7 @@ import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
-import type { Backend } from './backend.ts';
+import { type Backend, clientBackends } from './backend.ts';
 import { Connection } from './connection.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
 import type { Drainable, TwoPhase } from './drainable.ts';
@@ -110,6 +110,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
       drainTimeoutMs,
       report,
     };
+    clientBackends.set(this, this.#context.backend);
     this.#disconnect = () => {
       connection.close();
       remote?.close();
