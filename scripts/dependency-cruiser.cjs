@@ -176,10 +176,10 @@ module.exports = {
       name: 'ingest-is-a-client',
       comment: 'Ingestion is a user of the queue: it shares the client, and types.',
       severity: 'error',
-      from: { path: '^src/(ingest|outbox)/' },
+      from: { path: '^src/(ingest|outbox|transaction)/' },
       to: {
         path: '^(src|crawler-example|examples)/',
-        pathNot: '^src/($1|client|core|telemetry)/',
+        pathNot: '^src/($1|client|core|telemetry|transaction)/',
         dependencyTypesNot: ['type-only'],
       },
     },

@@ -9,7 +9,7 @@ export const BATCH_BYTES = 1024 * 1024;
 /** The maximum bytes of tasks in the answer to a lease call. A larger task gets an answer of its own. */
 export const ANSWER_BYTES = 4 * 1024 * 1024;
 
-/** The maximum size of a payload in a schedule or in the outbox. Other payloads are limited by MAX_PAYLOAD_BYTES. */
+/** The maximum size of a payload in a schedule. Other payloads are limited by MAX_PAYLOAD_BYTES. */
 export const PAYLOAD_BYTES = 256 * 1024;
 /** The range and the default of the server setting that limits one payload or result. */
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;

@@ -5,6 +5,9 @@
  * `ebbmark_done` has the results of tasks whose effects are committed.
  */
 
+/** The size of the tasks that the relay has in memory at once. */
+export const WAITING_BYTES = 16 * 1024 * 1024;
+
 /** A task that waits for the relay. */
 export interface Waiting {
   /** The row's sequence number. It increases with each row, so the tasks of a transaction keep their order. */
@@ -30,16 +33,17 @@ export interface OutboxDatabase<T, W = unknown> {
    * relays would enqueue the same tasks in the same order, and the queue would deduplicate them.
    */
   lead(relay: string, leadMs: number): Promise<boolean>;
-  /** Reads the oldest tasks, skipping the topics in `except`. */
+  /** Reads the oldest tasks, skipping the topics in `except`. It stops after the task that exceeds `WAITING_BYTES` in all. */
   waiting(limit: number, except: readonly string[]): Promise<readonly Waiting[]>;
   remove(ids: readonly string[]): Promise<void>;
   /** Marks a task as rejected for good. Its row stays in the table, with the reason. */
   markRejected(id: string, error: string): Promise<void>;
   /**
    * Runs `work` in a transaction, and stores its result there. If this task already has a result, `work` does not run.
+   * @param timeoutMs the time limit of the transaction
    * @returns the stored result
    */
-  once(task: string, work: (transaction: T) => Promise<string>): Promise<string>;
-  /** Deletes results that are older than `keepMs`. */
-  prune(keepMs: number): Promise<void>;
+  once(task: string, timeoutMs: number, work: (transaction: T) => Promise<string>): Promise<string>;
+  /** Deletes at most `limit` results that are older than `keepMs`. @returns how many it has deleted */
+  prune(keepMs: number, limit: number): Promise<number>;
 }

@@ -1,9 +1,10 @@
 import type { JsonValue, TaskPayload } from '../api/queue.ts';
-import type { Backend } from '../client/backend.ts';
 import { Connection } from '../client/connection.ts';
-import { type BackendOptions, openBackend } from '../client/open-backend.ts';
+import { type BackendOptions, openBackend, type QueueSource } from '../client/open-backend.ts';
 import type { Task } from '../client/task.ts';
+import { checkFields } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
+import { integer } from '../core/numbers.ts';
 import type { OutboxDatabase } from './database.ts';
 import { Relay } from './relay.ts';
 import { type OutboxOptions, taskText } from './task.ts';
@@ -15,12 +16,21 @@ export interface RelayOptions extends BackendOptions {
   readonly onError?: (error: unknown) => void;
 }
 
+export interface OnceOptions {
+  /**
+   * The time limit of the handler's transaction, in milliseconds. After it, the transaction is rolled back and the attempt fails.
+   * It also frees a task whose worker stands still. Default: 60,000.
+   */
+  readonly timeoutMs?: number;
+}
+
 /**
  * How long `once` keeps results. This must exceed the retention of dead letters (two weeks by default), because a redrive runs a
  * task again.
  */
 const KEEP_MS = 30 * 86_400_000;
 const PRUNE_INTERVAL_MS = 600_000;
+const PRUNE_RESULTS = 10_000;
 
 /**
  * Publishes tasks in the transactions of the user's own database, and lets handlers commit their effects exactly once.
@@ -56,9 +66,9 @@ export class Outbox<T, W = unknown> {
    * Enqueues published tasks until the signal is aborted. Any number of processes can run this. One of them does the work, and
    * if it dies, another one takes over within seconds.
    *
-   * @param queue the address of a server, or a queue that was opened in this process
+   * @param queue a `Client`, the address of a server, or a queue that was opened in this process
    */
-  async relay(queue: string | URL | Backend, options: RelayOptions = {}): Promise<void> {
+  async relay(queue: QueueSource, options: RelayOptions = {}): Promise<void> {
     const { signal = new AbortController().signal, onError = warn } = options;
     const { backend, close } = openBackend(queue, ['enqueue'], options);
     const connection = new Connection(close !== null, onError);
@@ -73,15 +83,18 @@ export class Outbox<T, W = unknown> {
   /**
    * Wraps a handler so that its effects happen exactly once. The handler gets a transaction, in which the outbox also stores the
    * task's result. If the worker dies before its ack and the task is redelivered, the wrapper returns the stored result without
-   * running the handler.
+   * running the handler. The transaction refuses all calls after the handler has ended.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */
   once<K extends Pick<Task, 'topic' | 'id'>>(
     handler: (task: K, transaction: T) => unknown,
+    options: OnceOptions = {},
   ): (task: K) => Promise<JsonValue> {
+    checkFields(options, '', 'the options of once', new Set(['timeoutMs']), '{"timeoutMs": 60000}');
+    const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
     return async (task) => {
-      const result = await this.#database.once(`${task.topic} ${task.id}`, async (transaction) => {
+      const result = await this.#database.once(`${task.topic} ${task.id}`, timeoutMs, async (transaction) => {
         const answer = await handler(task, transaction);
         return answer === undefined ? 'null' : jsonText(answer, '/result');
       });
@@ -95,7 +108,8 @@ export class Outbox<T, W = unknown> {
     if (now < this.#prunedAt + PRUNE_INTERVAL_MS) return;
     this.#prunedAt = now;
     // Only warns if pruning fails, because the task's effects are already committed. Pruning runs again in ten minutes.
-    await this.#database.prune(KEEP_MS).catch(warn);
+    const pruned = await this.#database.prune(KEEP_MS, PRUNE_RESULTS).catch(warn);
+    if (pruned === PRUNE_RESULTS) this.#prunedAt = Number.NEGATIVE_INFINITY;
   }
 }
 

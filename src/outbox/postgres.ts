@@ -1,26 +1,15 @@
-import type { OutboxDatabase, Waiting } from './database.ts';
+import { Postgres, type PostgresClient, type PostgresPool, type Result } from '../transaction/postgres.ts';
+import { type OutboxDatabase, WAITING_BYTES, type Waiting } from './database.ts';
 
-interface Result<R> {
-  readonly rows: readonly R[];
-  readonly rowCount: number | null;
-}
+/** The time-out of the relay's statements. */
+const STATEMENT_MS = 10_000;
+const PREPARE_MS = 60_000;
 
-/** The methods that the outbox needs of a client of `pg`. */
-export interface PostgresClient {
-  // biome-ignore lint/suspicious/noExplicitAny: as the types of `pg` have it
-  query(text: string, values?: any[]): Promise<any>;
-  release(error?: Error | boolean): void;
-  on(event: 'error', listener: () => void): unknown;
-  off(event: 'error', listener: () => void): unknown;
-}
-
-export interface PostgresPool<C extends PostgresClient> {
-  // biome-ignore lint/suspicious/noExplicitAny: as the types of `pg` have it
-  query(text: string, values?: any[]): Promise<any>;
-  connect(): Promise<C>;
-  on(event: 'error', listener: () => void): unknown;
-  listenerCount(event: 'error'): number;
-}
+/**
+ * The text of a task without the escapes that PostgreSQL's JSON parser refuses: NUL, and half a surrogate pair. The first group
+ * keeps escaped backslashes and whole pairs. This text serves only to find the topic.
+ */
+const PARSEABLE = String.raw`regexp_replace(task, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|\\u(?:0000|d[89a-f]..)', '\1', 'gi')`;
 
 /**
  * The schema. Outbox rows are short-lived, so autovacuum runs after a fixed number of dead rows, not a fraction of the table.
@@ -45,7 +34,7 @@ const TABLES = /* sql */ `
     until timestamptz NOT NULL
   );
   CREATE OR REPLACE FUNCTION ebbmark_publish(task text) RETURNS void LANGUAGE sql AS
-    $$ INSERT INTO ebbmark_outbox (topic, task) VALUES (task::json ->> 'topic', task) $$;
+    $$ INSERT INTO ebbmark_outbox (topic, task) VALUES (${PARSEABLE}::json ->> 'topic', task) $$;
   COMMENT ON TABLE ebbmark_outbox IS 'tasks on their way to Ebbmark';
   COMMENT ON COLUMN ebbmark_outbox.error IS 'why the queue refuses the task; set it to null to try again';
   COMMENT ON TABLE ebbmark_done IS 'results of tasks whose effects are committed';`;
@@ -59,14 +48,17 @@ const SQL = {
   lead: `INSERT INTO ebbmark_relay AS r (name, until) VALUES ($1, clock_timestamp() + $2 * interval '1 ms')
     ON CONFLICT (id) DO UPDATE SET name = excluded.name, until = excluded.until
     WHERE r.name = $1 OR r.until <= clock_timestamp()`,
-  waiting: `SELECT id::text, key::text, topic, task FROM ebbmark_outbox
-    WHERE error IS NULL AND topic <> ALL ($2::text[]) ORDER BY ebbmark_outbox.id LIMIT $1`,
+  waiting: `SELECT id::text, key::text, topic, task FROM (
+      SELECT *, sum(octet_length(task)) OVER (ORDER BY id) - octet_length(task) AS bytes_before FROM (
+        SELECT * FROM ebbmark_outbox WHERE error IS NULL AND topic <> ALL ($2::text[]) ORDER BY id LIMIT $1) oldest
+    ) sized WHERE bytes_before < ${WAITING_BYTES} ORDER BY sized.id`,
   remove: 'DELETE FROM ebbmark_outbox WHERE id = ANY ($1::bigint[])',
   markRejected: 'UPDATE ebbmark_outbox SET error = $2 WHERE id = $1::bigint',
   begin: `INSERT INTO ebbmark_done (task, result) VALUES ($1, '') ON CONFLICT DO NOTHING`,
   end: 'UPDATE ebbmark_done SET result = $2 WHERE task = $1',
   result: 'SELECT result FROM ebbmark_done WHERE task = $1',
-  prune: `DELETE FROM ebbmark_done WHERE ended_at < now() - $1 * interval '1 ms'`,
+  prune: `DELETE FROM ebbmark_done WHERE task = ANY (ARRAY(
+    SELECT task FROM ebbmark_done WHERE ended_at < now() - $1 * interval '1 ms' LIMIT $2 FOR UPDATE SKIP LOCKED))`,
 };
 
 /** The outbox in a PostgreSQL database, through a pool of `pg`. */
@@ -74,22 +66,18 @@ export function postgres<C extends PostgresClient>(pool: PostgresPool<C>): Outbo
   return new PostgresOutbox(pool);
 }
 
-const ignore = (): void => {};
-
 class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Promise<void>> {
-  readonly #pool: PostgresPool<C>;
+  readonly #postgres: Postgres<C>;
 
   constructor(pool: PostgresPool<C>) {
-    this.#pool = pool;
-    // Without a listener, a broken connection would end the process. The pool replaces it by itself.
-    if (pool.listenerCount('error') === 0) pool.on('error', ignore);
+    this.#postgres = new Postgres(pool);
   }
 
   async prepare(): Promise<void> {
     // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     const { rows } = await this.#query<{ readonly yes: boolean }>(SQL.isPrepared);
     if (rows[0]!.yes) return;
-    await this.#transaction(async (client) => {
+    await this.#postgres.transaction(PREPARE_MS, async (client) => {
       await client.query(LOCK_TABLES);
       await client.query(TABLES);
     });
@@ -116,45 +104,21 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
   }
 
   /** Runs `work` unless the task has a result. If another worker runs the same task, the INSERT waits for its transaction. */
-  once(task: string, work: (transaction: C) => Promise<string>): Promise<string> {
-    return this.#transaction(async (client) => {
+  once(task: string, timeoutMs: number, work: (transaction: C) => Promise<string>): Promise<string> {
+    return this.#postgres.transaction(timeoutMs, async (client, lend) => {
       const { rowCount } = (await client.query(SQL.begin, [task])) as Result<never>;
       if (rowCount === 0) return (await client.query(SQL.result, [task])).rows[0].result as string;
-      const result = await work(client);
+      const result = await lend(work);
       await client.query(SQL.end, [task, result]);
       return result;
     });
   }
 
-  async prune(keepMs: number): Promise<void> {
-    await this.#query(SQL.prune, keepMs);
+  async prune(keepMs: number, limit: number): Promise<number> {
+    return (await this.#query(SQL.prune, keepMs, limit)).rowCount ?? 0;
   }
 
   #query<R = never>(text: string, ...values: readonly unknown[]): Promise<Result<R>> {
-    return this.#pool.query(text, [...values]);
-  }
-
-  async #transaction<R>(work: (client: C) => Promise<R>): Promise<R> {
-    const client = await this.#pool.connect();
-    // Without a listener, a connection that breaks between two queries would end the process.
-    client.on('error', ignore);
-    let isHealthy = true;
-    try {
-      await client.query('BEGIN');
-      const answer = await work(client);
-      const { command } = await client.query('COMMIT');
-      // PostgreSQL answers ROLLBACK if a statement failed, and the handler ignored the error. Then nothing is stored.
-      if (command !== 'COMMIT') throw new Error('a statement failed, and the handler ignored its error');
-      return answer;
-    } catch (error) {
-      isHealthy = await client.query('ROLLBACK').then(
-        () => true,
-        () => false,
-      );
-      throw error;
-    } finally {
-      client.release(!isHealthy);
-      client.off('error', ignore);
-    }
+    return this.#postgres.query(STATEMENT_MS, text, values);
   }
 }

@@ -29,7 +29,12 @@ const LEAD_MS = 5_000;
 const RETRY_MS = 1_000;
 
 /** Error codes that reject a task for good. After any other error, the task waits for a retry. */
-const PERMANENT_CODES: ReadonlySet<string> = new Set(['invalid-input', 'topic-invalid', 'payload-too-large']);
+const PERMANENT_CODES: ReadonlySet<string> = new Set([
+  'invalid-input',
+  'topic-invalid',
+  'payload-too-large',
+  'body-too-large',
+]);
 const FULL_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full']);
 /** Error codes that a single task or the size of the call can cause, so that a smaller call may succeed. */
 const SPLITTABLE_CODES: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
@@ -141,7 +146,7 @@ export class Relay {
     const items: Item[] = [];
     for (const row of rows) {
       try {
-        items.push({ row, task: readTask(row.task, row.key) });
+        items.push({ row, task: readTask(row) });
       } catch (error) {
         await this.#markRejected(row, textOfError(error));
       }

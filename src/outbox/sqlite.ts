@@ -1,18 +1,6 @@
 import { randomUUID } from 'node:crypto';
-import type { OutboxDatabase, Waiting } from './database.ts';
-
-interface Statement {
-  run(...values: unknown[]): { readonly changes: number | bigint };
-  get(...values: unknown[]): unknown;
-  all(...values: unknown[]): unknown[];
-}
-
-/** A connection of better-sqlite3, or of another library with the same methods. */
-export interface SqliteDatabase {
-  readonly inTransaction: boolean;
-  exec(sql: string): unknown;
-  prepare(sql: string): Statement;
-}
+import { lend, type SqliteDatabase, type SqliteStatement, serialized, transaction } from '../transaction/sqlite.ts';
+import { type OutboxDatabase, WAITING_BYTES, type Waiting } from './database.ts';
 
 const TABLES = /* sql */ `
   CREATE TABLE IF NOT EXISTS ebbmark_outbox ( -- tasks on their way to Ebbmark
@@ -39,13 +27,18 @@ const SQL = {
   leader: 'SELECT name, until FROM ebbmark_relay',
   lead: `INSERT INTO ebbmark_relay (id, name, until) VALUES (1, ?, ?)
     ON CONFLICT (id) DO UPDATE SET name = excluded.name, until = excluded.until`,
-  waiting: `SELECT CAST(id AS TEXT) AS id, key, topic, task FROM ebbmark_outbox
-    WHERE error IS NULL AND topic NOT IN (SELECT value FROM json_each(?)) ORDER BY ebbmark_outbox.id LIMIT ?`,
+  waiting: `SELECT CAST(id AS TEXT) AS id, key, topic, task FROM ebbmark_outbox WHERE id IN (
+      SELECT id FROM (
+        SELECT id, sum(bytes) OVER (ORDER BY id) - bytes AS bytes_before FROM (
+          SELECT id, octet_length(task) AS bytes FROM ebbmark_outbox
+          WHERE error IS NULL AND topic NOT IN (SELECT value FROM json_each(?)) ORDER BY id LIMIT ?)
+      ) WHERE bytes_before < ${WAITING_BYTES}
+    ) ORDER BY ebbmark_outbox.id`,
   remove: 'DELETE FROM ebbmark_outbox WHERE id IN (SELECT CAST(value AS INTEGER) FROM json_each(?))',
   markRejected: 'UPDATE ebbmark_outbox SET error = ? WHERE id = CAST(? AS INTEGER)',
   result: 'SELECT result FROM ebbmark_done WHERE task = ?',
   end: 'INSERT INTO ebbmark_done (task, result, ended_at) VALUES (?, ?, ?)',
-  prune: 'DELETE FROM ebbmark_done WHERE ended_at < ?',
+  prune: 'DELETE FROM ebbmark_done WHERE task IN (SELECT task FROM ebbmark_done WHERE ended_at < ? LIMIT ?)',
 };
 
 /**
@@ -60,9 +53,7 @@ export function sqlite<D extends SqliteDatabase>(database: D): OutboxDatabase<D,
 
 class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> {
   readonly #database: D;
-  readonly #statements = new WeakMap<SqliteDatabase, Map<string, Statement>>();
-  /** Serialises handlers and the relay's statements. */
-  #lastCall: Promise<unknown> = Promise.resolve();
+  readonly #statements = new WeakMap<SqliteDatabase, Map<string, SqliteStatement>>();
 
   constructor(database: D) {
     this.#database = database;
@@ -72,12 +63,12 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
     this.#database.exec(TABLES);
   }
 
-  add(transaction: D, task: string): void {
-    this.#sql(SQL.add, transaction).run(randomUUID(), task, task);
+  add(connection: D, task: string): void {
+    this.#sql(SQL.add, connection).run(randomUUID(), task, task);
   }
 
   lead(relay: string, leadMs: number): Promise<boolean> {
-    return this.#serialized(() => {
+    return serialized(this.#database, () => {
       const leader = this.#sql(SQL.leader).get() as { readonly name: string; readonly until: number } | undefined;
       const now = Date.now();
       if (leader !== undefined && leader.name !== relay && leader.until > now) return false;
@@ -87,7 +78,7 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   waiting(limit: number, except: readonly string[]): Promise<readonly Waiting[]> {
-    return this.#serialized(() => {
+    return serialized(this.#database, () => {
       // Reading inside the user's open transaction could return tasks that are rolled back later.
       if (this.#database.inTransaction) return [];
       return this.#sql(SQL.waiting).all(JSON.stringify(except), limit) as Waiting[];
@@ -95,45 +86,34 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   remove(ids: readonly string[]): Promise<void> {
-    return this.#serialized(() => void this.#sql(SQL.remove).run(JSON.stringify(ids)));
+    return serialized(this.#database, () => void this.#sql(SQL.remove).run(JSON.stringify(ids)));
   }
 
   markRejected(id: string, error: string): Promise<void> {
-    return this.#serialized(() => void this.#sql(SQL.markRejected).run(error, id));
+    return serialized(this.#database, () => void this.#sql(SQL.markRejected).run(error, id));
   }
 
-  once(task: string, work: (transaction: D) => Promise<string>): Promise<string> {
-    return this.#serialized(async () => {
-      this.#database.exec('BEGIN IMMEDIATE');
-      try {
+  once(task: string, timeoutMs: number, work: (transaction: D) => Promise<string>): Promise<string> {
+    return serialized(this.#database, () =>
+      transaction(this.#database, async () => {
         const known = this.#sql(SQL.result).get(task) as { readonly result: string } | undefined;
-        const result = known?.result ?? (await work(this.#database));
-        if (known === undefined) this.#sql(SQL.end).run(task, result, Date.now());
-        this.#database.exec('COMMIT');
+        if (known !== undefined) return known.result;
+        const result = await lend(this.#database, timeoutMs, work);
+        this.#sql(SQL.end).run(task, result, Date.now());
         return result;
-      } catch (error) {
-        if (this.#database.inTransaction) this.#database.exec('ROLLBACK');
-        throw error;
-      }
-    });
+      }),
+    );
   }
 
-  prune(keepMs: number): Promise<void> {
-    return this.#serialized(() => void this.#sql(SQL.prune).run(Date.now() - keepMs));
+  prune(keepMs: number, limit: number): Promise<number> {
+    return serialized(this.#database, () => Number(this.#sql(SQL.prune).run(Date.now() - keepMs, limit).changes));
   }
 
-  #sql(text: string, database: SqliteDatabase = this.#database): Statement {
-    const statements = this.#statements.get(database) ?? new Map<string, Statement>();
+  #sql(text: string, database: SqliteDatabase = this.#database): SqliteStatement {
+    const statements = this.#statements.get(database) ?? new Map<string, SqliteStatement>();
     this.#statements.set(database, statements);
     const statement = statements.get(text) ?? database.prepare(text);
     statements.set(text, statement);
     return statement;
-  }
-
-  /** Runs `call` after all earlier calls. Otherwise a statement of the relay could join a handler's open transaction. */
-  #serialized<R>(call: () => R | Promise<R>): Promise<R> {
-    const answer = this.#lastCall.then(call);
-    this.#lastCall = answer.catch(() => {});
-    return answer;
   }
 }

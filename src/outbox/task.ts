@@ -1,12 +1,14 @@
 /** Converts tasks for the outbox to JSON text and back. */
 import { trace } from '@opentelemetry/api';
 import type { TaskInput, TaskPayload } from '../api/queue.ts';
-import { PAYLOAD_BYTES } from '../core/bounds.ts';
+import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
+import { fitsFloat, mayRound, numbersIn } from '../core/json-numbers.ts';
 import { checkTopic } from '../core/names.ts';
 import { carrying, metadataOf } from '../telemetry/trace-context.ts';
+import type { Waiting } from './database.ts';
 
 export type OutboxOptions = Omit<TaskInput, 'payload'>;
 
@@ -31,15 +33,13 @@ const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => 
 export function taskText(topic: string, payload: TaskPayload, options: OutboxOptions = {}): string {
   checkTopic(topic);
   checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
-  if (options.onDuplicate === 'again' || options.onDuplicate === 'debounce') {
-    const rule = '`keep` or `replace`: the relay may repeat a call, which would then start the task twice';
-    throw invalid('/onDuplicate', options.onDuplicate, rule, '"keep"');
-  }
+  checkRepeatable(options);
   const isBytes = payload instanceof Uint8Array;
   const size = isBytes ? payload.byteLength : Buffer.byteLength(jsonText(payload, '/payload'));
-  if (size > PAYLOAD_BYTES) {
-    throw new QueueError('payload-too-large', `the payload has ${size} bytes; at most ${PAYLOAD_BYTES} are allowed`);
-  }
+  // The server's own limit is not known here. If it is lower, the relay marks the row as rejected.
+  const { max } = MAX_PAYLOAD_BYTES;
+  if (size > max)
+    throw new QueueError('payload-too-large', `the payload has ${size} bytes; at most ${max} are allowed`);
   const { delayMs, ...others } = options;
   const span = trace.getActiveSpan();
   const [carried] = span === undefined ? [others] : carrying([others], metadataOf(span.spanContext()));
@@ -55,9 +55,25 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
 /**
  * Parses an outbox row into a task. The task always has a message id, so enqueuing it again is safe. If the user has set none,
  * the id derives from the row's key.
- * @throws SyntaxError if the row is not valid JSON, because other code has written it
+ * @throws SyntaxError or QueueError `invalid-input`, if other code has written a row that the queue would not get unchanged
  */
-export function readTask(text: string, key: string): TaskInput {
-  const { topic: _topic, bytes, payload = null, messageId = `outbox:${key}`, ...options } = JSON.parse(text) as Stored;
-  return { ...options, messageId, payload: bytes === undefined ? payload : Buffer.from(bytes, 'base64') };
+export function readTask(row: Waiting): TaskInput {
+  const { topic, bytes, payload = null, messageId, ...options } = JSON.parse(row.task) as Stored;
+  if (topic !== row.topic) throw invalid('/topic', topic, 'the name of a topic', '"mail/welcome"');
+  checkRepeatable(options);
+  for (const { number } of mayRound(row.task) ? numbersIn(row.task) : []) {
+    if (!fitsFloat(number))
+      throw invalid('/payload', number, 'a number that a 64-bit float holds', 'the same digits as a string');
+  }
+  return {
+    ...options,
+    messageId: messageId ?? `outbox:${row.key}`,
+    payload: bytes === undefined ? payload : Buffer.from(bytes, 'base64'),
+  };
+}
+
+function checkRepeatable({ onDuplicate }: OutboxOptions): void {
+  if (onDuplicate !== 'again' && onDuplicate !== 'debounce') return;
+  const rule = '`keep` or `replace`: the relay may repeat a call, which would then start the task twice';
+  throw invalid('/onDuplicate', onDuplicate, rule, '"keep"');
 }

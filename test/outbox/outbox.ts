@@ -1,8 +1,10 @@
 /** The conformance suite of the outbox, for all databases. */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { Client } from '../../src/client/index.ts';
 import { type LeasedTask, openQueue, type Queue } from '../../src/index.ts';
 import type { OutboxDatabase } from '../../src/outbox/database.ts';
 import { Outbox } from '../../src/outbox/index.ts';
+import { serverForTest } from '../http/support/server.ts';
 
 export interface World<T> {
   readonly database: OutboxDatabase<T>;
@@ -27,10 +29,10 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
   };
 
   /** Runs a relay until the test is over. */
-  const relay = (outbox: Outbox<T>, queue: Pick<Queue, 'enqueue' | 'lease' | 'settle' | 'task'>) => {
+  const relay = (outbox: Outbox<T>, queue: Queue | Client) => {
     const stop = new AbortController();
     const errors: unknown[] = [];
-    const ended = outbox.relay(queue as Queue, { signal: stop.signal, onError: (error) => errors.push(error) });
+    const ended = outbox.relay(queue, { signal: stop.signal, onError: (error) => errors.push(error) });
     const end = async () => {
       stop.abort();
       await ended;
@@ -134,6 +136,70 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     });
     await expect(failing({ topic: 'orders', id: 'other' })).rejects.toThrow('no');
     expect(await notes()).toEqual([task!.id]);
+  });
+
+  test('payloads arrive unchanged, through a client', async () => {
+    const { outbox, transaction } = await start();
+    const { queue, url } = await serverForTest();
+    const client = new Client(url);
+    onTestFinished(() => client.close());
+    const payloads = ['a\0b', 'ab😀'.slice(0, 3), '\\u0000', '\\\udc00😀', 2 ** 60, 0.1 + 0.2, 'x'.repeat(900_000)];
+    await transaction(async (open) => {
+      for (const payload of payloads) await outbox.publish(open, 'odd', { payload });
+    });
+    relay(outbox, client);
+    expect((await take(queue, payloads.length)).map(({ payload }) => payload)).toEqual(
+      payloads.map((payload) => ({ payload })),
+    );
+  });
+
+  test('a task that would arrive changed, twice or never stays in the outbox, and holds up no other', async () => {
+    const { outbox, database, transaction } = await start();
+    const { queue, url } = await serverForTest();
+    const client = new Client(url);
+    onTestFinished(() => client.close());
+    const refused = [
+      '"payload":{"id":1780921717355446273}',
+      '"payload":12345678901234.56789',
+      '"payload":1,"onDuplicate":"again"',
+    ];
+    await transaction(async (open) => {
+      for (const fields of refused) await database.add(open, `{"topic":"odd",${fields}}`);
+      for (const mebibytes of [2, 15]) await outbox.publish(open, 'odd', 'x'.repeat(mebibytes * 2 ** 20));
+      await database.add(open, '{"topic":"odd","payload":"last","messageId":null}');
+    });
+    // The relay has only some of the large tasks in memory at once.
+    expect(await database.waiting(10, [])).toHaveLength(5);
+    const { errors } = relay(outbox, client);
+    expect(await take(queue, 1)).toMatchObject([{ payload: 'last' }]);
+    expect(errors.filter((error) => String(error).includes('stays in ebbmark_outbox'))).toHaveLength(5);
+  });
+
+  test('the callbacks of a failed handler store nothing', async () => {
+    const { outbox, note, notes } = await start();
+    const late: Promise<unknown>[] = [];
+    let goOn = (): void => {};
+    const hasFailed = new Promise<void>((resolve) => {
+      goOn = resolve;
+    });
+    const handler = outbox.once((_, open) => {
+      late.push(hasFailed.then(() => note(open, 'late')));
+      return Promise.all([note(open, 'early'), ...late, Promise.reject(new Error('no'))]);
+    });
+    await expect(handler({ topic: 'orders', id: '1' })).rejects.toThrow('no');
+    goOn();
+    await expect(late[0]).rejects.toThrow('the transaction has ended');
+    expect(await notes()).toEqual([]);
+  });
+
+  test('a handler that hangs does not keep its task from the next worker', async () => {
+    const { outbox, note, notes } = await start();
+    const task = { topic: 'orders', id: '1' };
+    await expect(outbox.once(() => new Promise(() => {}), { timeoutMs: 50 })(task)).rejects.toThrow(
+      /took longer|timeout/,
+    );
+    await outbox.once(async (_, open) => void (await note(open, 'second')))(task);
+    expect(await notes()).toEqual(['second']);
   });
 
   test('a relay that ends lets the next one begin at once', async () => {

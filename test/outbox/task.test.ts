@@ -6,5 +6,5 @@ test('an invalid task is refused before the transaction commits', () => {
   expect(() => taskText('mail', Number.NaN)).toThrow('/payload: NaN is not a JSON value');
   expect(() => taskText('mail', 1, { onDuplicate: 'again' })).toThrow('`keep` or `replace`');
   expect(() => taskText('mail', 1, { prio: 1 } as never)).toThrow('"prio" is not');
-  expect(() => taskText('mail', 'x'.repeat(300_000))).toThrow('payload-too-large');
+  expect(() => taskText('mail', 'x'.repeat(17 * 2 ** 20))).toThrow('payload-too-large');
 });

@@ -1,0 +1,44 @@
+/** The numbers in JSON text, as they are written. `JSON.parse` rounds each to a 64-bit float, without a warning. */
+
+/** A number that a float may change has 16 digits or more, or an exponent of three digits. */
+const MAY_ROUND = /\d[\d.]{15}|\d[eE][+-]?\d{3}/;
+const INTEGER = /^-?\d+$/;
+
+export const mayRound = (json: string): boolean => MAY_ROUND.test(json);
+
+export const isInteger = (number: string): boolean => INTEGER.test(number);
+
+/** Finds the numbers in valid JSON text, each with its index. */
+export function* numbersIn(json: string): Generator<{ readonly number: string; readonly at: number }> {
+  const token = /"|-?\d[\d.eE+-]*/g;
+  for (let match = token.exec(json); match !== null; match = token.exec(json)) {
+    if (match[0] !== '"') yield { number: match[0], at: match.index };
+    else {
+      let at = token.lastIndex;
+      while (at < json.length && json[at] !== '"') at += json[at] === '\\' ? 2 : 1;
+      token.lastIndex = at + 1;
+    }
+  }
+}
+
+/**
+ * Whether a 64-bit float keeps the digits of a number. This includes a float that was printed with more digits than it needs,
+ * such as 0.10000000000000001.
+ */
+export function fitsFloat(number: string): boolean {
+  const float = Number(number);
+  if (!Number.isFinite(float)) return false;
+  const digits = significant(number);
+  if (significant(String(float)) === digits) return true;
+  return !isInteger(number) && digits.length <= 100 && significant(float.toPrecision(digits.length)) === digits;
+}
+
+function significant(number: string): string {
+  const digits = number
+    .replace(/[eE].*/, '')
+    .replace('.', '')
+    .replace(/^-?0*/, '');
+  let end = digits.length;
+  while (digits[end - 1] === '0') end--;
+  return digits.slice(0, end);
+}

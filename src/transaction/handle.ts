@@ -1,0 +1,66 @@
+/**
+ * A handle is the connection that user code gets for one transaction. It refuses all calls after the transaction has ended.
+ *
+ * User code can outlive its transaction: when one callback of `Promise.all` throws, the others run on. On the bare connection,
+ * their statements would be committed after the rollback.
+ */
+import { UnrecoverableError } from '../client/errors.ts';
+import { show } from '../core/errors.ts';
+
+type Method = (...args: unknown[]) => unknown;
+
+/** Routes each method call of `target` through `intercept`. A method that returns `target` returns the proxy instead. */
+export function intercepted<T extends object>(
+  target: T,
+  intercept: (method: string | symbol, args: readonly unknown[], call: () => unknown) => unknown,
+): T {
+  const proxy = new Proxy(target, {
+    get(_, name) {
+      const member: unknown = Reflect.get(target, name);
+      if (typeof member !== 'function' || name === 'constructor') return member;
+      return (...args: unknown[]) => {
+        const answer = intercept(name, args, () => (member as Method).apply(target, args));
+        return answer === target ? proxy : answer;
+      };
+    },
+  });
+  return proxy;
+}
+
+export const transactionEnded = (): Error =>
+  new Error(
+    'the transaction has ended; await each statement before the function returns, and keep no statement for later',
+  );
+
+const TRANSACTION_CONTROL = /^\s*(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK(?!\s+(?:\w+\s+)?TO\b))\b/i;
+
+/** Refuses a statement that begins or ends a transaction. It would commit a part of the work. */
+export function checkStatement(sql: unknown): void {
+  if (typeof sql !== 'string' || !TRANSACTION_CONTROL.test(sql)) return;
+  throw new Error(`${show(sql)} is not allowed, because the transaction is already open; for example: SAVEPOINT part`);
+}
+
+const LONE_SURROGATE = /\p{Surrogate}/u;
+
+/** Refuses text with half a surrogate pair, also in arrays. UTF-8 cannot hold it, and the drivers would replace it silently. */
+export function checkText(value: unknown): void {
+  if (Array.isArray(value)) for (const item of value) checkText(item);
+  else if (typeof value === 'string' && LONE_SURROGATE.test(value)) {
+    throw new UnrecoverableError(
+      `${show(value)} has half a surrogate pair, which UTF-8 cannot hold; store text.toWellFormed() or JSON.stringify(text)`,
+    );
+  }
+}
+
+export class TimeoutError extends Error {
+  override readonly name = 'TimeoutError';
+}
+
+/** Waits for a promise. @throws TimeoutError after `ms` */
+export function within<A>(ms: number, what: string, promise: PromiseLike<A>): Promise<A> {
+  let timer: NodeJS.Timeout | undefined;
+  const late = new Promise<never>((_, reject) => {
+    timer = setTimeout(() => reject(new TimeoutError(`${what} took longer than ${ms} ms`)), ms);
+  });
+  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
+}

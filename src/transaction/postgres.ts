@@ -1,0 +1,148 @@
+/** Statements and transactions on the user's PostgreSQL database. Each has a time-out, even if the server falls silent. */
+import { checkStatement, checkText, intercepted, transactionEnded, within } from './handle.ts';
+
+/** The methods that Ebbmark needs of a client of `pg`. */
+export interface PostgresClient {
+  // biome-ignore lint/suspicious/noExplicitAny: as the types of `pg` have it
+  query(text: string, values?: any[]): Promise<any>;
+  release(error?: Error | boolean): void;
+  on(event: 'error', listener: (error: Error) => void): unknown;
+  off(event: 'error', listener: (error: Error) => void): unknown;
+}
+
+/** The methods that Ebbmark needs of a pool of `pg`. */
+export interface PostgresPool<C extends PostgresClient> {
+  connect(): Promise<C>;
+  on(event: 'error', listener: () => void): unknown;
+  listenerCount(event: 'error'): number;
+}
+
+export interface Result<R> {
+  readonly rows: readonly R[];
+  readonly rowCount: number | null;
+}
+
+/** Runs user code with a handle of the transaction. The handle ends when the code has returned or thrown. */
+export type Lend<C> = <A>(work: (handle: C) => A) => Promise<Awaited<A>>;
+
+/** PostgreSQL refused a COMMIT, so the transaction is rolled back for certain. */
+export class RolledBackError extends Error {}
+
+/**
+ * Begins a transaction, in one round trip. It overrides `synchronous_commit = off`, with which a crash could lose a
+ * commit whose messages are already acknowledged.
+ */
+const begin = (isolation: string, timeoutMs: number): string => `
+  BEGIN ${isolation};
+  SET LOCAL statement_timeout = ${timeoutMs};
+  SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs};
+  SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`;
+
+export class Postgres<C extends PostgresClient> {
+  readonly #pool: PostgresPool<C>;
+  readonly #isolation: string;
+
+  /** @param isolation the isolation level of transactions. Default: that of the database */
+  constructor(pool: PostgresPool<C>, isolation?: 'READ COMMITTED') {
+    this.#pool = pool;
+    this.#isolation = isolation === undefined ? '' : `ISOLATION LEVEL ${isolation}`;
+    // Without a listener, a broken idle connection would end the process. The pool replaces it by itself.
+    if (pool.listenerCount('error') === 0) pool.on('error', () => {});
+  }
+
+  query<R>(timeoutMs: number, text: string, values: readonly unknown[]): Promise<Result<R>> {
+    return this.#connected(timeoutMs, 'a statement', (client) => client.query(text, [...values]));
+  }
+
+  /**
+   * Runs a transaction. The server cancels a statement after `timeoutMs`, and closes a connection that is idle for this time.
+   * So a paused process cannot keep its locks. The whole transaction may take 1.5 times as long.
+   */
+  transaction<R>(timeoutMs: number, work: (client: C, lend: Lend<C>) => Promise<R>): Promise<R> {
+    return this.#connected(1.5 * timeoutMs, 'the transaction', async (client, isConnected) => {
+      await client.query(begin(this.#isolation, timeoutMs));
+      try {
+        const answer = await work(client, (use) => lend(client, isConnected, use));
+        const { command } = await client.query('COMMIT');
+        // PostgreSQL answers ROLLBACK if a statement has failed.
+        if (command !== 'COMMIT') throw new RolledBackError('a statement failed, and the function ignored its error');
+        return answer;
+      } catch (error) {
+        // A ROLLBACK fails only on a broken connection, which the pool discards.
+        await client.query('ROLLBACK').catch(() => {});
+        throw error;
+      }
+    });
+  }
+
+  /** Runs `work` on a connection of the pool. A time-out closes the connection, which rolls back its transaction. */
+  async #connected<R>(
+    ms: number,
+    what: string,
+    work: (client: C, isConnected: () => boolean) => Promise<R>,
+  ): Promise<R> {
+    const connecting = this.#pool.connect();
+    const client = await within(ms, 'connecting to PostgreSQL', connecting).catch((error: unknown) => {
+      connecting.then((late) => late.release()).catch(() => {});
+      throw error;
+    });
+    let broken: Error | null = null;
+    let [isWorking, isConnected] = [true, true];
+    // A connection can break while no query is running. Without a listener, that would end the process.
+    const onError = (error: Error): void => {
+      broken ??= error;
+    };
+    client.on('error', onError);
+    const working = work(client, () => isConnected).finally(() => {
+      isWorking = false;
+    });
+    try {
+      return await within(ms, `${what} on PostgreSQL`, working);
+    } catch (error) {
+      throw broken ?? error;
+    } finally {
+      isConnected = false;
+      client.release(isWorking || broken !== null);
+      client.off('error', onError);
+    }
+  }
+}
+
+async function lend<C extends PostgresClient, A>(
+  client: C,
+  isConnected: () => boolean,
+  work: (handle: C) => A,
+): Promise<Awaited<A>> {
+  let isLent = true;
+  let running = 0;
+  const onSettled = (): void => void running--;
+  const handle = intercepted(client, (method, args, call) => {
+    const query = args[0] as { text?: string; values?: unknown; submit?: unknown } | undefined;
+    const isPromised = method === 'query' && query?.submit === undefined && typeof args.at(-1) !== 'function';
+    try {
+      if (!isLent || !isConnected()) throw transactionEnded();
+      if (method === 'release' || method === 'end') throw new Error(`${method}() is not allowed in the transaction`);
+      if (method === 'query') {
+        checkStatement(query?.text ?? query);
+        checkText(args[1] ?? query?.values);
+      }
+    } catch (error) {
+      if (isPromised) return Promise.reject(error);
+      throw error;
+    }
+    const answer = call();
+    if (isPromised) {
+      running++;
+      (answer as Promise<unknown>).then(onSettled, onSettled);
+    }
+    return answer;
+  });
+  try {
+    const answer = await work(handle);
+    // The code after such a statement would be refused, so a commit would store only a part of the work.
+    if (running > 0) throw new Error('the function returned before its statements had ended; await each of them');
+    return answer;
+  } finally {
+    isLent = false;
+  }
+}

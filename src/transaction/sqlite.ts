@@ -1,0 +1,94 @@
+/** Transactions on the user's SQLite database. A connection has only one transaction, so all calls on it take turns. */
+import { checkStatement, checkText, intercepted, transactionEnded, within } from './handle.ts';
+
+export interface SqliteStatement {
+  run(...values: unknown[]): { readonly changes: number | bigint };
+  get(...values: unknown[]): unknown;
+  all(...values: unknown[]): unknown[];
+}
+
+/** A connection of better-sqlite3, or of another library with the same methods. */
+export interface SqliteDatabase {
+  readonly inTransaction: boolean;
+  exec(sql: string): unknown;
+  prepare(sql: string): SqliteStatement;
+}
+
+/** The latest call on each connection. Pipelines and outboxes may share a connection. */
+const lastCalls = new WeakMap<SqliteDatabase, Promise<unknown>>();
+
+/** Runs `call` after all earlier calls on the connection. Otherwise it could join their open transaction. */
+export function serialized<R>(database: SqliteDatabase, call: () => R | Promise<R>): Promise<R> {
+  const answer = (lastCalls.get(database) ?? Promise.resolve()).then(call);
+  lastCalls.set(
+    database,
+    answer.catch(() => {}),
+  );
+  return answer;
+}
+
+/** Runs a transaction. If `work` is synchronous, so is this function, and no other code can join the transaction. */
+export function transaction<R>(database: SqliteDatabase, work: () => R | Promise<R>): R | Promise<R> {
+  database.exec('BEGIN IMMEDIATE');
+  const commit = (answer: R): R => {
+    database.exec('COMMIT');
+    return answer;
+  };
+  const rollBack = (error: unknown): never => {
+    if (database.inTransaction) database.exec('ROLLBACK');
+    throw error;
+  };
+  try {
+    const answer = work();
+    return answer instanceof Promise ? answer.then(commit).catch(rollBack) : commit(answer);
+  } catch (error) {
+    return rollBack(error);
+  }
+}
+
+/**
+ * Runs user code with a handle of the open transaction. The handle and its statements end when the code has returned or thrown,
+ * or after `timeoutMs`.
+ * @returns a promise only if `work` is asynchronous
+ */
+export function lend<D extends SqliteDatabase, A>(
+  database: D,
+  timeoutMs: number,
+  work: (handle: D) => A | PromiseLike<A>,
+): A | Promise<A> {
+  let isLent = true;
+  const checkOpen = (): void => {
+    // SQLite itself ends a transaction on some errors, such as RAISE(ROLLBACK) in a trigger.
+    if (!isLent || !database.inTransaction) throw transactionEnded();
+  };
+  const handle = intercepted(database, (method, [sql], call) => {
+    checkOpen();
+    checkStatement(sql);
+    if (method !== 'prepare') return call();
+    return intercepted(call() as SqliteStatement, (_, values, run) => {
+      checkOpen();
+      for (const value of values) checkText(value?.constructor === Object ? Object.values(value) : value);
+      return run();
+    });
+  });
+  const end = (answer: A): A => {
+    isLent = false;
+    if (database.inTransaction) return answer;
+    throw new Error('a statement rolled the transaction back, and the function ignored its error');
+  };
+  let answer: A | PromiseLike<A>;
+  try {
+    answer = work(handle);
+  } catch (error) {
+    isLent = false;
+    throw error;
+  }
+  // Some query builders return objects that are not promises, but run when they are awaited.
+  if (typeof (answer as PromiseLike<A> | null | undefined)?.then !== 'function') return end(answer as A);
+  return within(timeoutMs, 'the transaction on SQLite', answer as PromiseLike<A>).then(end, async (error: unknown) => {
+    isLent = false;
+    // Lets pending promise callbacks run before the rollback. They may use statements of the bare connection.
+    await new Promise((resolve) => process.nextTick(resolve));
+    throw error;
+  });
+}
