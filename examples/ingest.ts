@@ -19,15 +19,15 @@ const publisher = client.publisher();
 
 const database = new Database(':memory:');
 database.exec('CREATE TABLE orders (id INTEGER, cents INTEGER)');
-const insert = database.prepare('INSERT INTO orders VALUES (?, ?)');
 
 const pipeline = new Pipeline({
   name: 'orders',
-  from: topic(queue, 'orders/*'),
+  from: topic(client, 'orders/*'),
   messages: 'inline',
   into: sqlite(database),
   // Called in an open transaction. These rows are committed together with the note that their orders are done.
-  write(orders: readonly Order[]) {
+  write(orders: readonly Order[], transaction) {
+    const insert = transaction.prepare('INSERT INTO orders VALUES (?, ?)');
     for (const { id, cents } of orders) insert.run(id, cents);
     if (pipeline.counts.records + orders.length === 1_000) stop.abort();
   },

@@ -1,3 +1,4 @@
+import type { BatchReader } from './batch-reader.ts';
 import type { Input, Readable } from './ports.ts';
 
 /** How a worker's work on an input has ended. */
@@ -28,7 +29,7 @@ export interface Requester {
  *        │          └─ pausing ◀──(failed)───┘
  *        └──(done, dead, or with a live worker)──▶ ended
  */
-export interface ActiveInput {
+export interface ActiveInput<R = unknown> {
   readonly key: string;
   readonly input: Input;
   /** The messages and calls that asked for the input, including redeliveries. */
@@ -37,9 +38,21 @@ export interface ActiveInput {
   since: number;
   /** The state of the input, as the worker last saw it. */
   standing: Readable;
-  /** The record limit of the next batch. It halves after `write` throws, to isolate the record at fault. */
+  /** The open reader. It stays open until its last batch is committed. */
+  reader: BatchReader<R> | null;
+  /** The record limit of the next batch. It halves after a failed commit, to isolate the record at fault. */
   maxRecords: number;
+  /** True from a redrive until the first progress. The next record has failed before, so a reject need not wait for `retryMs`. */
+  isRevived: boolean;
   /** The time of the first failure since the last progress, on the monotonic clock. Null: no failure. */
   failingSince: number | null;
   failures: number;
+}
+
+export const positionOf = ({ standing }: ActiveInput): string | null =>
+  standing.is === 'mine' ? standing.position : null;
+
+export function closeReader(work: ActiveInput): void {
+  void work.reader?.close();
+  work.reader = null;
 }

@@ -1,97 +1,116 @@
 import { UnrecoverableError } from '../client/errors.ts';
 import { invalid } from '../core/errors.ts';
-import type { IngestEnvironment, Limits } from './context.ts';
-import type { Step } from './ports.ts';
+import type { Settings } from './context.ts';
+import type { BadStep, Chunk, Input, Reader, Step } from './ports.ts';
 
 /** Records that are committed together. */
 export interface ReadBatch<R> {
-  readonly records: readonly R[];
+  /** Has bad steps only if the pipeline rejects bad records. */
+  readonly steps: readonly (Step<R> | BadStep)[];
   readonly bytes: number;
-  /** The position after the last record. Null: there is no record. */
-  readonly next: string | null;
-  /** The reader's state after these records: it may have `more`, has reached the `end` of the input, or has failed. */
-  readonly after: 'more' | 'end' | { readonly error: unknown };
+  /**
+   * The reader's state after these records: it may have `more`, has reached the `end` of the input, has `stalled` without a sign
+   * of life, or has failed.
+   */
+  readonly after: 'more' | 'end' | 'stalled' | { readonly error: unknown };
 }
 
-type Chunk<R> = Step<R> | readonly Step<R>[];
+type ReadContext<R> = Settings & { readonly reader: Reader<R> };
 type Result<R> = IteratorResult<Chunk<R>>;
 
 const NEXT_CHARACTERS = 4_096;
+const NEVER = new AbortController().signal;
+/** The abort reason for readers. It is shared, because creating an error for each input is slow. */
+const READ_CANCELLED = new Error('no more of this input is wanted');
 
 /** Divides a reader's records into batches. It pulls the next chunk only when the previous one is used up. */
 export class BatchReader<R> {
-  readonly #iterator: AsyncIterator<Chunk<R>> | Iterator<Chunk<R>>;
-  readonly #environment: IngestEnvironment;
+  readonly #context: ReadContext<R>;
+  readonly #input: Input;
+  readonly #cancellation: AbortController | null;
   /** Aborts the wait for the next chunk when the worker stops. */
   readonly #stopping: AbortSignal;
-  #chunk: readonly Step<R>[] = [];
+  #iterator: AsyncIterator<Chunk<R>> | Iterator<Chunk<R>> | null = null;
+  #chunk: readonly (Step<R> | BadStep)[] = [];
   #at = 0;
   /** The pending read of the next chunk. It is kept if a batch times out first. */
   #asked: Promise<Result<R>> | null = null;
+  /** The positions before and after the latest batch. */
+  #before: string | null = null;
   #last: string | null;
+  /** What follows the current chunk, once the reader has ended or failed. */
+  #ending: ReadBatch<R>['after'] | null = null;
 
-  constructor(
-    steps: AsyncIterable<Chunk<R>> | Iterable<Chunk<R>>,
-    from: string | null,
-    environment: IngestEnvironment,
-    stopping: AbortSignal,
-  ) {
-    this.#iterator = Symbol.asyncIterator in steps ? steps[Symbol.asyncIterator]() : steps[Symbol.iterator]();
-    this.#environment = environment;
-    this.#stopping = stopping;
+  constructor(context: ReadContext<R>, input: Input, from: string | null, stopping: AbortSignal) {
+    this.#context = context;
+    this.#input = input;
     this.#last = from;
+    this.#stopping = stopping;
+    // An AbortController costs more than reading a short input, so only readers that declare `signal` get one.
+    this.#cancellation = context.reader.read.length > 2 ? new AbortController() : null;
   }
 
-  /** Reads one batch. It waits without a limit for the first record, and then at most `ms` for more. */
-  async fill({ records: max, bytes: maxBytes, ms }: Limits): Promise<ReadBatch<R>> {
-    const records: R[] = [];
-    const { monotonic } = this.#environment;
-    const from = this.#last;
+  /** Reads a batch of at most `max` steps. After the first step, it waits at most `batch.ms` for more. Never rejects. */
+  async fill(max: number): Promise<ReadBatch<R>> {
+    const { batch, environment, callTimeoutMs, badRecords } = this.#context;
+    const steps: (Step<R> | BadStep)[] = [];
     let bytes = 0;
-    let until = Number.POSITIVE_INFINITY;
-    const filled = (after: ReadBatch<R>['after']): ReadBatch<R> => ({
-      records,
-      bytes,
-      next: this.#last === from ? null : this.#last,
-      after,
-    });
+    let until: number | null = null;
+    this.#before = this.#last;
     try {
       for (;;) {
-        while (this.#at < this.#chunk.length) {
-          if (records.length >= max || bytes >= maxBytes) return filled('more');
-          const step = this.#chunk[this.#at++]!;
+        for (; this.#at < this.#chunk.length; this.#at++) {
+          if (steps.length >= max || bytes >= batch.bytes) return { steps, bytes, after: 'more' };
+          const step = this.#chunk[this.#at]!;
+          if (isBad(step) && badRecords === 'dead') throw new UnrecoverableError(step.error);
           this.#last = checkNext(step, this.#last);
-          records.push(step.record);
-          bytes += step.bytes ?? 0;
+          steps.push(step);
+          bytes += isBad(step) ? step.data.length : (step.bytes ?? 0);
         }
-        if (records.length > 0 && until === Number.POSITIVE_INFINITY) until = monotonic() + ms;
-        const result = await this.#next(until);
-        if (result === null) return filled('more');
-        if (result.done === true) return filled('end');
-        this.#chunk = Array.isArray(result.value) ? result.value : [result.value as Step<R>];
-        this.#at = 0;
+        if (this.#ending !== null) return { steps, bytes, after: this.#ending };
+        if (steps.length > 0) until ??= environment.monotonic() + batch.ms;
+        const result = await this.#next(until === null ? callTimeoutMs : until - environment.monotonic());
+        if (result === null)
+          return { steps, bytes, after: until !== null || this.#stopping.aborted ? 'more' : 'stalled' };
+        if (result.done === true) this.#ending = 'end';
+        else [this.#chunk, this.#at] = [Array.isArray(result.value) ? result.value : [result.value as Step<R>], 0];
       }
     } catch (error) {
-      return filled({ error });
+      [this.#chunk, this.#at, this.#ending] = [[], 0, { error }];
+      return { steps, bytes, after: this.#ending };
     }
+  }
+
+  /** Puts the latest batch back. Opening the input again could mean to decompress it from its start. */
+  unread({ steps }: ReadBatch<R>): void {
+    [this.#chunk, this.#at, this.#last] = [[...steps, ...this.#chunk.slice(this.#at)], 0, this.#before];
   }
 
   /** Ends the iteration, so that the reader can clean up. */
   async close(): Promise<void> {
+    this.#cancellation?.abort(READ_CANCELLED);
     try {
-      await this.#iterator.return?.();
+      await this.#iterator?.return?.();
     } catch {
       // The input's outcome is already decided, so an error in the clean-up changes nothing.
     }
   }
 
-  /** Waits for the next chunk. @returns null if none arrives before `until` */
-  #next(until: number): Promise<Result<R>> | Result<R> | Promise<Result<R> | null> {
+  #open(): AsyncIterator<Chunk<R>> | Iterator<Chunk<R>> {
+    const signal = this.#cancellation?.signal ?? NEVER;
+    const chunks = this.#context.reader.read(this.#input, this.#last, signal) as
+      | AsyncIterable<Chunk<R>>
+      | Iterable<Chunk<R>>;
+    return Symbol.asyncIterator in chunks ? chunks[Symbol.asyncIterator]() : chunks[Symbol.iterator]();
+  }
+
+  /** Waits for the next chunk. @returns null if none arrives within `ms` */
+  #next(ms: number): Result<R> | Promise<Result<R> | null> {
+    this.#iterator ??= this.#open();
     const asked = this.#asked ?? this.#iterator.next();
     if (!(asked instanceof Promise)) return asked;
     this.#asked = asked;
     return new Promise((resolve, reject) => {
-      const { monotonic, timer } = this.#environment;
       let isOver = false;
       const end = (how: () => void): void => {
         if (isOver) return;
@@ -107,7 +126,7 @@ export class BatchReader<R> {
           this.#asked = null;
           how();
         });
-      const cancel = until === Number.POSITIVE_INFINITY ? () => {} : timer(until - monotonic(), tooLate);
+      const cancel = this.#context.environment.timer(Math.max(0, ms), tooLate);
       this.#stopping.addEventListener('abort', tooLate, { once: true });
       asked.then(
         (result) => arrived(() => resolve(result)),
@@ -118,7 +137,9 @@ export class BatchReader<R> {
   }
 }
 
-function checkNext<R>({ next }: Step<R>, last: string | null): string {
+export const isBad = <R>(step: Step<R> | BadStep): step is BadStep => !('record' in step);
+
+function checkNext({ next }: { readonly next: string }, last: string | null): string {
   const isGood = typeof next === 'string' && next !== last && next.length <= NEXT_CHARACTERS && !next.includes('\0');
   if (isGood) return next;
   const rule = `a text of up to ${NEXT_CHARACTERS} characters, other than that of the step before`;

@@ -1,16 +1,22 @@
 import type { ActiveInput } from './active-input.ts';
 import { type Context, pauseMs, sleep } from './context.ts';
-import { type InputState, type Move, type Owner, type Standing, WriteError } from './ports.ts';
+import { type BadStep, type InputState, type Move, type Owner, type Standing, WriteError } from './ports.ts';
 import { committing } from './tracing.ts';
 
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
   readonly work: ActiveInput;
   readonly records: readonly R[];
+  readonly rejects: readonly BadStep[];
   readonly bytes: number;
   readonly to: string | null;
   readonly state: InputState;
   readonly error: string | null;
+  /**
+   * True if the batch blames a failure on the input or on a record. It gets a single attempt: if that fails too, the database may
+   * be the cause of both.
+   */
+  readonly isVerdict: boolean;
 }
 
 /** The result of a batch. */
@@ -18,8 +24,10 @@ export type Committed =
   | { readonly is: 'committed' }
   /** The batch was not committed, because another worker has advanced the input. */
   | { readonly is: 'overtaken'; readonly standing: Standing }
-  /** The user's `write` threw for this batch. The other batches are not affected. */
+  /** The batch fails by itself, during or after the user's `write`. The other batches are not affected. */
   | { readonly is: 'refused'; readonly error: WriteError }
+  /** The batch was not committed, and its records are not to blame. */
+  | { readonly is: 'postponed' }
   /** The worker had to stop before it could reach the database. */
   | { readonly is: 'given up' };
 
@@ -34,7 +42,9 @@ interface Waiting<R> extends Batch<R> {
  *
  *      commit ──▶ all batches passed the guard ──▶ done
  *         ├─────▶ some did not, or the outcome is unknown ──▶ look up their inputs, and retry the unchanged ones
- *         └─────▶ `write` threw ──▶ bisect, until the batch at fault is alone
+ *         └─────▶ `write` threw, or ATTEMPTS commits failed ──▶ bisect, until the batch at fault is alone
+ *
+ * A look-up comes between any two attempts, and waits while the database is away. So an outage causes no bisection.
  */
 export class Committer<R, T> {
   readonly #context: Context<R, T>;
@@ -74,7 +84,9 @@ export class Committer<R, T> {
 
   async #run(): Promise<void> {
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
-      await this.#commit(group);
+      // An input whose batches are being halved has failed before.
+      const isSuspect = group.some(({ work }) => work.maxRecords < this.#context.batch.records);
+      await this.#commit(group, isSuspect ? 1 : ATTEMPTS);
       for (const { bytes } of group) this.#bytes -= bytes;
       for (const wake of this.#onRoom.splice(0)) wake();
     }
@@ -86,7 +98,7 @@ export class Committer<R, T> {
     const { batch } = this.#context;
     let [records, bytes, count] = [0, 0, 0];
     for (const waiting of this.#waiting) {
-      records += waiting.records.length;
+      records += waiting.records.length + waiting.rejects.length;
       bytes += waiting.bytes;
       if (count > 0 && (records > batch.records || bytes > batch.bytes || count >= MAX_MOVES)) break;
       count++;
@@ -94,20 +106,23 @@ export class Committer<R, T> {
     return this.#waiting.splice(0, count);
   }
 
-  async #commit(group: readonly Waiting<R>[]): Promise<void> {
+  async #commit(group: readonly Waiting<R>[], attempts: number): Promise<void> {
     let left = group;
     for (let failures = 0; left.length > 0; ) {
+      const attempt = { hasWritten: false, error: null as unknown };
       let passed: ReadonlySet<string> | null = null;
       try {
-        passed = await this.#transact(left);
+        passed = await this.#transact(left, attempt);
         failures = 0;
       } catch (error) {
         this.#context.metrics.count('failedCommits');
-        if (error instanceof WriteError) return this.#bisect(left, error);
+        if (error instanceof WriteError) return this.#bisect(left, error, { is: 'refused', error });
         if (this.#givingUp.aborted) {
+          this.#warn(error, 'failed to commit; leaving the inputs to another worker');
           for (const { answer } of left) answer({ is: 'given up' });
           return;
         }
+        attempt.error = error;
         this.#warn(error, 'failed to commit; will look up the inputs and retry');
         await this.#pause(++failures);
       }
@@ -117,29 +132,51 @@ export class Committer<R, T> {
         else missed.push(waiting);
       }
       left = missed.length === 0 ? missed : await this.#reopen(missed, passed !== null);
+      if (failures >= attempts && left.length > 0) {
+        const { hasWritten, error } = attempt;
+        return this.#bisect(
+          left,
+          error,
+          hasWritten ? { is: 'refused', error: new WriteError(error) } : { is: 'postponed' },
+        );
+      }
     }
   }
 
-  async #transact(group: readonly Waiting<R>[]): Promise<ReadonlySet<string>> {
-    const { sink, write, metrics, environment, name } = this.#context;
+  /** @param attempt records whether the transaction got as far as the user's `write` */
+  async #transact(group: readonly Waiting<R>[], attempt: { hasWritten: boolean }): Promise<ReadonlySet<string>> {
+    const { sink, write, metrics, environment, name, warnThrottled } = this.#context;
     const startedAt = environment.monotonic();
     const moves = group.map(moveOf);
     const passed = await committing(name, group, () =>
       sink.commit(this.#owner, moves, (transaction, keys) => {
         const records = group.flatMap((batch) => (keys.has(batch.work.key) ? batch.records : []));
-        return records.length > 0 ? write(records, transaction) : undefined;
+        attempt.hasWritten = records.length > 0;
+        return attempt.hasWritten ? write(records, transaction) : undefined;
       }),
     );
     metrics.committed((environment.monotonic() - startedAt) / 1000);
-    for (const { work, records } of group) if (passed.has(work.key)) metrics.count('records', records.length);
+    for (const { work, records, rejects } of group) {
+      if (!passed.has(work.key)) continue;
+      metrics.count('records', records.length);
+      metrics.count('rejected', rejects.length);
+      for (const { error: reason } of rejects) {
+        warnThrottled(
+          { pipeline: name, input: work.input.name, reason },
+          'failed to ingest a record, and stored it in ebbmark_rejects',
+        );
+      }
+    }
     return passed;
   }
 
-  async #bisect(group: readonly Waiting<R>[], error: WriteError): Promise<void> {
-    if (group.length === 1) return group[0]!.answer({ is: 'refused', error });
+  /** Commits each half of a failing group by itself. @param alone the result for a group of one batch */
+  async #bisect(group: readonly Waiting<R>[], error: unknown, alone: Committed): Promise<void> {
+    if (group.length > 1 || group[0]!.records.length > 1) this.#warn(error, 'failed to commit; will retry in halves');
+    if (group.length === 1) return group[0]!.answer(alone);
     const middle = group.length >> 1;
-    await this.#commit(group.slice(0, middle));
-    await this.#commit(group.slice(middle));
+    await this.#commit(group.slice(0, middle), 1);
+    await this.#commit(group.slice(middle), 1);
   }
 
   /**
@@ -150,15 +187,20 @@ export class Committer<R, T> {
   async #reopen(group: readonly Waiting<R>[], isRefused: boolean): Promise<readonly Waiting<R>[]> {
     const standings = await this.open(group.map(({ work }) => work.key));
     return group.filter((waiting) => {
-      const { work, to, answer } = waiting;
+      const { work, to, state, isVerdict, answer } = waiting;
+      const retry = (): boolean => {
+        if (isVerdict) answer({ is: 'postponed' });
+        return !isVerdict;
+      };
       const standing = standings?.get(work.key);
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
-        if (!isRefused) return true;
+        if (!isRefused) return retry();
         // The input only looks new if another worker finished it and its row was pruned. Releases the message to check again.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
-      } else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
-      else if (work.standing.is === 'mine' && standing.position === work.standing.position) return true;
+      } else if (standing.is === 'dead' && state === 'dead') answer({ is: 'committed' });
+      else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
+      else if (work.standing.is === 'mine' && standing.position === work.standing.position) return retry();
       else if (standing.position === to) answer({ is: 'committed' });
       else answer({ is: 'overtaken', standing });
       return false;
@@ -191,16 +233,18 @@ export class Committer<R, T> {
   }
 
   #warn(error: unknown, message: string): void {
-    this.#context.log.warn({ err: error, pipeline: this.#context.name }, message);
+    this.#context.warnThrottled({ err: error, pipeline: this.#context.name }, message);
   }
 }
 
+/** How often a group may fail, while the database answers look-ups, before it is bisected. */
+const ATTEMPTS = 3;
 /** Readers pause when the waiting batches reach this multiple of the batch size. */
 const BATCHES_IN_MEMORY = 4;
 /** The maximum number of inputs in one commit, including inputs without records. */
 const MAX_MOVES = 1_000;
 
-const moveOf = ({ work, to, state, error, records }: Batch<unknown>): Move => ({
+const moveOf = ({ work, to, state, error, records, rejects }: Batch<unknown>): Move => ({
   key: work.key,
   input: work.input,
   from: work.standing,
@@ -209,4 +253,5 @@ const moveOf = ({ work, to, state, error, records }: Batch<unknown>): Move => ({
   state,
   error,
   records: records.length,
+  rejects,
 });

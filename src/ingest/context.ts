@@ -1,8 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import { backoffMs } from '../core/backoff.ts';
+import type { Warn } from '../core/throttled-warnings.ts';
 import type { QueueLogger } from '../open.ts';
 import type { PipelineMetrics } from './metrics.ts';
-import type { Keep, Owner, Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
+import type { Input, Keep, Owner, Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
 
 /** Time and randomness. Tests and the simulator provide their own. */
 export interface IngestEnvironment {
@@ -32,18 +33,31 @@ export interface Limits {
   readonly ms: number;
 }
 
+/** What happens at a bad record: its input is marked as `dead`, or the pipeline stores it as a `reject` and goes on. */
+export type BadRecords = 'dead' | 'reject';
+
 /** The options of a pipeline, checked and with defaults. */
 export interface Settings {
   readonly name: string;
   readonly queue: QueuePort;
   readonly preprocess: Preprocessor;
+  /** `Reader.identify`, if the reader has it. */
+  readonly identify: ((input: Input, signal: AbortSignal) => Promise<Input>) | undefined;
+  readonly filter: (input: Input) => boolean;
+  /** False if the name of an input cannot come again with other contents. */
+  readonly hasVersions: boolean;
+  readonly badRecords: BadRecords;
   readonly commitTimeoutMs: number;
+  /** The time-out of a call to a port: twice the commit time-out. */
+  readonly callTimeoutMs: number;
   readonly batch: Limits;
   readonly concurrency: number;
   readonly prefetch: number;
   readonly retryMs: number;
   readonly keep: Keep;
   readonly log: QueueLogger;
+  /** Logs a warning that may recur for each record or commit. */
+  readonly warnThrottled: Warn;
   readonly environment: IngestEnvironment;
   readonly metrics: PipelineMetrics;
 }

@@ -1,6 +1,8 @@
 export { UnrecoverableError } from '../client/errors.ts';
+export type { BadRecords } from './context.ts';
 export { type CsvOptions, csv } from './formats/csv.ts';
 export type { Format } from './formats/format.ts';
+export { type JsonOptions, json } from './formats/json.ts';
 export { type LinesOptions, lines, type NdjsonOptions, ndjson } from './formats/lines.ts';
 export { inline } from './messages/inline.ts';
 export { rawUri } from './messages/raw-uri.ts';
@@ -12,9 +14,12 @@ export {
   type InputPage,
   type InputsRequest,
   Pipeline,
+  type RedriveOptions,
   type RunOptions,
 } from './pipeline.ts';
 export {
+  type BadStep,
+  type Chunk,
   type Contents,
   type Input,
   type InputInfo,

@@ -1,7 +1,8 @@
+import { textOfError } from '../core/errors.ts';
 import { pauseMs, type Settings, sleep } from './context.ts';
 import { Deliveries, type Delivery } from './deliveries.ts';
-import type { Contents } from './ports.ts';
-import type { Worker } from './worker.ts';
+import type { Contents, Input } from './ports.ts';
+import type { InputRequest, Worker } from './worker.ts';
 
 /** The maximum number of log lines about malformed messages in one minute. */
 const MALFORMED_LINES = 10;
@@ -35,7 +36,7 @@ export class Intake {
         const since = this.#worker.at;
         const deliveries = await this.#deliveries.receive(Math.min(room, 1_000), stopping);
         failures = 0;
-        if (deliveries.length > 0) await this.#take(deliveries, since);
+        if (deliveries.length > 0) await this.#take(deliveries, since, stopping);
       } catch (error) {
         if (stopping.aborted) return;
         log.warn({ err: error, pipeline: name }, 'failed to receive messages; will retry');
@@ -54,12 +55,13 @@ export class Intake {
     return this.#deliveries.flushed();
   }
 
-  async #take(deliveries: readonly Delivery[], since: number): Promise<void> {
+  async #take(deliveries: readonly Delivery[], since: number, stopping: AbortSignal): Promise<void> {
     const found = await Promise.all(
       deliveries.map(async (delivery) => {
         const { inputs, malformed } = await this.#contentsOf(delivery);
         delivery.expect(inputs.length, malformed !== undefined);
-        return inputs.map((input) => ({ input, requester: delivery }));
+        if (this.#context.identify === undefined) return inputs.map((input) => ({ input, requester: delivery }));
+        return (await Promise.all(inputs.map((input) => this.#identify(input, delivery, stopping)))).flat();
       }),
     );
     await this.#worker.take(found.flat(), since);
@@ -67,17 +69,31 @@ export class Intake {
     for (const delivery of deliveries) delivery.ended({ is: 'done' });
   }
 
+  /** Finds the version of an input. If that fails, the message comes again later. */
+  async #identify(input: Input, requester: Delivery, stopping: AbortSignal): Promise<readonly InputRequest[]> {
+    const { identify, log, name, commitTimeoutMs } = this.#context;
+    try {
+      return [{ input: await identify!(input, stopping), requester }];
+    } catch (error) {
+      if (!stopping.aborted)
+        log.warn({ err: error, pipeline: name, input: input.name }, 'failed to open an input; will retry');
+      requester.ended({ is: 'open', afterMs: stopping.aborted ? 0 : commitTimeoutMs });
+      return [];
+    }
+  }
+
   async #contentsOf({ message }: Delivery): Promise<Contents> {
-    const { preprocess, metrics } = this.#context;
+    const { preprocess, filter, metrics } = this.#context;
     let contents: Contents;
     try {
       contents = await preprocess(message);
       // An invalid result marks this message as malformed, so that it cannot fail the others.
-      if (!contents?.inputs?.every(({ identity }) => Array.isArray(identity))) {
+      if (!contents?.inputs?.every(({ identity, name }) => identity?.every?.(isText) && isText(name))) {
         throw new TypeError('the function of `messages` gave no { inputs: [{ identity, name, source }] }');
       }
+      contents = { ...contents, inputs: contents.inputs.filter((input) => filter(input)) };
     } catch (error) {
-      contents = { inputs: [], malformed: error instanceof Error ? error.message : String(error) };
+      contents = { inputs: [], malformed: textOfError(error) };
     }
     if (contents.malformed !== undefined) {
       metrics.count('malformed');
@@ -94,6 +110,8 @@ export class Intake {
     log.warn({ pipeline: name, message: id, reason }, 'failed to parse a message; leaving it to the dead letters');
   }
 }
+
+const isText = (value: unknown): boolean => typeof value === 'string';
 
 /** The maximum number of held messages, as a multiple of `prefetch`. It includes messages whose inputs wait for a retry. */
 const MAX_DELIVERIES_FACTOR = 10;

@@ -9,6 +9,8 @@ export interface Location {
   readonly versionId?: string;
   /** The etag of an S3 object, without quotes. */
   readonly etag?: string;
+  /** The version that `Reader.identify` has found for a raw URI. */
+  readonly tag?: string;
 }
 
 /** An input for an S3 object. The version is part of its identity, or the etag if the bucket keeps no versions. */

@@ -19,6 +19,8 @@ export interface IngestCounts {
   readonly dead: number;
   /** Records that this process has committed. */
   readonly records: number;
+  /** Bad records that this process has set aside in `ebbmark_rejects`. */
+  readonly rejected: number;
   readonly commits: number;
   /** Commits that failed, or whose result was unknown. */
   readonly failedCommits: number;
@@ -35,6 +37,7 @@ const HELP: Readonly<Record<Name, readonly [name: string, description: string]>>
   done: ['inputs.done', 'Inputs that were finished.'],
   dead: ['inputs.dead', 'Inputs that were marked as dead.'],
   records: ['records', 'Records that were committed.'],
+  rejected: ['records.rejected', 'Bad records that were set aside.'],
   commits: ['commits', 'Transactions that were committed.'],
   failedCommits: ['commits.failed', 'Transactions that failed, or whose result was unknown.'],
 };

@@ -1,13 +1,15 @@
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer } from '../core/numbers.ts';
+import { throttledWarnings } from '../core/throttled-warnings.ts';
 import type { QueueLogger } from '../open.ts';
-import { type Context, type IngestEnvironment, type Limits, systemEnvironment } from './context.ts';
+import { type BadRecords, type Context, type IngestEnvironment, type Limits, systemEnvironment } from './context.ts';
+import { textLogger } from './log-lines.ts';
 import { inline } from './messages/inline.ts';
 import { rawUri } from './messages/raw-uri.ts';
 import { s3Notification } from './messages/s3-notification.ts';
 import { PipelineMetrics } from './metrics.ts';
-import type { Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
+import type { Input, Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
 import { payloads } from './readers/payloads.ts';
 
 /** The built-in values of the option `messages`. */
@@ -23,18 +25,26 @@ export interface PipelineOptions<R, T, Q> {
   readonly from: QueuePort;
   /** How to find the inputs in a message: the name of a format, or your own function. */
   readonly messages: keyof typeof PREPROCESSORS | Preprocessor;
+  /** Chooses the inputs to read, such as `({ name }) => name.endsWith('.json.gz')`. The others are acknowledged. Default: all. */
+  readonly filter?: (input: Input) => boolean;
   /** Reads the records of an input. Not needed for `inline` messages, whose payloads are the records. */
   readonly read?: Reader<R, Q>;
   /** The database that stores records and positions. */
   readonly into: SinkPort<T>;
   /**
    * Stores records through an open transaction. The records and the positions are committed together, or not at all.
-   * One call can have records of many inputs. The records of one input are in order.
+   * One call can have records of many inputs. The records of one input are in order. The transaction refuses all calls
+   * after `write` has ended.
    */
   write(records: readonly R[], transaction: T): unknown;
   /**
+   * What happens at a record that cannot be read, or that `write` refuses. `dead`, the default, stops its input there.
+   * `reject` stores it in the table `ebbmark_rejects`, and goes on after it.
+   */
+  readonly badRecords?: BadRecords;
+  /**
    * The time limit of a commit, in milliseconds. Default: 60,000. After twice this time without a heartbeat from a
-   * worker, other workers take over its inputs. Use the same value in all processes of a pipeline.
+   * worker, other workers take over its inputs. Each other wait also ends after twice this time. Use the same value in all processes of a pipeline.
    */
   readonly commitTimeoutMs?: number;
   /** The limits of one call of `write`. Default: 1,000 records, 5 MiB, and 250 ms of waiting for more records. */
@@ -67,6 +77,8 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof PipelineOptions<never, never,
   'read',
   'into',
   'write',
+  'filter',
+  'badRecords',
   'commitTimeoutMs',
   'batch',
   'concurrency',
@@ -81,13 +93,12 @@ const BATCH: ReadonlySet<string> = new Set<keyof Limits>(['records', 'bytes', 'm
 const DAY_MS = 86_400_000;
 
 /** The default logger. It emits warnings and errors as Node process warnings. */
-const WARNINGS: QueueLogger = { info() {}, warn: emitWarning, error: emitWarning };
+const WARNINGS = textLogger((line) => process.emitWarning(line, 'EbbmarkIngestWarning'));
 
-function emitWarning(fields: object, message: string): void {
-  const { err, pipeline, input, reason } = fields as Readonly<Record<string, unknown>>;
-  const where = [pipeline, input].filter((part) => part !== undefined).join(', ');
-  const why = err instanceof Error ? err.message : reason;
-  process.emitWarning(`${where}: ${message}${why === undefined ? '' : `: ${why}`}`, 'EbbmarkIngestWarning');
+/** @throws QueueError `invalid-input` */
+export function checkBadRecords(value: BadRecords, path: string): BadRecords {
+  if (value !== 'dead' && value !== 'reject') throw invalid(path, value, 'dead or reject', '"reject"');
+  return value;
 }
 
 /** Validates the options of a pipeline, and applies the defaults. @throws QueueError `invalid-input` */
@@ -102,6 +113,8 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     read,
     into,
     write,
+    filter = () => true,
+    badRecords = 'dead',
     batch = {},
     log = WARNINGS,
     environment = systemEnvironment,
@@ -115,9 +128,12 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     ['receive', 'modifyDeadlines', 'acknowledge', 'release'],
     'topic(queue, "uploads/*")',
   );
-  checkCalls(into, 'options/into', ['prepare', 'open', 'commit', 'prune', 'list'], 'postgres(pool)');
+  checkCalls(into, 'options/into', ['prepare', 'open', 'commit', 'prune', 'list', 'unfinished'], 'postgres(pool)');
   if (typeof write !== 'function') {
     throw invalid('options/write', write, 'a function', 'async write(records, transaction) { … }');
+  }
+  if (typeof filter !== 'function') {
+    throw invalid('options/filter', filter, 'a function', "({ name }) => name.endsWith('.csv')");
   }
   const isInline = messages === 'inline';
   const preprocess =
@@ -143,10 +159,15 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     name,
     queue: from,
     preprocess,
+    identify: read?.identify?.bind(read),
+    filter,
+    hasVersions: !isInline,
+    badRecords: checkBadRecords(badRecords, 'options/badRecords'),
     reader: read ?? payloads<R>(),
     sink: into,
     write: (records, transaction) => options.write(records, transaction),
     commitTimeoutMs,
+    callTimeoutMs: 2 * commitTimeoutMs,
     batch: {
       records: limit('records', 1, 100_000, 1_000),
       bytes: limit('bytes', 1, 2 ** 30, 5 * 2 ** 20),
@@ -161,6 +182,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
       leastMs,
     },
     log,
+    warnThrottled: throttledWarnings(log, environment.monotonic),
     environment,
     metrics: new PipelineMetrics(name),
   };

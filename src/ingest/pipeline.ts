@@ -1,17 +1,25 @@
+import { setMaxListeners } from 'node:events';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer } from '../core/numbers.ts';
 import type { Requester } from './active-input.ts';
-import { type Context, sleep } from './context.ts';
+import { type BadRecords, type Context, sleep } from './context.ts';
 import { Intake } from './intake.ts';
 import type { IngestCounts } from './metrics.ts';
-import { contextOf, type PipelineOptions } from './options.ts';
+import { checkBadRecords, contextOf, type PipelineOptions } from './options.ts';
 import { INPUT_STATES, type InputInfo, type InputState, type Listed, type Reader } from './ports.ts';
+import { PAGE, pages, prune, unfinished } from './table-walks.ts';
+import { TimedPorts } from './time-outs.ts';
 import { Worker } from './worker.ts';
 
 export interface RunOptions {
   /** Aborting this signal drains the pipeline. */
   readonly signal?: AbortSignal;
+}
+
+export interface RedriveOptions {
+  /** `reject` sets bad records aside in `ebbmark_rejects`, and goes on after them. Default: the option of the pipeline. */
+  readonly badRecords?: BadRecords;
 }
 
 export interface InputsRequest {
@@ -40,10 +48,6 @@ export interface Ingested {
 }
 
 const INPUTS: ReadonlySet<string> = new Set<keyof InputsRequest>(['state', 'after', 'limit']);
-const PAGE = 1_000;
-
-const PRUNE_MS = 60_000;
-const PRUNE_INPUTS = 10_000;
 
 /**
  * Stores each record of each input in a database exactly once, even if the queue repeats messages, or workers crash.
@@ -65,7 +69,7 @@ export class Pipeline<R, T, Q = never> {
   #isRunning = false;
   /** Whether `run` has closed the connection to the queue. If so, the pipeline cannot run again. */
   #isOver = false;
-  #prepared: Promise<void> | null = null;
+  #isPrepared = false;
 
   /** Validates the options. Ingestion starts with `run`. @throws QueueError `invalid-input` */
   constructor(options: PipelineOptions<R, T, Q>) {
@@ -90,16 +94,19 @@ export class Pipeline<R, T, Q = never> {
       throw invalid('run', this.#context.name, 'a pipeline that has not run before', 'new Pipeline({ … })');
     this.#isRunning = true;
     try {
-      await this.#work(async (worker, stopping, job) => {
-        const intake = new Intake(this.#context, worker);
+      const run: Run<R, T> = async (context, worker, stopping, job) => {
+        const intake = new Intake(context, worker);
         job.heartbeat = () => intake.extend();
-        const pruning = this.#prune(stopping);
+        const pruning = prune(context, stopping);
         await intake.run(stopping);
         await worker.idle();
         await Promise.all([intake.flushed(), pruning]);
-        this.#isOver = this.#context.queue.close !== undefined;
-        await this.#context.queue.close?.();
-      }, signal);
+        this.#isOver = context.queue.close !== undefined;
+        await context.queue
+          .close?.()
+          .catch((err: unknown) => context.log.warn({ err, pipeline: context.name }, 'failed to close the queue'));
+      };
+      await this.#work(this.#context, run, signal);
     } finally {
       this.#isRunning = false;
     }
@@ -107,7 +114,8 @@ export class Pipeline<R, T, Q = never> {
 
   /**
    * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or released. A partly read input
-   * is committed up to its current position, and another worker continues it.
+   * is committed up to its current position, and another worker continues it. If the database or the queue does not
+   * answer, it gives up after 15 seconds. No record is lost then, but other workers must wait for the inputs to become stale.
    */
   async drain(): Promise<void> {
     const jobs = [...this.#jobs];
@@ -123,8 +131,9 @@ export class Pipeline<R, T, Q = never> {
       throw invalid('/state', state, `one of ${INPUT_STATES.join(', ')}`, '"dead"');
     }
     integer(limit, '/limit', 1, PAGE);
-    await this.#prepare();
-    const inputs = await this.#context.sink.list(this.#context.name, { state, after, limit });
+    const { context } = new TimedPorts(this.#context);
+    await this.#prepare(context);
+    const inputs = await context.sink.list(context.name, { state, after, limit });
     return inputs.length < limit ? { inputs } : { inputs, after: inputs.at(-1)!.id };
   }
 
@@ -134,9 +143,11 @@ export class Pipeline<R, T, Q = never> {
    *
    * @param ids ids from `inputs`. Default: all unfinished inputs
    */
-  async redrive(ids?: readonly string[]): Promise<Ingested> {
+  async redrive(ids?: readonly string[], options: RedriveOptions = {}): Promise<Ingested> {
+    checkFields(options, '', 'the options of a redrive', new Set(['badRecords']), '{"badRecords": "reject"}');
+    const badRecords = checkBadRecords(options.badRecords ?? this.#context.badRecords, '/badRecords');
     const wanted = ids === undefined ? null : new Set(ids);
-    return this.#ingest(() => this.#unfinished(wanted), true);
+    return this.#ingest({ ...this.#context, badRecords }, (context) => unfinished(context, wanted), true);
   }
 
   /**
@@ -148,113 +159,97 @@ export class Pipeline<R, T, Q = never> {
     if (reader?.list === undefined) {
       throw invalid('read', 'this reader', 'one that can list inputs', 's3Objects({ client, format: ndjson() })');
     }
-    // A raw URI has no object version, so the listing and the messages would give one object two identities.
+    // The listing and a raw URI would give one object two identities.
     if (this.#messages === 'raw-uri') {
       throw invalid('messages', 'raw-uri', 'a form whose inputs can be listed', '"s3-notification"');
     }
-    return this.#ingest((stopping) => reader.list!(request, stopping), false);
+    return this.#ingest(this.#context, (_, signal) => reader.list!(request, signal), false);
   }
 
   /** Ingests the inputs that `list` yields, without messages. This implements `redrive` and `backfill`. */
   async #ingest(
-    list: (stopping: AbortSignal) => AsyncIterable<Listed | readonly Listed[]>,
+    settings: Context<R, T>,
+    list: (context: Context<R, T>, stopping: AbortSignal) => AsyncIterable<Listed | readonly Listed[]>,
     revive: boolean,
   ): Promise<Ingested> {
     const ingested = { done: 0, dead: 0, open: 0 };
     const requester: Requester = { isGone: false, metadata: {}, ended: ({ is }) => void ingested[is]++ };
-    await this.#work(async (worker, stopping) => {
-      for await (const found of list(stopping)) {
-        const inputs = Array.isArray(found) ? (found as readonly Listed[]) : [found as Listed];
+    await this.#work(settings, async (context, worker, stopping) => {
+      for await (const listed of pages(context, list(context, stopping), stopping)) {
+        const inputs = revive ? listed : listed.filter((input) => context.filter(input));
         // Each input needs its own requester, because a list may name an input twice.
         await worker.take(
           inputs.map((input) => ({ input, requester: { ...requester }, since: input.createdAt })),
           worker.at,
           revive,
         );
-        while (worker.size >= this.#context.prefetch && !stopping.aborted) await worker.changed();
-        if (stopping.aborted) break;
+        while (worker.size >= context.prefetch && !stopping.aborted) await worker.changed();
       }
       await worker.idle();
     });
     return ingested;
   }
 
-  async *#unfinished(wanted: ReadonlySet<string> | null): AsyncGenerator<readonly Listed[]> {
-    // Lists `reading` first: inputs that this call takes over become `reading`, and would be listed twice.
-    for (const state of ['reading', 'waiting', 'dead'] as const) {
-      for (let after: string | undefined, isMore = true; isMore; ) {
-        const page = await this.#context.sink.list(this.#context.name, { state, after, limit: PAGE });
-        after = page.at(-1)?.id;
-        isMore = page.length === PAGE;
-        yield page.flatMap(({ id, input }) => (input !== null && (wanted?.has(id) ?? true) ? [input] : []));
-      }
-    }
-  }
-
   /** Runs a job with a worker of its own, and sends that worker's heartbeats until the job ends. */
-  async #work(run: (worker: Worker<R, T>, stopping: AbortSignal, job: Job) => Promise<void>, signal?: AbortSignal) {
-    const { environment, commitTimeoutMs } = this.#context;
-    const worker = new Worker(this.#context);
+  async #work(settings: Context<R, T>, run: Run<R, T>, signal?: AbortSignal): Promise<void> {
+    const ports = new TimedPorts(settings);
+    const { context } = ports;
+    const worker = new Worker(context, ports.givingUp);
     const [stopping, over] = [new AbortController(), new AbortController()];
+    setMaxListeners(0, stopping.signal);
     const stop = (): void => {
       stopping.abort();
+      ports.startDraining();
       worker.stop();
     };
     const job: Job = { stop, over: Promise.resolve(), heartbeat: async () => {} };
     /** Repeats one kind of heartbeat. Each kind has its own loop, so a slow database cannot delay the extension of deadlines. */
     const repeat = async (what: () => Promise<void>): Promise<void> => {
-      while (!over.signal.aborted) {
-        await sleep(environment, commitTimeoutMs / 4, over.signal);
+      for (;;) {
+        await sleep(context.environment, context.commitTimeoutMs / 4, over.signal);
+        if (over.signal.aborted) return;
         // One failed heartbeat is harmless, because the next one still comes before the deadline.
-        await what().catch(() => {});
+        await what().catch((err: unknown) =>
+          context.warnThrottled({ err, pipeline: context.name }, 'failed to send a heartbeat; will retry'),
+        );
       }
     };
     if (signal?.aborted) stop();
     signal?.addEventListener('abort', stop, { once: true });
     this.#jobs.add(job);
-    const heartbeats = [repeat(() => worker.heartbeat()), repeat(() => job.heartbeat())];
+    const heartbeats: Promise<void>[] = [];
     job.over = (async () => {
       try {
-        await this.#prepare();
+        await this.#prepare(context);
+        heartbeats.push(
+          repeat(() => worker.heartbeat()),
+          repeat(() => job.heartbeat()),
+        );
         // An empty lookup fetches the database's current time.
         await worker.take([], 0);
-        await run(worker, stopping.signal, job);
+        await run(context, worker, stopping.signal, job);
       } catch (error) {
         stop();
+        await worker.idle();
         throw error;
       } finally {
         over.abort();
-        signal?.removeEventListener('abort', stop);
         await Promise.all(heartbeats);
+        signal?.removeEventListener('abort', stop);
         this.#jobs.delete(job);
+        ports.close();
       }
     })();
     await job.over;
   }
 
-  async #prepare(): Promise<void> {
-    this.#prepared ??= this.#context.sink.prepare(this.#context.name);
-    try {
-      await this.#prepared;
-    } catch (error) {
-      this.#prepared = null;
-      throw error;
-    }
-  }
-
-  async #prune(stopping: AbortSignal): Promise<void> {
-    const { environment, sink, name, keep, log } = this.#context;
-    while (!stopping.aborted) {
-      // The jitter keeps the processes of a pipeline from pruning at the same time.
-      await sleep(environment, PRUNE_MS * (0.5 + environment.random()), stopping);
-      try {
-        while (!stopping.aborted && (await sink.prune(name, keep, PRUNE_INPUTS)) === PRUNE_INPUTS);
-      } catch (error) {
-        log.warn({ err: error, pipeline: name }, 'failed to prune old inputs; will retry');
-      }
-    }
+  async #prepare({ sink, name }: Context<R, T>): Promise<void> {
+    if (!this.#isPrepared) await sink.prepare(name);
+    this.#isPrepared = true;
   }
 }
+
+type Run<R, T> = (context: Context<R, T>, worker: Worker<R, T>, stopping: AbortSignal, job: Job) => Promise<void>;
 
 /** A running call of `run`, `redrive` or `backfill`. */
 interface Job {

@@ -9,6 +9,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { JsonValue, TaskPayload } from '../api/queue.ts';
+import { textOfError } from '../core/errors.ts';
 
 /** One delivery of a message. */
 export interface Message {
@@ -106,6 +107,18 @@ export interface Step<R> {
   readonly bytes?: number;
 }
 
+/** A record that cannot be read, and the position after it. The option `badRecords` decides what happens to it. */
+export interface BadStep {
+  /** Where the record is, and what is wrong with it. */
+  readonly error: string;
+  /** The bytes of the record. */
+  readonly data: Uint8Array;
+  readonly next: string;
+}
+
+/** What a reader yields. An empty array is a sign of life. */
+export type Chunk<R> = Step<R> | BadStep | readonly (Step<R> | BadStep)[];
+
 /** An input from a reader's list. */
 export interface Listed extends Input {
   /**
@@ -122,11 +135,16 @@ export interface Reader<R, Q = never> {
    * room, so memory stays bounded.
    *
    * An UnrecoverableError marks the input as dead at its last position. After any other error, the pipeline retries for
-   * `retryMs`, from the last committed position.
+   * `retryMs`, from the last committed position. A reader that yields nothing for twice the commit time-out loses its input.
    *
    * @param signal aborted when the pipeline needs no more records
    */
-  read(input: Input, from: string | null, signal: AbortSignal): AsyncIterable<Step<R> | readonly Step<R>[]>;
+  read(input: Input, from: string | null, signal: AbortSignal): AsyncIterable<Chunk<R>>;
+  /**
+   * Adds the current version to the identity of an input whose message names none. It runs for each delivery.
+   * If it rejects, the message comes again later.
+   */
+  identify?(input: Input, signal: AbortSignal): Promise<Input>;
   /** Lists inputs without a message, for `backfill`. For example the objects of `{ bucket, prefix }`. */
   list?(request: Q, signal: AbortSignal): AsyncIterable<Listed | readonly Listed[]>;
 }
@@ -188,8 +206,10 @@ export interface Move {
   readonly state: InputState;
   /** Why the input is dead. Null: it is not. */
   readonly error: string | null;
-  /** The number of records in the commit. */
+  /** The number of records in the commit, without rejects. */
   readonly records: number;
+  /** The bad records that the commit sets aside. */
+  readonly rejects: readonly BadStep[];
 }
 
 /** An input in the database. */
@@ -236,7 +256,8 @@ export interface SinkPort<T> {
    * - A new input passes if it still has no row. Also, each pruned input must have ended more than two commit time-outs
    * before `since`.
    *
-   * Then `write` is called for the moves that passed, if there are any.
+   * Then the sink stores the rejects of the moves that passed, and calls `write` if any has passed. The transaction that
+   * `write` gets must refuse all calls after `write` has ended.
    *
    * @returns the keys that passed. All of them are committed
    */
@@ -251,6 +272,8 @@ export interface SinkPort<T> {
   prune(pipeline: string, keep: Keep, limit: number): Promise<number>;
   /** Lists inputs by key, after the key `after`. */
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
+  /** Lists up to 1,000 inputs that have one of these names and committed records, and are not done. */
+  unfinished(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]>;
 }
 
 /** The retention of finished inputs; see `SinkPort.prune`. */
@@ -267,10 +290,14 @@ export interface ListInputs {
   readonly limit: number;
 }
 
-/** The user's `write` threw, and the transaction was rolled back. The database itself is healthy. */
+/** The user's `write` threw or took too long, and the transaction was rolled back. */
 export class WriteError extends Error {
   override readonly name = 'WriteError';
-  constructor(cause: unknown) {
-    super(`write failed: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+  /** True if the database has refused a value, so that a retry would fail too. */
+  readonly isBadData: boolean;
+
+  constructor(cause: unknown, isBadData = false) {
+    super(`write failed: ${textOfError(cause)}`, { cause });
+    this.isBadData = isBadData;
   }
 }

@@ -1,17 +1,12 @@
 import { setMaxListeners } from 'node:events';
 import { UnrecoverableError } from '../client/errors.ts';
-import type { ActiveInput, InputOutcome, Requester } from './active-input.ts';
-import { BatchReader, type ReadBatch } from './batch-reader.ts';
+import { type ActiveInput, closeReader, type InputOutcome, positionOf, type Requester } from './active-input.ts';
+import { BatchReader, isBad, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
 import { type Context, ownerOf, pauseMs, sleep } from './context.ts';
-import { type Input, type InputState, keyOf, type Owner, type Standing } from './ports.ts';
-
-/** How long a stopping worker tries to reach a database that does not answer. */
-const GIVE_UP_MS = 10_000;
-const ERROR_CHARACTERS = 2_000;
-const NEVER = new AbortController().signal;
-/** The abort reason for readers. It is shared, because creating an error for each input is slow. */
-const READ_CANCELLED = new Error('no more of this input is wanted');
+import { type Input, type InputState, keyOf, type Standing, type WriteError } from './ports.ts';
+import { rejectOf, storedError } from './rejects.ts';
+import { warnOfEarlierVersions } from './versions.ts';
 
 /** An input, and the message or call that asked for it. */
 export interface InputRequest {
@@ -29,21 +24,18 @@ export interface InputRequest {
  */
 export class Worker<R, T> {
   readonly #context: Context<R, T>;
-  readonly #owner: Owner;
   readonly #committer: Committer<R, T>;
-  readonly #inputs = new Map<string, ActiveInput>();
-  readonly #ready: ActiveInput[] = [];
+  readonly #inputs = new Map<string, ActiveInput<R>>();
+  readonly #ready: ActiveInput<R>[] = [];
   readonly #stopping = new AbortController();
-  readonly #givingUp = new AbortController();
   #readers = 0;
   #pausing = 0;
   #onChange: (() => void)[] = [];
-  #cancelGiveUp = (): void => {};
 
-  constructor(context: Context<R, T>) {
+  /** @param givingUp aborted when a stopping worker must give up on the database */
+  constructor(context: Context<R, T>, givingUp: AbortSignal) {
     this.#context = context;
-    this.#owner = ownerOf(context);
-    this.#committer = new Committer(context, this.#owner, this.#givingUp.signal);
+    this.#committer = new Committer(context, ownerOf(context), givingUp);
     // Lifts Node's limit of listeners, because each reader adds one to this signal.
     setMaxListeners(0, this.#stopping.signal);
   }
@@ -71,7 +63,7 @@ export class Worker<R, T> {
    * @param revive also takes dead inputs
    */
   async take(asked: readonly InputRequest[], now: number, revive = false): Promise<void> {
-    const opening: ActiveInput[] = [];
+    const opening: ActiveInput<R>[] = [];
     for (const { input, requester, since = now } of asked) {
       const key = keyOf(input);
       const known = this.#inputs.get(key);
@@ -81,13 +73,15 @@ export class Worker<R, T> {
         else known.requesters.add(requester);
         continue;
       }
-      const work: ActiveInput = {
+      const work: ActiveInput<R> = {
         key,
         input,
         requesters: new Set([requester]),
         since,
         standing: { is: 'new' },
+        reader: null,
         maxRecords: this.#context.batch.records,
+        isRevived: revive,
         failingSince: null,
         failures: 0,
       };
@@ -98,6 +92,10 @@ export class Worker<R, T> {
       opening.map(({ key }) => key),
       revive,
     );
+    if (this.#context.hasVersions) {
+      const unknown = opening.filter(({ key }) => standings?.get(key)?.is === 'new');
+      await warnOfEarlierVersions(this.#context, unknown);
+    }
     for (const work of opening) this.#dispatch(work, standings?.get(work.key) ?? null);
   }
 
@@ -111,7 +109,6 @@ export class Worker<R, T> {
   stop(): void {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
-    this.#cancelGiveUp = this.#context.environment.timer(GIVE_UP_MS, () => this.#givingUp.abort());
     this.#read();
     this.#notify();
   }
@@ -124,7 +121,6 @@ export class Worker<R, T> {
   /** Resolves when the worker has no inputs left. */
   async idle(): Promise<void> {
     while (this.#inputs.size > 0) await this.changed();
-    this.#cancelGiveUp();
   }
 
   #notify(): void {
@@ -132,7 +128,8 @@ export class Worker<R, T> {
   }
 
   /** Queues or ends an input, depending on its state. `standing` is null if the worker gave up on the lookup. */
-  #dispatch(work: ActiveInput, standing: Standing | null): void {
+  #dispatch(work: ActiveInput<R>, standing: Standing | null): void {
+    closeReader(work);
     if (standing === null) this.#end(work, { is: 'open', afterMs: 0 });
     else if (standing.is === 'taken') this.#end(work, { is: 'open', afterMs: standing.staleInMs });
     else if (standing.is === 'new' || standing.is === 'mine') {
@@ -142,7 +139,8 @@ export class Worker<R, T> {
     } else this.#end(work, standing);
   }
 
-  #end(work: ActiveInput, outcome: InputOutcome): void {
+  #end(work: ActiveInput<R>, outcome: InputOutcome): void {
+    closeReader(work);
     this.#inputs.delete(work.key);
     for (const requester of work.requesters) requester.ended(outcome);
     this.#notify();
@@ -161,136 +159,142 @@ export class Worker<R, T> {
       await this.#committer.room();
       const work = this.#ready.shift();
       if (work === undefined) break;
-      if (this.#stopping.signal.aborted) this.#release(work);
+      if (this.#stopping.signal.aborted) this.#finish(work, NOTHING, 'waiting');
       // Another worker may have the message by now, so leave the input to that worker.
-      else if ([...work.requesters].every(({ isGone }) => isGone)) this.#release(work);
+      else if ([...work.requesters].every(({ isGone }) => isGone)) this.#finish(work, NOTHING, 'waiting');
       else await this.#readInput(work);
     }
     this.#readers--;
   }
 
   /** Reads an input and commits it batch by batch. It may resolve before the last batch is committed. */
-  async #readInput(work: ActiveInput): Promise<void> {
-    const { reader, batch, environment } = this.#context;
-    // An AbortController costs more than reading a short input, so only readers that declare `signal` get one.
-    const cancellation = reader.read.length > 2 ? new AbortController() : null;
-    const from = work.standing.is === 'mine' ? work.standing.position : null;
-    let steps: BatchReader<R> | null = null;
-    try {
-      steps = new BatchReader(
-        reader.read(work.input, from, cancellation?.signal ?? NEVER),
-        from,
-        environment,
-        this.#stopping.signal,
-      );
-      for (;;) {
-        const filled = await steps.fill({ ...batch, records: work.maxRecords });
-        const state = this.#stateAfter(filled);
-        const committing = this.#commit(work, filled, state);
-        if (state !== 'reading') {
-          void committing.then((committed) => this.#after(work, filled, state, committed));
-          return;
-        }
-        const committed = await committing;
-        if (committed.is !== 'committed' || filled.after !== 'more') {
-          this.#after(work, filled, state, committed);
-          return;
-        }
-        this.#advance(work, filled);
-      }
-    } catch (error) {
-      this.#fail(work, error);
-    } finally {
-      cancellation?.abort(READ_CANCELLED);
-      void steps?.close();
+  async #readInput(work: ActiveInput<R>): Promise<void> {
+    work.reader ??= new BatchReader(this.#context, work.input, positionOf(work), this.#stopping.signal);
+    for (;;) {
+      const filled = await work.reader.fill(work.maxRecords);
+      const state = this.#stateAfter(filled);
+      if (state !== 'reading') return this.#finish(work, filled, state);
+      const committed = await this.#commit(work, filled, state, false);
+      if (committed.is !== 'committed' || filled.after !== 'more') return this.#after(work, filled, state, committed);
+      this.#advance(work, filled);
     }
   }
 
-  #stateAfter({ after }: ReadBatch<R>): InputState {
-    if (after === 'end') return 'done';
-    if (after !== 'more' && after.error instanceof UnrecoverableError) return 'dead';
-    return this.#stopping.signal.aborted ? 'waiting' : 'reading';
+  #stateAfter(filled: ReadBatch<R>): InputState {
+    if (filled.after === 'end') return 'done';
+    if (errorOf(filled) instanceof UnrecoverableError) return 'dead';
+    return filled.after === 'stalled' || this.#stopping.signal.aborted ? 'waiting' : 'reading';
   }
 
-  #commit(work: ActiveInput, { records, bytes, next, after }: ReadBatch<R>, state: InputState): Promise<Committed> {
-    const position = work.standing.is === 'mine' ? work.standing.position : null;
+  /** Commits a batch without keeping a reader busy. */
+  #finish(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, isVerdict = false): void {
+    void this.#commit(work, filled, state, isVerdict).then((committed) => this.#after(work, filled, state, committed));
+  }
+
+  #commit(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, isVerdict: boolean): Promise<Committed> {
+    const { steps, bytes } = filled;
     const isNothing =
-      records.length === 0 && (state === 'reading' || (state === 'waiting' && work.standing.is === 'new'));
+      steps.length === 0 && (state === 'reading' || (state === 'waiting' && work.standing.is === 'new'));
     if (isNothing) return Promise.resolve({ is: 'committed' });
-    const error = state === 'dead' && typeof after === 'object' ? textOf(after.error) : null;
-    return this.#committer.commit({ work, records, bytes, to: next ?? position, state, error });
+    const records: R[] = [];
+    for (const step of steps) if (!isBad(step)) records.push(step.record);
+    const to = steps.at(-1)?.next ?? positionOf(work);
+    const error = state === 'dead' ? storedError(errorOf(filled)) : null;
+    return this.#committer.commit({ work, records, rejects: steps.filter(isBad), bytes, to, state, error, isVerdict });
   }
 
-  #advance(work: ActiveInput, { records, next }: ReadBatch<R>): void {
-    if (next === null) return;
-    work.standing = { is: 'mine', position: next };
+  #advance(work: ActiveInput<R>, { steps }: ReadBatch<R>): void {
+    if (steps.length === 0) return;
+    work.standing = { is: 'mine', position: steps.at(-1)!.next };
+    work.isRevived = false;
     work.failingSince = null;
     work.failures = 0;
-    work.maxRecords = Math.min(this.#context.batch.records, Math.max(work.maxRecords, 2 * records.length));
+    work.maxRecords = Math.min(this.#context.batch.records, Math.max(work.maxRecords, 2 * steps.length));
   }
 
   /** Decides how to continue after the last batch of a read. */
-  #after(work: ActiveInput, filled: ReadBatch<R>, state: InputState, committed: Committed): void {
-    const { metrics, log, name } = this.#context;
+  #after(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, committed: Committed): void {
+    const { metrics, log, name, commitTimeoutMs, callTimeoutMs } = this.#context;
+    const fields = { pipeline: name, input: work.input.name };
     if (committed.is === 'given up') this.#end(work, { is: 'open', afterMs: 0 });
     else if (committed.is === 'overtaken') this.#dispatch(work, committed.standing);
-    else if (committed.is === 'refused') this.#bisect(work, filled, committed.error.cause);
+    else if (committed.is === 'postponed') this.#pause(work);
+    else if (committed.is === 'refused') this.#bisect(work, filled, committed.error);
     else if (state === 'done') {
       metrics.count('done');
       this.#end(work, { is: 'done' });
     } else if (state === 'dead') {
       metrics.count('dead');
-      const error = typeof filled.after === 'object' ? filled.after.error : null;
-      log.error(
-        { err: error, pipeline: name, input: work.input.name, id: work.key },
-        'failed to ingest an input, and marked it as dead; redrive it to continue',
-      );
+      const message = 'failed to ingest an input, and marked it as dead; redrive it to continue';
+      log.error({ ...fields, err: errorOf(filled), id: work.key }, message);
       this.#end(work, { is: 'dead' });
+    } else if (filled.after === 'stalled') {
+      log.warn(
+        { ...fields, reason: `no data for ${callTimeoutMs} ms` },
+        'failed to read an input; leaving it to any worker',
+      );
+      this.#end(work, { is: 'open', afterMs: commitTimeoutMs });
     } else if (state === 'waiting') this.#end(work, { is: 'open', afterMs: 0 });
     else {
       this.#advance(work, filled);
-      this.#fail(work, typeof filled.after === 'object' ? filled.after.error : new Error('reading broke off'));
+      if (filled.after === 'more') this.#resume(work);
+      else this.#fail(work, errorOf(filled));
     }
   }
 
-  /** Reads an input again with half the batch size after `write` threw. Repeating this isolates the bad record. */
-  #bisect(work: ActiveInput, { records }: ReadBatch<R>, error: unknown): void {
-    if (records.length <= 1) {
-      this.#fail(work, error);
-      return;
-    }
-    work.maxRecords = records.length >> 1;
-    this.#ready.push(work);
-    this.#read();
+  /** Halves the batches of an input after a refused commit, until the bad record is alone. */
+  #bisect(work: ActiveInput<R>, filled: ReadBatch<R>, { cause, isBadData }: WriteError): void {
+    const [step, ...others] = filled.steps;
+    if (others.length > 0) {
+      work.maxRecords = filled.steps.length >> 1;
+      work.reader!.unread(filled);
+      this.#resume(work);
+    } else if (
+      this.#context.badRecords === 'reject' &&
+      step &&
+      !isBad(step) &&
+      (isBadData || work.isRevived || this.#isFinal(work, cause))
+    ) {
+      this.#finish(work, { ...NOTHING, steps: [rejectOf(step, cause)] }, 'reading', true);
+    } else this.#fail(work, cause);
   }
 
-  /** Retries an input after a back-off, or marks it as dead after `retryMs`. */
-  #fail(work: ActiveInput, error: unknown): void {
-    const { environment, retryMs, log, name } = this.#context;
-    const now = environment.monotonic();
+  /** Whether a failure is permanent, or has lasted for `retryMs`. */
+  #isFinal(work: ActiveInput<R>, error: unknown): boolean {
+    const now = this.#context.environment.monotonic();
     work.failingSince ??= now;
-    work.failures++;
-    if (error instanceof UnrecoverableError || now - work.failingSince >= retryMs) {
-      const filled: ReadBatch<R> = { records: [], bytes: 0, next: null, after: { error } };
-      void this.#commit(work, filled, 'dead').then((committed) => this.#after(work, filled, 'dead', committed));
-      return;
+    return error instanceof UnrecoverableError || now - work.failingSince >= this.#context.retryMs;
+  }
+
+  /** Retries an input after a back-off, or marks it as dead. */
+  #fail(work: ActiveInput<R>, error: unknown): void {
+    const { log, name } = this.#context;
+    if (this.#isFinal(work, error)) this.#finish(work, { ...NOTHING, after: { error } }, 'dead', true);
+    else {
+      log.warn({ err: error, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
+      this.#pause(work);
     }
-    log.warn({ err: error, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
+  }
+
+  #pause(work: ActiveInput<R>): void {
+    const { environment } = this.#context;
+    closeReader(work);
     this.#pausing++;
     this.#notify();
-    void sleep(environment, pauseMs(work.failures, environment), this.#stopping.signal).then(() => {
+    void sleep(environment, pauseMs(++work.failures, environment), this.#stopping.signal).then(() => {
       this.#pausing--;
       this.#ready.push(work);
       this.#read();
     });
   }
 
-  /** Releases an input without reading it, so that another worker can take it at once. */
-  #release(work: ActiveInput): void {
-    const filled: ReadBatch<R> = { records: [], bytes: 0, next: null, after: 'more' };
-    void this.#commit(work, filled, 'waiting').then((committed) => this.#after(work, filled, 'waiting', committed));
+  /** Continues an input before all others, because its reader is still open. */
+  #resume(work: ActiveInput<R>): void {
+    this.#ready.unshift(work);
+    this.#read();
   }
 }
 
-const textOf = (error: unknown): string =>
-  (error instanceof Error ? error.message : String(error)).slice(0, ERROR_CHARACTERS);
+const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
+
+const errorOf = ({ after }: ReadBatch<unknown>): unknown => (typeof after === 'object' ? after.error : null);

@@ -1,76 +1,14 @@
-import Database from 'better-sqlite3';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import type { QueueLogger } from '../../src/index.ts';
-import {
-  type IngestCounts,
-  type Input,
-  Pipeline,
-  type PipelineOptions,
-  type Reader,
-  type Step,
-  topic,
-  UnrecoverableError,
-} from '../../src/ingest/index.ts';
-import { sqlite } from '../../src/ingest/sqlite/index.ts';
-import { KINDS, type Kind } from '../client/support/queue.ts';
-import { eventually, serverForTest } from '../http/support/server.ts';
+import { Client } from '../../src/client/index.ts';
+import { files, lines, topic, UnrecoverableError } from '../../src/ingest/index.ts';
+import { KINDS } from '../client/support/queue.ts';
+import { eventually } from '../http/support/server.ts';
+import { tempDirForFile } from '../support/temp.ts';
+import { counting, hasCounted, named, range, startWorld } from './support/world.ts';
 
-type Options<Q> = Partial<PipelineOptions<unknown, Database.Database, Q>>;
-
-/** A queue, a database with a table of texts, and pipelines from one into the other. */
-async function startWorld(kind: Kind = 'in process') {
-  const server = await serverForTest();
-  const { queue } = server;
-  const database = new Database(':memory:');
-  database.exec('CREATE TABLE texts (text TEXT)');
-  const insert = database.prepare('INSERT INTO texts VALUES (?)');
-  const warnings: string[] = [];
-  const warn = (fields: object, message: string): void => {
-    const { err, reason } = fields as { err?: Error; reason?: string };
-    warnings.push(`${message}: ${err?.message ?? reason}`);
-  };
-  const log: QueueLogger = { info() {}, warn, error: warn };
-  return {
-    queue,
-    database,
-    warnings,
-    texts: () => database.prepare('SELECT text FROM texts').pluck().all() as string[],
-    publish: (...payloads: readonly string[]) =>
-      queue.enqueue(
-        'texts/a',
-        payloads.map((payload) => ({ payload })),
-      ),
-    pipeline: <Q = never>(changed: Options<Q> = {}) => {
-      const pipeline = new Pipeline<unknown, Database.Database, Q>({
-        name: 'texts',
-        from: topic(kind === 'in process' ? queue : server.url, 'texts/*'),
-        messages: 'inline',
-        into: sqlite(database),
-        write: (records) => {
-          for (const record of records) insert.run(record);
-        },
-        log,
-        ...changed,
-      });
-      onTestFinished(() => pipeline.drain());
-      return pipeline;
-    },
-  };
-}
-
-/** Yields `NAME 0`, `NAME 1`, … for a message `NAME`, until it is told to stop. */
-const counting = (most: number, step: (at: number) => Promise<void> | void = () => {}): Reader<string> => ({
-  async *read({ name }: Input, from) {
-    for (let at = Number(from ?? 0); at < most; at++) {
-      await step(at);
-      yield { record: `${name} ${at}`, next: String(at + 1) } satisfies Step<string>;
-    }
-  },
-});
-const named = ({ payload }: { payload: unknown }) => ({
-  inputs: [{ identity: [String(payload)], name: String(payload), source: null }],
-});
-const range = (name: string, to: number): string[] => Array.from({ length: to }, (_, at) => `${name} ${at}`);
+const directory = tempDirForFile();
 
 describe.each(KINDS)('%s', (kind) => {
   test('messages become rows, and are acknowledged', async () => {
@@ -228,6 +166,50 @@ test('write into SQLite may be async, but must not wait for anything else', asyn
   expect(dead!.error).toContain('write waited for something else than the database');
 });
 
+test('a pipeline takes a client, and leaves it open', async () => {
+  const { url, texts, pipeline: make } = await startWorld();
+  const client = new Client(url);
+  onTestFinished(() => client.close());
+  const pipeline = make({ from: topic(client, 'texts/*') });
+  void pipeline.run();
+  await client.publisher().publish('texts/a', 'a');
+  await eventually(() => pipeline.counts.acknowledged === 1);
+  await pipeline.drain();
+  await client.publisher().publish('texts/a', 'b');
+  expect(texts()).toEqual(['a']);
+});
+
+test('a filter chooses the inputs of messages and of listings', async () => {
+  const { texts, publish, pipeline: make } = await startWorld();
+  const list = async function* (names: readonly string[]) {
+    yield names.map((payload) => named({ payload }).inputs[0]!);
+  };
+  const pipeline = make({
+    messages: named,
+    read: { ...counting(1), list },
+    filter: ({ name }) => name.endsWith('.csv'),
+  });
+  await publish('a.csv', '_SUCCESS');
+  void pipeline.run();
+  await eventually(() => hasCounted(pipeline, { acknowledged: 2, discarded: 1 }));
+  await pipeline.backfill(['b.csv', 'b.crc']);
+  expect(texts()).toEqual(['a.csv 0', 'b.csv 0']);
+});
+
+test('an address is read again if its contents are new, and only then', async () => {
+  const { texts, publish, pipeline: make, warnings } = await startWorld();
+  const path = join(directory, 'export');
+  const pipeline = make({ messages: 'raw-uri', read: files({ format: lines() }) });
+  void pipeline.run();
+  for (const [index, day] of ['monday', null, 'tuesday'].entries()) {
+    if (day !== null) await writeFile(path, day);
+    await publish(path);
+    await eventually(() => pipeline.counts.acknowledged === index + 1);
+  }
+  expect(texts()).toEqual(['monday', 'tuesday']);
+  expect(warnings).toEqual([]);
+});
+
 test('bad options are refused, with an example', async () => {
   const { pipeline: make } = await startWorld();
   expect(() => make({ name: 'a b' })).toThrow('options/name: "a b" is not up to 128 letters');
@@ -243,6 +225,3 @@ test('bad options are refused, with an example', async () => {
   void pipeline.run();
   await expect(pipeline.run()).rejects.toThrow('a pipeline that has not run before');
 });
-
-const hasCounted = ({ counts }: { readonly counts: IngestCounts }, wanted: Partial<IngestCounts>): boolean =>
-  Object.entries(wanted).every(([name, count]) => counts[name as keyof IngestCounts] === count);

@@ -93,10 +93,25 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
     expect(await read(first!, null, 'skip')).toEqual([]);
     expect(await textOf(second!)).toBe('3|4');
     // A plain URI has no ETag. The reader pins the content once it has read the first part.
-    const address = rawUri({ payload: 's3://overwritten/key' }).inputs[0]!;
+    const address = rawUri({ id: '1', payload: 's3://overwritten/key' }).inputs[0]!;
     const [step] = await read(address);
     await put('overwritten', 'key', '5\n6\n');
     await expect(read(address, step!.next)).rejects.toThrow('has been overwritten');
+  });
+
+  it('an address has one identity for each of its contents', async () => {
+    await s3.createBucket({ Bucket: 'daily' });
+    const reader = s3Objects({ client: s3, format: lines() });
+    const identified = (id: string) =>
+      reader.identify!(rawUri({ id, payload: 's3://daily/export' }).inputs[0]!, signal);
+    await put('daily', 'export', 'monday');
+    const monday = await identified('1');
+    expect(keyOf(await identified('2'))).toBe(keyOf(monday));
+    await put('daily', 'export', 'tuesday');
+    const tuesday = await identified('3');
+    expect(keyOf(tuesday)).not.toBe(keyOf(monday));
+    expect(await textOf(tuesday)).toBe('tuesday');
+    await expect(read(monday)).rejects.toThrow('has been overwritten');
   });
 
   it('an empty object has no records; one that is gone is dead or skipped', async () => {
@@ -113,7 +128,7 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
   });
 
   it('an address that names no object is an error, also where missing ones are skipped', async () => {
-    const input = rawUri({ payload: 'https://example.org/a' }).inputs[0]!;
+    const input = rawUri({ id: '1', payload: 'https://example.org/a' }).inputs[0]!;
     await expect(read(input, null, 'skip')).rejects.toThrow('for example: s3://uploads/2026/a.ndjson');
   });
 

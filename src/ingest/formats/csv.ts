@@ -1,123 +1,116 @@
-import { finished } from 'node:stream/promises';
-import { type InfoRecord, type Options, parse } from 'csv-parse';
-import { UnrecoverableError } from '../../client/errors.ts';
-import { invalid } from '../../core/errors.ts';
-import type { Step } from '../ports.ts';
+import { parse } from 'csv-parse';
+import { invalid, show, textOfError } from '../../core/errors.ts';
+import { checkFields } from '../../core/fields.ts';
+import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
-import { type Format, RECORD_BYTES } from './format.ts';
+import { type Dialect, type Row, rowsOf } from './csv-rows.ts';
+import { BadRecord, checkEncoding, checkUtf8, type Encoding, type Format, stepOf, unreadable } from './format.ts';
 
-/** The options of csv-parse that this reader reserves for itself. */
-type Reserved =
-  | 'bom'
-  | 'from'
-  | 'from_line'
-  | 'info'
-  | 'max_record_size'
-  | 'objname'
-  | 'on_record'
-  | 'raw'
-  | 'to'
-  | 'to_line';
+export interface CsvOptions {
+  /**
+   * The names of the columns. `true`, the default: the first row has them. A function gets the first row, and returns the names.
+   * With a list of names, the first row is a record. With `false`, each record is an array.
+   */
+  readonly columns?: boolean | readonly string[] | ((header: readonly string[]) => readonly string[]);
+  /** Default: a comma. */
+  readonly delimiter?: string;
+  /** The character around a field that contains delimiters or line ends. `false`: none. Default: `"`. */
+  readonly quote?: string | false;
+  /** The character before a quote inside a quoted field. Default: `"`. */
+  readonly escape?: string;
+  /** Skips the lines that begin with this text. Default: none. */
+  readonly comment?: string;
+  /** Removes white space around fields. Default: false. */
+  readonly trim?: boolean;
+  /** Accepts quotes inside a field that is not quoted. Default: false. */
+  readonly relaxQuotes?: boolean;
+  /** Accepts rows with fewer fields than columns. Default: false. */
+  readonly allowShortRows?: boolean;
+  /** The encoding of a file without a byte order mark. Default: `utf8`. */
+  readonly encoding?: Encoding;
+}
 
-/**
- * Options of [csv-parse](https://csv.js.org/parse/options/), such as `delimiter`, `columns` and `relax_column_count`.
- * By default, the first line has the names of the columns, and empty lines are skipped.
- */
-export type CsvOptions = Omit<Options, Reserved>;
-
-type Columns = NonNullable<Options['columns']>;
-
-const RESERVED: ReadonlySet<string> = new Set<Reserved>([
-  'bom',
-  'from',
-  'from_line',
-  'info',
-  'max_record_size',
-  'objname',
-  'on_record',
-  'raw',
-  'to',
-  'to_line',
+const OPTIONS: ReadonlySet<string> = new Set<keyof CsvOptions>([
+  'columns',
+  'delimiter',
+  'quote',
+  'escape',
+  'comment',
+  'trim',
+  'relaxQuotes',
+  'allowShortRows',
+  'encoding',
 ]);
 
 /**
- * Comma-separated values. Each record is an object with the columns as fields. Quoted values can contain line breaks.
+ * Comma-separated values. Each record is an object with the columns as fields, and all values are strings. Lines end with LF,
+ * CR LF or CR, and empty lines are skipped. Quoted values can contain line ends.
+ * @throws QueueError `invalid-input`
  */
 export function csv<R = Record<string, string>>(options: CsvOptions = {}): Format<R> {
-  for (const name of Object.keys(options)) {
-    if (RESERVED.has(name)) throw invalid(`/${name}`, name, 'an option of csv()', '{"delimiter": ";"}');
+  checkFields(options, '', 'options of csv', OPTIONS, '{"delimiter": ";"}');
+  const { columns = true, allowShortRows = false, relaxQuotes = false, encoding, ...others } = options;
+  if (typeof columns !== 'boolean' && typeof columns !== 'function' && !Array.isArray(columns)) {
+    throw invalid('/columns', columns, 'true, false, a list of names, or a function', '["id", "name"]');
   }
-  const settings: Options = {
-    columns: true,
-    skip_empty_lines: true,
-    // Fixes the line endings, because auto-detection could choose others when reading resumes in the middle of a file.
-    record_delimiter: ['\r\n', '\n'],
-    encoding: 'utf8',
-    ...options,
-  };
-  return async function* (content) {
-    let { columns = true } = settings;
-    const hasHeader = columns === true || typeof columns === 'function';
-    // A reader that continues in the middle of a file must read the header first.
-    if (hasHeader && content.from > 0) columns = await headerOf(content, settings);
-    yield* recordsOf<R>(content, content.from, { ...settings, columns });
-  };
-}
-
-async function headerOf(content: Content, settings: Options): Promise<Columns> {
-  const { columns = true } = settings;
-  for await (const [first] of recordsOf<string[]>(content, 0, { ...settings, columns: false, cast: false })) {
-    if (first !== undefined) return typeof columns === 'function' ? columns(first.record) : first.record;
-  }
-  return columns;
-}
-
-async function* recordsOf<R>(content: Content, from: number, settings: Options): AsyncGenerator<readonly Step<R>[]> {
-  let steps: Step<R>[] = [];
-  let at = from;
-  const parser = parse(<Options>{
-    ...settings,
-    bom: from === 0,
-    max_record_size: RECORD_BYTES,
-    on_record: (record: R, { bytes }: InfoRecord) => {
-      const end = from + bytes;
-      steps.push({ record, next: content.position(end), bytes: end - at });
-      at = end;
-      // Null drops the record from the parser's own output, because `steps` already has it.
-      return null;
-    },
-  });
-  parser.on('error', () => {}).resume();
-  const taken = (): readonly Step<R>[] => {
-    const all = steps;
-    steps = [];
-    return all;
-  };
-  const check = (): void => {
-    if (parser.errored === null) return;
-    // Removes the line number, which is wrong if reading resumed in the middle of the file.
-    const reason = parser.errored.message.replace(/ (?:on|at) line \d+/, '');
-    throw new UnrecoverableError(`The record at byte ${at} cannot be read: ${reason}`, { cause: parser.errored });
-  };
-  const decoder = settings.encoding === 'utf8' ? new TextDecoder('utf-8', { fatal: true }) : null;
-  for await (const chunk of content.bytes(from)) {
-    checkUtf8(decoder, chunk, at);
-    parser.write(chunk);
-    if (steps.length > 0) yield taken();
-    check();
-  }
-  await finished(parser.end()).catch(() => {});
-  if (steps.length > 0) yield taken();
-  check();
-}
-
-/** Rejects invalid UTF-8, which the parser would silently replace. */
-function checkUtf8(decoder: InstanceType<typeof TextDecoder> | null, chunk: Buffer, at: number): void {
+  const dialect: Dialect = { ...others, relax_quotes: relaxQuotes, encoding: checkEncoding(encoding) };
   try {
-    decoder?.decode(chunk, { stream: true });
-  } catch (cause) {
-    throw new UnrecoverableError(`After byte ${at} comes text that is not UTF-8; is it { encoding: 'latin1' }?`, {
-      cause,
-    });
+    parse(dialect);
+  } catch (error) {
+    throw invalid('', options, `a dialect of CSV (${textOfError(error)})`, '{"delimiter": ";"}');
   }
+  /** The names of the columns, given the first row. Null: records are arrays. */
+  const namesOf = (first: Row): readonly string[] | null => {
+    if (columns === false || typeof columns === 'object') return columns || null;
+    try {
+      return columns === true ? fieldsOf(first) : columns(fieldsOf(first));
+    } catch (error) {
+      throw unreadable(first.at, `it is the header, and ${textOfError(error)}`);
+    }
+  };
+  const hasHeader = columns === true || typeof columns === 'function';
+  return async function* (content) {
+    // A reader that resumes needs the first row for the names and the encoding.
+    const first = content.from > 0 ? await firstRow(content, dialect) : undefined;
+    let names = first && namesOf(first);
+    for await (const rows of rowsOf(content, content.from, {
+      ...dialect,
+      encoding: first?.encoding ?? dialect.encoding,
+    })) {
+      const steps: (Step<R> | BadStep)[] = [];
+      for (const row of rows) {
+        if (names === undefined) {
+          names = namesOf(row);
+          if (hasHeader) continue;
+        }
+        const known = names;
+        steps.push(stepOf(content, row, () => recordOf(fieldsOf(row), known, allowShortRows) as R)!);
+      }
+      yield steps;
+    }
+  };
+}
+
+async function firstRow(content: Content, dialect: Dialect): Promise<Row | undefined> {
+  for await (const [first] of rowsOf(content, 0, dialect)) if (first !== undefined) return first;
+  return undefined;
+}
+
+function fieldsOf({ fields, bytes, encoding }: Row): readonly string[] {
+  if ('error' in fields) throw new BadRecord(fields.error);
+  // The parser would replace invalid bytes silently.
+  if (encoding === 'utf8') checkUtf8(bytes);
+  return fields;
+}
+
+function recordOf(fields: readonly string[], names: readonly string[] | null, allowShortRows: boolean): unknown {
+  if (names === null) return fields;
+  if (fields.length > names.length || (fields.length < names.length && !allowShortRows)) {
+    throw new BadRecord(`it has ${fields.length} fields, and there are ${names.length} columns`);
+  }
+  const record = Object.fromEntries(fields.map((field, index) => [names[index], field]));
+  const lost = fields.findIndex((field, index) => record[names[index]!] !== field);
+  if (lost !== -1)
+    throw new BadRecord(`two columns have the name ${show(names[lost])}; rename one with the option columns`);
+  return record;
 }

@@ -1,8 +1,50 @@
-import type { Step } from '../ports.ts';
+import { isUtf8 } from 'node:buffer';
+import { UnrecoverableError } from '../../client/errors.ts';
+import { invalid } from '../../core/errors.ts';
+import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 
-/** Parses records from bytes, beginning at `content.from`. */
-export type Format<R> = (content: Content) => AsyncIterable<readonly Step<R>[]>;
+/** Parses records from bytes, beginning at `content.from`. It yields an array for each chunk of bytes, even an empty one. */
+export type Format<R> = (content: Content) => AsyncIterable<readonly (Step<R> | BadStep)[]>;
 
 /** The size limit of one record. Several records must fit into memory at once. */
 export const RECORD_BYTES = 16 * 1024 * 1024;
+
+export type Encoding = 'utf8' | 'latin1';
+
+/** @throws QueueError `invalid-input` */
+export function checkEncoding(encoding: unknown = 'utf8'): Encoding {
+  if (encoding === 'utf8' || encoding === 'utf-8') return 'utf8';
+  if (encoding === 'latin1') return encoding;
+  throw invalid('/encoding', encoding, 'utf8 or latin1; UTF-16 is recognised by its byte order mark', '"latin1"');
+}
+
+/** The length of the UTF-8 byte order mark at the start of a text, or 0. */
+export const markLength = (start: Buffer): number =>
+  start[0] === 0xef && start[1] === 0xbb && start[2] === 0xbf ? 3 : 0;
+
+/** Makes one record a bad step. The format goes on after it. */
+export class BadRecord extends Error {}
+
+export function checkUtf8(bytes: Buffer): void {
+  if (!isUtf8(bytes)) throw new BadRecord('it is not UTF-8');
+}
+
+/** The record from `at` to `end`. If `parse` throws BadRecord, the step is bad. If it returns undefined, there is no step. */
+export function stepOf<R>(
+  content: Content,
+  { bytes, at, end }: { readonly bytes: Buffer; readonly at: number; readonly end: number },
+  parse: () => R | undefined,
+): Step<R> | BadStep | undefined {
+  try {
+    const record = parse();
+    return record === undefined ? undefined : { record, next: content.position(end), bytes: end - at };
+  } catch (error) {
+    if (!(error instanceof BadRecord)) throw error;
+    return { error: unreadable(at, error.message).message, data: Buffer.from(bytes), next: content.position(end) };
+  }
+}
+
+/** The error for a place from which a format cannot go on. */
+export const unreadable = (at: number, reason: string): Error =>
+  new UnrecoverableError(`The record at byte ${at} cannot be read: ${reason}`);

@@ -1,6 +1,11 @@
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
+import { within } from '../../transaction/handle.ts';
 import type { Message, QueuePort } from '../ports.ts';
+
+interface CallOptions {
+  readonly abortSignal: AbortSignal;
+}
 
 interface Failure {
   readonly Id: string | undefined;
@@ -9,22 +14,31 @@ interface Failure {
 
 /** The methods of `SQS` from @aws-sdk/client-sqs that this port uses. */
 export interface SqsCalls {
-  receiveMessage(request: {
-    QueueUrl: string;
-    MaxNumberOfMessages: number;
-    VisibilityTimeout: number;
-    WaitTimeSeconds: number;
-    MessageAttributeNames: string[];
-    MessageSystemAttributeNames: 'ApproximateReceiveCount'[];
-  }): Promise<{ Messages?: readonly SqsMessage[] | undefined }>;
-  deleteMessageBatch(request: {
-    QueueUrl: string;
-    Entries: { Id: string; ReceiptHandle: string }[];
-  }): Promise<{ Failed?: readonly Failure[] | undefined }>;
-  changeMessageVisibilityBatch(request: {
-    QueueUrl: string;
-    Entries: { Id: string; ReceiptHandle: string; VisibilityTimeout: number }[];
-  }): Promise<{ Failed?: readonly Failure[] | undefined }>;
+  receiveMessage(
+    request: {
+      QueueUrl: string;
+      MaxNumberOfMessages: number;
+      VisibilityTimeout: number;
+      WaitTimeSeconds: number;
+      MessageAttributeNames: string[];
+      MessageSystemAttributeNames: 'ApproximateReceiveCount'[];
+    },
+    options: CallOptions,
+  ): Promise<{ Messages?: readonly SqsMessage[] | undefined }>;
+  deleteMessageBatch(
+    request: {
+      QueueUrl: string;
+      Entries: { Id: string; ReceiptHandle: string }[];
+    },
+    options: CallOptions,
+  ): Promise<{ Failed?: readonly Failure[] | undefined }>;
+  changeMessageVisibilityBatch(
+    request: {
+      QueueUrl: string;
+      Entries: { Id: string; ReceiptHandle: string; VisibilityTimeout: number }[];
+    },
+    options: CallOptions,
+  ): Promise<{ Failed?: readonly Failure[] | undefined }>;
 }
 
 interface SqsMessage {
@@ -56,6 +70,19 @@ const HIDDEN_S = 12 * 3_600;
 /** How long an entry waits for its batch to fill. */
 const LINGER_MS = 50;
 const TRIES = 3;
+/** The time-out of a call, including its long poll. The clients of AWS have none by default. */
+const CALL_MS = 10_000;
+
+/** Runs a call. A time-out also aborts the request, which frees its socket. */
+async function timed<A>(call: (options: CallOptions) => Promise<A>): Promise<A> {
+  const controller = new AbortController();
+  try {
+    return await within(CALL_MS, 'a call to SQS', call({ abortSignal: controller.signal }));
+  } catch (error) {
+    controller.abort();
+    throw error;
+  }
+}
 
 /** Takes messages from SQS, or from a compatible queue. @throws QueueError `invalid-input` */
 export function sqs(options: SqsOptions): QueuePort {
@@ -82,8 +109,12 @@ class SqsQueue implements QueuePort {
   constructor(url: string, client: SqsCalls) {
     this.#url = url;
     this.#client = client;
-    this.#deletions = new SqsBatcher((Entries) => client.deleteMessageBatch({ QueueUrl: url, Entries }));
-    this.#changes = new SqsBatcher((Entries) => client.changeMessageVisibilityBatch({ QueueUrl: url, Entries }));
+    this.#deletions = new SqsBatcher((Entries) =>
+      timed((options) => client.deleteMessageBatch({ QueueUrl: url, Entries }, options)),
+    );
+    this.#changes = new SqsBatcher((Entries) =>
+      timed((options) => client.changeMessageVisibilityBatch({ QueueUrl: url, Entries }, options)),
+    );
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
@@ -108,7 +139,7 @@ class SqsQueue implements QueuePort {
       MessageSystemAttributeNames: ['ApproximateReceiveCount' as const],
     };
     const calls = await Promise.allSettled(
-      Array.from({ length: receivers }, () => this.#client.receiveMessage(request)),
+      Array.from({ length: receivers }, () => timed((options) => this.#client.receiveMessage(request, options))),
     );
     const messages = calls.flatMap((call) => (call.status === 'fulfilled' ? (call.value.Messages ?? []) : []));
     const failed = calls.find((call) => call.status === 'rejected');

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import type { SettleItem, SettleRequest } from '../../api/queue.ts';
 import type { Backend } from '../../client/backend.ts';
 import { Connection } from '../../client/connection.ts';
-import { type BackendOptions, openBackend } from '../../client/open-backend.ts';
+import { type BackendOptions, openBackend, type QueueSource } from '../../client/open-backend.ts';
 import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import type { Message, QueuePort } from '../ports.ts';
@@ -16,15 +16,11 @@ const SPARE_MS = 30_000;
 /**
  * Takes messages from Ebbmark topics.
  *
- * @param queue the address of a server, or a queue that was opened in this process
+ * @param queue a `Client`, the address of a server, or a queue that was opened in this process
  * @param topics names, or prefixes that end with `*`
  * @throws QueueError `invalid-input`
  */
-export function topic(
-  queue: string | URL | Backend,
-  topics: string | readonly string[],
-  options: BackendOptions = {},
-): QueuePort {
+export function topic(queue: QueueSource, topics: string | readonly string[], options: BackendOptions = {}): QueuePort {
   const names = typeof topics === 'string' ? [topics] : topics;
   if (names.length === 0) throw invalid('topics', topics, 'at least one topic', '["uploads/*"]');
   const { backend, close } = openBackend(queue, ['lease', 'settle'], options);

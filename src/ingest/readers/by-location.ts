@@ -6,7 +6,7 @@ import type { Reader } from '../ports.ts';
 import { Content, type Open } from './content.ts';
 
 export interface ReaderOptions<R> {
-  /** The format of the content: `ndjson()`, `csv()` or `lines()`. Files may be compressed with gzip. */
+  /** The format of the content: `ndjson()`, `json()`, `csv()` or `lines()`. Files may be compressed with gzip or zstd. */
   readonly format: Format<R>;
   /**
    * The outcome for an input that was deleted or overwritten before it was read. `dead`, the default, marks it as dead
@@ -28,8 +28,23 @@ export function readerOf<R>(
   if (typeof format !== 'function') throw invalid('/format', format, 'a format', 'ndjson()');
   if (missing !== 'dead' && missing !== 'skip') throw invalid('/missing', missing, 'dead or skip', 'skip');
   return {
+    async identify(input, signal) {
+      if (input.identity[0] !== 'uri') return input;
+      const { uri } = input.source as unknown as Location;
+      try {
+        // Opens the content, because a signed address allows no HEAD request.
+        const { stream, tag } = await open({ uri }, signal)(0, '');
+        stream.on('error', () => {}).destroy();
+        return tag === '' ? input : { ...input, identity: ['version', uri, tag], source: { uri, tag } };
+      } catch (error) {
+        // `read` meets the same error, and handles it as the option `missing` says.
+        if (error instanceof UnrecoverableError) return input;
+        throw error;
+      }
+    },
     async *read(input, from, signal) {
-      const content = new Content(open(input.source as unknown as Location, signal), from);
+      const location = input.source as unknown as Location;
+      const content = new Content(open(location, signal), from, location.tag);
       try {
         yield* format(content);
       } catch (error) {

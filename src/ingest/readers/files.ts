@@ -1,23 +1,60 @@
-import { open } from 'node:fs/promises';
+import type { Stats } from 'node:fs';
+import { open, stat } from 'node:fs/promises';
+import { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
+import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
 import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
 
-/** Reads files. An address is a path, or has the form `file:///data/a.csv`. */
+const CHUNK_BYTES = 65_536;
+
+/** Reads files. An address is a path, or has the form `file:///data/a.csv`. Size and modification time make a file's version. */
 export function files<R>(options: ReaderOptions<R>): Reader<R> {
   checkFields(options, '', 'options of files', new Set(READER_OPTIONS), '{"format": ndjson()}');
-  return readerOf(options, ({ uri }, signal) => async (offset, tag) => {
-    const path = uri.startsWith('file:') ? fileURLToPath(uri) : uri;
-    const file = await open(path).catch((error: NodeJS.ErrnoException) => {
-      throw error.code === 'ENOENT' ? new MissingError(`There is no file ${path}.`, { cause: error }) : error;
-    });
-    const { size, mtimeMs } = await file.stat();
-    const found = `${size}-${mtimeMs}`;
-    if (tag !== '' && tag !== found) {
-      await file.close();
-      throw new MissingError(`The file ${path} has changed since reading began.`);
-    }
-    return { stream: file.createReadStream({ start: offset, signal }), start: offset, tag: found };
+  return readerOf(options, ({ uri }) => async (offset, tag) => {
+    const stats = await stat(pathOf(uri)).catch(explain(uri));
+    // Opening a named pipe would block a thread for good.
+    if (!stats.isFile()) throw new UnrecoverableError(`${uri} is not a regular file.`);
+    if (tag !== '' && tag !== versionOf(stats))
+      throw new MissingError(`The file ${uri} has changed since reading began.`);
+    const stream = Readable.from(chunksOf(uri, offset, versionOf(stats)), { objectMode: false });
+    return { stream, start: offset, tag: versionOf(stats) };
   });
 }
+
+async function* chunksOf(uri: string, from: number, version: string): AsyncGenerator<Buffer, void> {
+  const file = await open(pathOf(uri)).catch(explain(uri));
+  try {
+    for (let at = from; ; ) {
+      const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(CHUNK_BYTES), 0, CHUNK_BYTES, at);
+      // A file that is still being written may end in the middle of a record.
+      if (versionOf(await file.stat()) !== version)
+        throw new UnrecoverableError(`The file ${uri} has changed while it was read.`);
+      if (bytesRead === 0) return;
+      at += bytesRead;
+      yield buffer.subarray(0, bytesRead);
+    }
+  } finally {
+    await file.close();
+  }
+}
+
+const versionOf = ({ size, mtimeMs }: Stats): string => `${size}-${mtimeMs}`;
+
+function pathOf(uri: string): string {
+  try {
+    return uri.startsWith('file:') ? fileURLToPath(uri) : uri;
+  } catch (cause) {
+    throw new UnrecoverableError(`${uri} is not the address of a file; for example: file:///data/a.csv`, { cause });
+  }
+}
+
+/** Error codes that mean that no file has this name. */
+const NO_FILE: ReadonlySet<unknown> = new Set(['ENOENT', 'ENOTDIR', 'ENAMETOOLONG', 'ERR_INVALID_ARG_VALUE']);
+
+const explain =
+  (uri: string) =>
+  (cause: NodeJS.ErrnoException): never => {
+    throw NO_FILE.has(cause.code) ? new MissingError(`There is no file ${uri}.`, { cause }) : cause;
+  };

@@ -1,5 +1,5 @@
-import { Readable } from 'node:stream';
 import { Agent, type Dispatcher, interceptors, request } from 'undici';
+import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
 import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
@@ -16,6 +16,11 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
   checkFields(options, '', 'options of http', new Set([...READER_OPTIONS, 'headers']), '{"format": ndjson()}');
   const dispatcher = new Agent().compose(interceptors.redirect({ maxRedirections: 5 }));
   return readerOf(options, ({ uri }, signal) => async (offset, tag) => {
+    if (!/^https?:/i.test(uri) || !URL.canParse(uri)) {
+      throw new UnrecoverableError(`${uri} is not an http address; for example: https://example.org/a.csv`);
+    }
+    // Asks for one byte more, because a range that begins at the end of the content would be refused.
+    const start = Math.max(0, offset - 1);
     const answer = await request(uri, {
       dispatcher,
       signal,
@@ -23,22 +28,21 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
         ...options.headers,
         // Offsets count stored bytes, so the server must not compress the response.
         'accept-encoding': 'identity',
-        ...(offset > 0 && { range: `bytes=${offset}-` }),
+        ...(start > 0 && { range: `bytes=${start}-` }),
       },
     });
     const found = versionOf(answer);
     const error = errorOf(uri, answer.statusCode, tag !== '' && tag !== found);
     // A server may ignore the range, and send the whole content with status 200.
-    if (error === null) return { stream: answer.body, start: answer.statusCode === 206 ? offset : 0, tag: found };
+    if (error === null) return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found };
     await answer.body.dump();
-    // Status 416 means that no bytes are left after the offset.
-    if (answer.statusCode === 416) return { stream: Readable.from([]), start: offset, tag };
     throw error;
   });
 }
 
 function errorOf(uri: string, status: number, isChanged: boolean): Error | null {
   if (status === 404 || status === 410) return new MissingError(`${uri} answers ${status}: it does not exist.`);
+  if (status === 416) return new MissingError(`${uri} has become shorter since reading began.`);
   if (status !== 200 && status !== 206) return new Error(`${uri} answers ${status}; 200 was expected.`);
   return isChanged ? new MissingError(`${uri} has changed since reading began.`) : null;
 }

@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream';
 import type { TaskPayload } from '../../api/queue.ts';
+import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Format } from '../formats/format.ts';
 import type { Inline } from '../messages/inline.ts';
@@ -23,6 +24,9 @@ export function payloads<R = TaskPayload>(options: PayloadsOptions<R> = {}): Rea
     }
     const bytes = payload instanceof Uint8Array || typeof payload === 'string' ? payload : JSON.stringify(payload);
     const all = Buffer.from(bytes as string);
+    if (typeof bytes === 'string' && all.toString() !== bytes) {
+      throw new UnrecoverableError('The message has half a surrogate pair, which UTF-8 cannot hold.');
+    }
     yield* format(
       new Content(async (start) => ({ stream: Readable.from([all.subarray(start)]), start, tag: '' }), from),
     );

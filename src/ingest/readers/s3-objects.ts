@@ -12,12 +12,15 @@ export interface S3Calls {
     request: { Bucket: string; Key: string; VersionId?: string; IfMatch?: string; Range?: string },
     options: { abortSignal: AbortSignal },
   ): Promise<{ Body?: unknown; ETag?: string | undefined }>;
-  listObjectVersions(request: {
-    Bucket: string;
-    Prefix?: string;
-    KeyMarker?: string;
-    VersionIdMarker?: string;
-  }): Promise<{
+  listObjectVersions(
+    request: {
+      Bucket: string;
+      Prefix?: string;
+      KeyMarker?: string;
+      VersionIdMarker?: string;
+    },
+    options: { abortSignal: AbortSignal },
+  ): Promise<{
     Versions?:
       | {
           Key?: string | undefined;
@@ -56,7 +59,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
       "new S3({ region: 'eu-west-1' }), not new S3Client()",
     );
   }
-  const { read } = readerOf(options, (location, signal) => {
+  const reader = readerOf(options, (location, signal) => {
     const { Bucket, Key } = objectOf(location.uri);
     return async (offset, tag) => {
       const etag = tag || location.etag;
@@ -86,7 +89,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
       };
     };
   });
-  return { read, list: (listing) => listed(client, listing) };
+  return { ...reader, list: (listing, signal) => listed(client, listing, signal) };
 }
 
 /** Parses an S3 address. `new URL` cannot do it, because it would treat `..` as a folder. */
@@ -109,11 +112,18 @@ function missing(error: unknown, { uri, versionId }: Location): Error | null {
 const statusOf = (error: unknown): number | undefined =>
   (error as { $metadata?: { httpStatusCode?: number } }).$metadata?.httpStatusCode;
 
-async function* listed(client: S3Calls, { bucket, prefix }: S3Listing): AsyncGenerator<readonly Listed[]> {
+async function* listed(
+  client: S3Calls,
+  { bucket, prefix }: S3Listing,
+  abortSignal: AbortSignal,
+): AsyncGenerator<readonly Listed[]> {
   let next: { KeyMarker?: string; VersionIdMarker?: string } | null = {};
   while (next !== null) {
     // Lists versions, because a backfill must give each object the same identity as its notification does.
-    const page = await client.listObjectVersions({ Bucket: bucket, ...(prefix && { Prefix: prefix }), ...next });
+    const page = await client.listObjectVersions(
+      { Bucket: bucket, ...(prefix && { Prefix: prefix }), ...next },
+      { abortSignal },
+    );
     yield (page.Versions ?? []).flatMap(({ Key, VersionId, ETag, IsLatest, LastModified }) => {
       if (IsLatest !== true || Key === undefined) return [];
       const input = s3Input(bucket, Key, { versionId: VersionId, etag: ETag });

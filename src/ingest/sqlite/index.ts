@@ -1,5 +1,6 @@
 /** `ebbmark/ingest/sqlite` stores records and positions in the user's SQLite database. */
 import { UnrecoverableError } from '../../client/errors.ts';
+import { lend, type SqliteDatabase, serialized, transaction } from '../../transaction/sqlite.ts';
 import {
   type Input,
   type InputInfo,
@@ -14,48 +15,20 @@ import {
   WriteError,
   type WriteMoves,
 } from '../ports.ts';
+import { codeOf } from '../rejects.ts';
+import { type Statements, statementsOf, TABLES } from './sql.ts';
 
-/** A connection of better-sqlite3, or of another library with the same methods. */
-export interface SqliteDatabase {
-  readonly inTransaction: boolean;
-  exec(sql: string): unknown;
-  prepare(sql: string): {
-    run(...values: unknown[]): { readonly changes: number | bigint };
-    get(...values: unknown[]): unknown;
-    all(...values: unknown[]): unknown[];
-  };
-}
+export type { SqliteDatabase };
 
 export interface SqliteOptions {
   /** The clock, in milliseconds since 1970. Default: the clock of this machine. */
   readonly now?: () => number;
 }
 
-const TABLES = /* sql */ `
-  CREATE TABLE IF NOT EXISTS ebbmark_pipelines (
-    name TEXT NOT NULL PRIMARY KEY,
-    forgotten_to INTEGER NOT NULL DEFAULT 0 -- the latest end of a forgotten input
-  ) STRICT, WITHOUT ROWID;
-  CREATE TABLE IF NOT EXISTS ebbmark_inputs (
-    pipeline TEXT NOT NULL,
-    id TEXT NOT NULL,       -- SHA-256 of the input's identity
-    name TEXT NOT NULL,
-    state TEXT NOT NULL,    -- reading, waiting, done, dead
-    owner TEXT NOT NULL,    -- the token of the last worker
-    position TEXT,          -- records are stored up to this position. Null: none
-    records INTEGER NOT NULL,
-    error TEXT,
-    input TEXT,             -- the input as JSON. Null: it is done
-    opened_at INTEGER NOT NULL,
-    updated_at INTEGER NOT NULL,
-    PRIMARY KEY (pipeline, id)
-  ) STRICT; -- With row ids. Without them, each row would change a page of its own, because the keys are random.
-  CREATE INDEX IF NOT EXISTS ebbmark_inputs_done ON ebbmark_inputs (pipeline, updated_at) WHERE state = 'done';
-  CREATE INDEX IF NOT EXISTS ebbmark_inputs_open ON ebbmark_inputs (pipeline, state, id) WHERE state <> 'done';`;
-
 /**
  * Stores records in a SQLite database. `write` gets the connection with an open transaction. It may be async, but it must not wait
  * for anything except the database. Otherwise other code could join its transaction, because a SQLite connection has only one.
+ * Prepare statements through the argument of `write`. A statement of the bare connection does not end with the transaction.
  *
  * Give the pipeline its own connection, with `PRAGMA journal_mode = WAL` and `PRAGMA synchronous = FULL`. Then acknowledged
  * records survive a power failure.
@@ -68,8 +41,6 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   readonly #database: D;
   readonly #now: () => number;
   #statements: Statements | null = null;
-  /** Serialises calls, because a call during an async `write` would join its transaction. */
-  #lastCall: Promise<unknown> = Promise.resolve();
 
   constructor(database: D, now: () => number) {
     this.#database = database;
@@ -77,7 +48,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   prepare(pipeline: string): Promise<void> {
-    return this.#serialized(() => {
+    return serialized(this.#database, () => {
       this.#database.exec(TABLES);
       this.#checkDurability();
       this.#statements = statementsOf(this.#database);
@@ -86,31 +57,35 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   open(owner: Owner, keys: readonly string[], revive: boolean): Promise<Opened> {
-    return this.#serialized(() => {
+    return serialized(this.#database, () => {
       const now = this.#now();
       // Tries a read-only lookup first. Most inputs are new, and need no write transaction.
       const standings =
         this.#lookUp(owner, keys, revive, now, false) ??
-        this.#transaction(() => this.#lookUp(owner, keys, revive, now, true)!);
+        transaction(this.#database, () => this.#lookUp(owner, keys, revive, now, true)!);
       return { at: now, standings: standings as ReadonlyMap<string, Standing> };
     });
   }
 
-  commit(owner: Owner, moves: readonly Move[], write: WriteMoves<D>): Promise<ReadonlySet<string>> {
-    return this.#serialized(() =>
-      this.#transaction(() => {
-        const passed = this.#guard(owner, moves);
-        if (passed.size === 0) return passed;
-        const written = callWrite(() => write(this.#database, passed));
-        return written === null ? passed : written.then(() => passed);
-      }),
-    );
+  async commit(owner: Owner, moves: readonly Move[], write: WriteMoves<D>): Promise<ReadonlySet<string>> {
+    const work = (): ReadonlySet<string> | Promise<ReadonlySet<string>> => {
+      const passed = this.#guard(owner, moves);
+      if (passed.size === 0) return passed;
+      const written = callWrite(() => lend(this.#database, owner.commitTimeoutMs, (handle) => write(handle, passed)));
+      return written === null ? passed : written.then(() => passed);
+    };
+    try {
+      return await serialized(this.#database, () => transaction(this.#database, work));
+    } catch (error) {
+      // A deferred foreign key fails only at the COMMIT.
+      throw codeOf(error) === FOREIGN_KEY && !(error instanceof WriteError) ? new WriteError(error) : error;
+    }
   }
 
   prune(pipeline: string, { keepMs, keepInputs, leastMs }: Keep, limit: number): Promise<number> {
     const { countDone, lastOfOldest, deleteOldest, forgetTo } = this.#sql;
-    return this.#serialized(() =>
-      this.#transaction(() => {
+    return serialized(this.#database, () =>
+      transaction(this.#database, () => {
         const remove = (olderMs: number, max: number): number => {
           if (max <= 0) return 0;
           const upTo = this.#now() - olderMs;
@@ -127,14 +102,15 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   list(pipeline: string, { state, after = '', limit }: ListInputs): Promise<readonly InputInfo[]> {
-    return this.#serialized(() => {
+    return serialized(this.#database, () => {
       const { list, listOf } = this.#sql;
       const rows = state === undefined ? list.all(pipeline, after, limit) : listOf.all(pipeline, after, state, limit);
-      return (rows as (InputInfo & { readonly input: string | null })[]).map((row) => ({
-        ...row,
-        input: row.input === null ? null : (JSON.parse(row.input) as Input),
-      }));
+      return rows.map(infoOf);
     });
+  }
+
+  unfinished(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]> {
+    return serialized(this.#database, () => this.#sql.unfinished.all(pipeline, JSON.stringify(names)).map(infoOf));
   }
 
   /** Looks up inputs, and takes over the free ones. @returns null if that needs a write, and `mayWrite` is false */
@@ -166,11 +142,11 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   }
 
   #guard({ pipeline, token, commitTimeoutMs }: Owner, moves: readonly Move[]): Set<string> {
-    const { insert, move } = this.#sql;
+    const { insert, move, reject } = this.#sql;
     const now = this.#now();
     const { forgottenTo } = this.#sql.forgottenTo.get(pipeline) as { readonly forgottenTo: number };
     const passed = new Set<string>();
-    for (const { key, input, from, since, to, state, error, records } of moves) {
+    for (const { key, input, from, since, to, state, error, records, rejects } of moves) {
       const kept = state === 'done' ? null : JSON.stringify(input);
       let changes: number | bigint = 0;
       if (from.is === 'mine') {
@@ -178,7 +154,9 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
       } else if (since > forgottenTo + 2 * commitTimeoutMs) {
         ({ changes } = insert.run(pipeline, key, input.name, state, token, to, records, error, kept, now, now));
       }
-      if (changes > 0) passed.add(key);
+      if (Number(changes) === 0) continue;
+      passed.add(key);
+      for (const bad of rejects) reject.run(pipeline, key, input.name, bad.next, bad.error, bad.data, now);
     }
     return passed;
   }
@@ -198,31 +176,19 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     if (this.#statements === null) throw new Error('prepare() was not called');
     return this.#statements;
   }
+}
 
-  #serialized<R>(call: () => R | Promise<R>): Promise<R> {
-    const answer = this.#lastCall.then(call);
-    this.#lastCall = answer.catch(() => {});
-    return answer;
-  }
+function infoOf(row: unknown): InputInfo {
+  const info = row as InputInfo & { readonly input: string | null };
+  return { ...info, input: info.input === null ? null : (JSON.parse(info.input) as Input) };
+}
 
-  /** Runs a transaction. If `work` is synchronous, so is this method, and no other code can join the transaction. */
-  #transaction<R>(work: () => R | Promise<R>): R | Promise<R> {
-    this.#database.exec('BEGIN IMMEDIATE');
-    const commit = (answer: R): R => {
-      this.#database.exec('COMMIT');
-      return answer;
-    };
-    const rollBack = (error: unknown): never => {
-      if (this.#database.inTransaction) this.#database.exec('ROLLBACK');
-      throw error;
-    };
-    try {
-      const answer = work();
-      return answer instanceof Promise ? answer.then(commit).catch(rollBack) : commit(answer);
-    } catch (error) {
-      return rollBack(error);
-    }
-  }
+const FOREIGN_KEY = 'SQLITE_CONSTRAINT_FOREIGNKEY';
+
+/** Wraps an error of `write`. A missing foreign key is not bad data, because it may still arrive. */
+function writeError(error: unknown): WriteError {
+  const code = codeOf(error);
+  return new WriteError(error, code !== FOREIGN_KEY && /^SQLITE_(?:CONSTRAINT|MISMATCH|TOOBIG)/.test(code));
 }
 
 /** Calls `write`, and wraps its errors in WriteError. Returns a promise if `write` is asynchronous, otherwise null. */
@@ -231,18 +197,16 @@ function callWrite(write: () => unknown): Promise<void> | null {
   try {
     written = write();
   } catch (error) {
-    throw new WriteError(error);
+    throw writeError(error);
   }
-  // Some query builders return objects that are not promises, but run when they are awaited.
-  const isAsync = typeof (written as PromiseLike<unknown> | null | undefined)?.then === 'function';
-  return isAsync ? settled(written as PromiseLike<unknown>) : null;
+  return written instanceof Promise ? settled(written) : null;
 }
 
 /**
  * Waits for an async `write`. Fails it if the event loop ran meanwhile, because other code could have joined its
  * transaction.
  */
-async function settled(written: PromiseLike<unknown>): Promise<void> {
+async function settled(written: Promise<unknown>): Promise<void> {
   let hasYielded = false;
   const turn = setImmediate(() => {
     hasYielded = true;
@@ -250,7 +214,7 @@ async function settled(written: PromiseLike<unknown>): Promise<void> {
   try {
     await written;
   } catch (error) {
-    throw new WriteError(error);
+    throw writeError(error);
   } finally {
     clearImmediate(turn);
   }
@@ -271,37 +235,4 @@ interface Row {
   readonly owner: string;
   readonly position: string | null;
   readonly updatedAt: number;
-}
-
-type Statements = ReturnType<typeof statementsOf>;
-
-const COLUMNS = 'id, name, state, position, records, error, input, opened_at AS openedAt, updated_at AS updatedAt';
-
-function statementsOf(database: SqliteDatabase) {
-  const sql = (text: string) => database.prepare(text);
-  return {
-    register: sql('INSERT INTO ebbmark_pipelines (name) VALUES (?) ON CONFLICT DO NOTHING'),
-    forgottenTo: sql('SELECT forgotten_to AS forgottenTo FROM ebbmark_pipelines WHERE name = ?'),
-    forgetTo: sql('UPDATE ebbmark_pipelines SET forgotten_to = max(forgotten_to, ?) WHERE name = ?'),
-    get: sql(
-      'SELECT state, owner, position, updated_at AS updatedAt FROM ebbmark_inputs WHERE pipeline = ? AND id = ?',
-    ),
-    take: sql(`UPDATE ebbmark_inputs SET state = 'reading', owner = ?, error = NULL, updated_at = ?
-      WHERE pipeline = ? AND id = ?`),
-    insert: sql(`INSERT INTO ebbmark_inputs
-        (pipeline, id, name, state, owner, position, records, error, input, opened_at, updated_at)
-      VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING`),
-    move: sql(`UPDATE ebbmark_inputs
-      SET state = ?, position = ?, records = records + ?, error = ?, input = ?, updated_at = ?
-      WHERE pipeline = ? AND id = ? AND owner = ? AND position IS ? AND state = 'reading'`),
-    countDone: sql(`SELECT count(*) AS n FROM ebbmark_inputs WHERE pipeline = ? AND state = 'done'`),
-    lastOfOldest: sql(`SELECT max(updated_at) AS at FROM (SELECT updated_at FROM ebbmark_inputs
-      WHERE pipeline = ? AND state = 'done' AND updated_at <= ? ORDER BY updated_at, id LIMIT ?)`),
-    deleteOldest: sql(`DELETE FROM ebbmark_inputs WHERE pipeline = ? AND id IN (
-      SELECT id FROM ebbmark_inputs WHERE pipeline = ? AND state = 'done' AND updated_at <= ?
-      ORDER BY updated_at, id LIMIT ?)`),
-    list: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs WHERE pipeline = ? AND id > ? ORDER BY id LIMIT ?`),
-    listOf: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs
-      WHERE pipeline = ? AND id > ? AND state = ? ORDER BY id LIMIT ?`),
-  };
 }

@@ -13,6 +13,9 @@ describe.skipIf(noPostgres !== null)(`PostgreSQL${noPostgres === null ? '' : ` (
       other: postgres(other),
       insert: (transaction, numbers) => transaction.query('INSERT INTO numbers SELECT unnest($1::int[])', [numbers]),
       numbers: async () => (await pool.query('SELECT n FROM numbers')).rows.map(({ n }) => n),
+      rejects: async (pipeline) =>
+        (await pool.query('SELECT name, position, error, data FROM ebbmark_rejects WHERE pipeline = $1', [pipeline]))
+          .rows,
       close: async () => {
         await Promise.all([pool.end(), other.end()]);
         await server.stop();

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import {
   type Input,
@@ -18,6 +19,8 @@ export interface SinkUnderTest<T> {
   readonly other: SinkPort<T>;
   insert(transaction: T, numbers: readonly number[]): unknown;
   numbers(): Promise<readonly number[]>;
+  /** The columns `name`, `position`, `error` and `data` of a pipeline's rejects. */
+  rejects(pipeline: string): Promise<readonly unknown[]>;
   close(): Promise<void>;
 }
 
@@ -203,6 +206,72 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       expect((await standing(by, input)).is).toBe('new');
     });
 
+    test.each(['returned', 'thrown'])('the transaction refuses all calls after write has %s', async (how) => {
+      const { owner, readable } = await setUp();
+      const [input, numbers] = [inputOf('a'), unique(1)];
+      const { move } = send(input, await readable(owner('one'), input), '1', 'done', []);
+      const kept: T[] = [];
+      const committing = under.sink.commit(owner('one'), [move], (transaction) => {
+        kept.push(transaction);
+        if (how === 'thrown') throw new Error('no');
+      });
+      await committing.catch(() => {});
+      await expect(async () => under.insert(kept[0]!, numbers)).rejects.toThrow('the transaction has ended');
+      expect(await stored(numbers)).toEqual([]);
+    });
+
+    test('a write that hangs is rolled back, and cannot go on later', async () => {
+      const { owner, readable, commit } = await setUp();
+      const [input, numbers] = [inputOf('a'), unique(2)];
+      const sent = send(input, await readable(owner('one'), input), '1', 'done', []);
+      const kept: T[] = [];
+      // On a busy machine, the time-out may strike before `write` is called.
+      await until(async () => {
+        const hanging = under.sink.commit(owner('one', 100), [sent.move], async (transaction) => {
+          kept.push(transaction);
+          await under.insert(transaction, numbers.slice(0, 1));
+          await new Promise(() => {});
+        });
+        return (await hanging.catch((error: unknown) => error)) instanceof WriteError;
+      });
+      await expect(async () => under.insert(kept.at(-1)!, numbers.slice(1))).rejects.toThrow(
+        'the transaction has ended',
+      );
+      expect(await commit(owner('one'), [sent])).toEqual(['a']);
+      expect(await stored(numbers)).toEqual([]);
+    });
+
+    test('rejects are stored with their commit, byte for byte and once', async () => {
+      const { pipeline, owner, readable, commit } = await setUp();
+      const input = inputOf('a');
+      const sent = send(input, await readable(owner('one'), input), '2', 'done', []);
+      const data = Buffer.from([0, 255, 92, 34]);
+      sent.move = { ...sent.move, rejects: [{ error: 'it is bad', data, next: '1' }] };
+      const failing = under.sink.commit(owner('one'), [sent.move], () => Promise.reject(new Error('no')));
+      await expect(failing).rejects.toThrow(WriteError);
+      for (const passed of [['a'], []]) expect(await commit(owner('one'), [sent])).toEqual(passed);
+      expect(await under.rejects(pipeline)).toEqual([{ name: 'a', position: '1', error: 'it is bad', data }]);
+    });
+
+    test('partly stored inputs are found by their names', async () => {
+      const { pipeline, owner, readable, commit } = await setUp();
+      const long = randomBytes(3_000).toString('hex');
+      const cases = [
+        [long, 'dead', 1],
+        ['done', 'done', 1],
+        ['empty', 'dead', 0],
+        ['other', 'dead', 1],
+      ] as const;
+      for (const [name, state, records] of cases) {
+        await commit(owner('one'), [
+          send(inputOf(name), await readable(owner('one'), inputOf(name)), '1', state, unique(records)),
+        ]);
+      }
+      expect(await under.sink.unfinished(pipeline, [long, 'done', 'empty'])).toMatchObject([
+        { name: long, records: 1 },
+      ]);
+    });
+
     test('write is not called when nothing passed', async () => {
       const { owner, readable, commit } = await setUp();
       const input = inputOf('a');
@@ -305,7 +374,7 @@ const send = (
   numbers: readonly number[],
   error: string | null = null,
 ): Sent => ({
-  move: { key: keyOf(input), input, from, since: asked, to, state, error, records: numbers.length },
+  move: { key: keyOf(input), input, from, since: asked, to, state, error, records: numbers.length, rejects: [] },
   numbers,
 });
 

@@ -19,6 +19,8 @@ sinkConformance('SQLite', async () => {
       for (const number of numbers) insert.run(number);
     },
     numbers: async () => database.prepare('SELECT n FROM numbers').pluck().all() as number[],
+    rejects: async (pipeline) =>
+      database.prepare('SELECT name, position, error, data FROM ebbmark_rejects WHERE pipeline = ?').all(pipeline),
     close: async () => {
       database.close();
       other.close();

@@ -1,17 +1,34 @@
 import type { Database } from 'better-sqlite3';
-import type { Keep, ListInputs, Move, Opened, Owner, SinkPort, WriteMoves } from '../../../src/ingest/ports.ts';
+import {
+  type Keep,
+  type ListInputs,
+  type Move,
+  type Opened,
+  type Owner,
+  type SinkPort,
+  WriteError,
+  type WriteMoves,
+} from '../../../src/ingest/ports.ts';
 import type { SeededRandom } from '../../../src/testing/seeded-random.ts';
 import type { VirtualTime } from '../../../src/testing/virtual-time.ts';
 import type { Host } from './host.ts';
+
+/** `write` throws this for a record that breaks the connection to the database. */
+export class Crash extends Error {}
 
 export interface DatabaseFaults {
   /** The probability that a commit's answer is lost. The commit is then applied at once, later, or never. */
   readonly unknown: number;
   /** The probability that any other call fails. */
   readonly failure: number;
+  /** The probability that a call gets no answer at all. */
+  readonly silence: number;
   /** The probability that a call is slow, up to the commit time-out. */
   readonly slow: number;
 }
+
+/** Longer than any run. */
+const NEVER_MS = 1e9;
 
 /** The owner of an input, as the simulator observed it. */
 interface Ownership {
@@ -50,7 +67,7 @@ export class SimulatedDatabase {
 
   portOf(host: Host): SinkPort<Database> {
     const call = <A>(work: () => Promise<A>): Promise<A> =>
-      host.call(this.#ms(), this.#ms(), () => {
+      host.call(this.#ms(), this.#answerMs(), () => {
         this.#fail(this.faults.failure);
         return work();
       });
@@ -59,13 +76,14 @@ export class SimulatedDatabase {
       open: (owner, keys, revive) => call(() => this.#open(owner, keys, revive)),
       commit: (owner, moves, write) => this.#commitFrom(host, owner, moves, write),
       prune: (pipeline: string, keep: Keep, limit) => call(() => this.#sink.prune(pipeline, keep, limit)),
+      unfinished: (pipeline, names) => call(() => this.#sink.unfinished(pipeline, names)),
       list: (pipeline: string, request: ListInputs) => call(() => this.#sink.list(pipeline, request)),
     };
   }
 
   #commitFrom(host: Host, owner: Owner, moves: readonly Move[], write: WriteMoves<Database>) {
     const commit = () => this.#commit(owner, moves, write);
-    return host.call(this.#ms(), this.#ms(), async () => {
+    return host.call(this.#ms(), this.#answerMs(), async () => {
       this.#fail(0);
       if (this.#random.next() >= this.faults.unknown) return commit();
       const how = this.#random.next();
@@ -91,7 +109,10 @@ export class SimulatedDatabase {
   }
 
   async #commit(owner: Owner, moves: readonly Move[], write: WriteMoves<Database>): Promise<ReadonlySet<string>> {
-    const passed = await this.#sink.commit(owner, moves, write);
+    const passed = await this.#sink.commit(owner, moves, write).catch((error: unknown) => {
+      // The sink does not recognise this failure as the fault of a record.
+      throw error instanceof WriteError && error.cause instanceof Crash ? error.cause : error;
+    });
     for (const { key, from, state } of moves) {
       if (!passed.has(key)) continue;
       if (from.is === 'mine' && this.#owners.get(key)?.token !== owner.token) {
@@ -104,6 +125,10 @@ export class SimulatedDatabase {
 
   #fail(share: number): void {
     if (this.#time.now < this.downUntil || this.#random.next() < share) throw new Error('the database does not answer');
+  }
+
+  #answerMs(): number {
+    return this.#random.next() < this.faults.silence ? NEVER_MS : this.#ms();
   }
 
   #ms(): number {

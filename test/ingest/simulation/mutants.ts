@@ -5,6 +5,7 @@ import type { Mutant } from '../../simulation/mutants/mutants.ts';
 import type { Simulated } from './simulate.ts';
 
 const SQLITE = 'src/ingest/sqlite/index.ts';
+const SQL = 'src/ingest/sqlite/sql.ts';
 
 /** Small deliberate bugs. The simulator must catch each within its number of seeds. */
 export const MUTANTS: readonly Mutant[] = [
@@ -12,13 +13,13 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'no-token-check',
     note: 'a commit passes whoever owns the input',
     seeds: 60,
-    edits: [{ file: SQLITE, find: 'AND owner = ? AND position IS ?', replace: 'AND ? IS NOT NULL AND position IS ?' }],
+    edits: [{ file: SQL, find: 'AND owner = ? AND position IS ?', replace: 'AND ? IS NOT NULL AND position IS ?' }],
   },
   {
     name: 'no-position-check',
     note: 'a commit passes wherever the input is',
     seeds: 60,
-    edits: [{ file: SQLITE, find: 'AND position IS ?', replace: 'AND (position IS ? OR TRUE)' }],
+    edits: [{ file: SQL, find: 'AND position IS ?', replace: 'AND (position IS ? OR TRUE)' }],
   },
   {
     name: 'acknowledged-before-the-commit',
@@ -27,9 +28,10 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/ingest/worker.ts',
-        find: 'const committing = this.#commit(work, filled, state);',
-        replace: `const committing = this.#commit(work, filled, state);
-          if (state === 'done') return this.#end(work, { is: 'done' });`,
+        find: "if (state !== 'reading') return this.#finish(work, filled, state);",
+        replace: `if (state === 'done') for (const requester of work.requesters) requester.ended({ is: 'done' });
+          if (state === 'done') work.requesters.clear();
+          if (state !== 'reading') return this.#finish(work, filled, state);`,
       },
     ],
   },
@@ -39,12 +41,12 @@ export const MUTANTS: readonly Mutant[] = [
     seeds: 200,
     edits: [
       {
-        file: SQLITE,
+        file: SQL,
         find: `SELECT id FROM ebbmark_inputs WHERE pipeline = ? AND state = 'done' AND updated_at <= ?`,
         replace: 'SELECT id FROM ebbmark_inputs WHERE pipeline = ? AND updated_at <= ?',
       },
       {
-        file: SQLITE,
+        file: SQL,
         find: `SELECT updated_at FROM ebbmark_inputs WHERE pipeline = ? AND state = 'done' AND updated_at <= ?`,
         replace: 'SELECT updated_at FROM ebbmark_inputs WHERE pipeline = ? AND updated_at <= ?',
       },
@@ -109,6 +111,24 @@ export const MUTANTS: readonly Mutant[] = [
         replace: 'const tooLate = (): void => end(() => { this.#asked = null; resolve(null); });',
       },
     ],
+  },
+  {
+    name: 'halved-batch-is-lost',
+    note: 'the records of a refused batch are not read again',
+    seeds: 60,
+    edits: [{ file: 'src/ingest/worker.ts', find: 'work.reader!.unread(filled);', replace: '' }],
+  },
+  {
+    name: 'only-write-errors-bisect',
+    note: 'a record that breaks the connection is retried for ever',
+    seeds: 100,
+    edits: [{ file: 'src/ingest/committer.ts', find: 'failures >= attempts &&', replace: 'false &&' }],
+  },
+  {
+    name: 'stalled-reader-keeps-its-input',
+    note: 'a worker waits for ever for a reader that hangs',
+    seeds: 100,
+    edits: [{ file: 'src/ingest/batch-reader.ts', find: ": 'stalled'", replace: ": 'more'" }],
   },
 ];
 

@@ -3,11 +3,11 @@
  * sink are the production code, on SQLite in memory.
  */
 import Database from 'better-sqlite3';
-import { type Input, keyOf, Pipeline, type Step, UnrecoverableError } from '../../../src/ingest/index.ts';
+import { type BadStep, type Input, keyOf, Pipeline, type Step, UnrecoverableError } from '../../../src/ingest/index.ts';
 import { sqlite } from '../../../src/ingest/sqlite/index.ts';
 import { SeededRandom } from '../../../src/testing/seeded-random.ts';
 import { VirtualTime } from '../../../src/testing/virtual-time.ts';
-import { SimulatedDatabase } from './database.ts';
+import { Crash, SimulatedDatabase } from './database.ts';
 import { Host } from './host.ts';
 import { SimulatedQueue } from './queue.ts';
 
@@ -27,7 +27,7 @@ interface Content {
   readonly input: Input;
   readonly records: readonly string[];
   /** A record that the reader or `write` rejects until the final redrive. Null if all records are good. */
-  readonly bad: { readonly at: number; readonly by: 'read' | 'write' } | null;
+  readonly bad: { readonly at: number; readonly by: 'read' | 'parse' | 'write' | 'crash' } | null;
   /** True once the object is overwritten. Its unread records are then lost. */
   isReplaced: boolean;
 }
@@ -60,7 +60,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     sqlite(database, { now: () => Math.floor(time.now) }),
     time,
     stream(),
-    { unknown: chance(0.4), failure: chance(0.2), slow: chance(0.05) },
+    { unknown: chance(0.4), failure: chance(0.2), slow: chance(0.05), silence: chance(0.02) },
     complain,
   );
 
@@ -89,7 +89,9 @@ export async function simulate(seed: number): Promise<Simulated> {
     contents.set(name, {
       input: { identity: [object, String(version)], name, source: name },
       records,
-      bad: isBad ? { at: upTo(records.length - 1), by: random.next() < 0.5 ? 'read' : 'write' } : null,
+      bad: isBad
+        ? { at: upTo(records.length - 1), by: (['read', 'parse', 'write', 'crash'] as const)[upTo(3)]! }
+        : null,
       isReplaced: false,
     });
     const old = contents.get(`${object} v${version - 1}`);
@@ -113,6 +115,8 @@ export async function simulate(seed: number): Promise<Simulated> {
   }
 
   const readFault = chance(0.1);
+  const stall = chance(0.02);
+  const badRecords = random.next() < 0.5 ? 'dead' : 'reject';
   const batchRecords = 1 + upTo(20);
   const start = (host: Host): Pipeline<string, Database.Database> => {
     const pipeline = new Pipeline<string, Database.Database>({
@@ -128,13 +132,18 @@ export async function simulate(seed: number): Promise<Simulated> {
               throw new UnrecoverableError('the object has changed');
             }
             if (random.next() < readFault) throw new Error('the object cannot be read just now');
-            const steps: Step<string>[] = [];
+            if (time.now < TROUBLE_MS && random.next() < stall) await new Promise(() => {});
+            const steps: (Step<string> | BadStep)[] = [];
             for (const end = at + 1 + upTo(9); at < Math.min(end, records.length); at++) {
               if (bad?.by === 'read' && bad.at === at && !isMended) {
                 if (steps.length > 0) yield steps;
                 throw new UnrecoverableError(`record ${at} is broken`);
               }
-              steps.push({ record: records[at]!, next: String(at + 1) });
+              const [record, next] = [records[at]!, String(at + 1)];
+              const isBad = bad?.by === 'parse' && bad.at === at && !isMended;
+              steps.push(
+                isBad ? { error: 'it is broken', data: Buffer.from(JSON.stringify(record)), next } : { record, next },
+              );
             }
             yield steps;
           }
@@ -144,11 +153,13 @@ export async function simulate(seed: number): Promise<Simulated> {
       write(records) {
         for (const record of records) {
           const { bad } = contents.get(record.slice(0, record.lastIndexOf(' ')))!;
-          if (bad?.by === 'write' && record.endsWith(` ${bad.at}`) && !isMended)
-            throw new Error(`${record} is refused`);
+          if (bad !== null && record.endsWith(` ${bad.at}`) && !isMended) {
+            throw bad.by === 'crash' ? new Crash() : new Error(`${record} is refused`);
+          }
           insert.run(record);
         }
       },
+      badRecords,
       batch: { records: batchRecords, ms: 500 },
       concurrency: 1 + upTo(3),
       prefetch: 1 + upTo(7),
@@ -199,7 +210,7 @@ export async function simulate(seed: number): Promise<Simulated> {
   // Stop all faults, repair the bad records, and redrive the dead inputs.
   time.after(TROUBLE_MS, () => {
     queue.faults = { lostReceive: 0, lostAcknowledgement: 0, failure: 0, leak: 0 };
-    sink.faults = { unknown: 0, failure: 0, slow: 0 };
+    sink.faults = { unknown: 0, failure: 0, slow: 0, silence: 0 };
   });
   const isSettled = (): boolean => time.now > TROUBLE_MS && toCome === 0 && queue.isEmpty;
   const redrive = async (): Promise<void> => {
@@ -208,6 +219,8 @@ export async function simulate(seed: number): Promise<Simulated> {
     isOver = true;
   };
   let isRedriving = false;
+  // Pending promise callbacks must run before the clock moves on to a time-out.
+  await turn();
   while (!isOver && time.step()) {
     await turn();
     if (time.now > TROUBLE_MS + REST_MS) {
@@ -217,12 +230,19 @@ export async function simulate(seed: number): Promise<Simulated> {
     if (!isRedriving && isSettled()) {
       isRedriving = true;
       void redrive();
+      await turn();
     }
   }
 
-  // Each record must be stored exactly once. Records of an overwritten version may be missing.
+  // Each record must be stored exactly once, or as a reject if it is bad. Records of an overwritten version may be missing.
   const stored = new Map<string, number>();
   for (const id of database.prepare('SELECT id FROM records').pluck().all() as string[]) {
+    stored.set(id, (stored.get(id) ?? 0) + 1);
+  }
+  for (const json of database.prepare('SELECT CAST(data AS TEXT) FROM ebbmark_rejects').pluck().all() as string[]) {
+    const id = JSON.parse(json) as string;
+    const { bad, records } = contents.get(id.slice(0, id.lastIndexOf(' ')))!;
+    if (bad === null || records[bad.at] !== id) complain(`${id} is rejected, though it is good`);
     stored.set(id, (stored.get(id) ?? 0) + 1);
   }
   let records = 0;

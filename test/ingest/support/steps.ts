@@ -1,6 +1,7 @@
+import { UnrecoverableError } from '../../../src/client/errors.ts';
 import type { Input, Reader, Step } from '../../../src/ingest/ports.ts';
 
-/** Collects all steps of an input from a position on. Pass `steps` to keep the partial result of a failing reader. */
+/** Collects all steps of an input from a position on, and throws at a bad one. Pass `steps` to keep the partial result. */
 export async function stepsOf<R>(
   reader: Reader<R>,
   input: Input,
@@ -8,7 +9,10 @@ export async function stepsOf<R>(
   steps: Step<R>[] = [],
 ): Promise<readonly Step<R>[]> {
   for await (const part of reader.read(input, from, new AbortController().signal)) {
-    steps.push(...('record' in part ? [part] : part));
+    for (const step of 'next' in part ? [part] : part) {
+      if ('error' in step) throw new UnrecoverableError(step.error);
+      steps.push(step);
+    }
   }
   return steps;
 }

@@ -1,0 +1,145 @@
+/**
+ * Decompresses gzip and zstd. This file finds the members and frames itself, and leaves only their contents to Node. Node's
+ * decoders end without an error at zeros between gzip members, after the first zstd frame, and in a truncated zstd frame.
+ */
+import type { Transform } from 'node:stream';
+import zlib from 'node:zlib';
+import { UnrecoverableError } from '../../client/errors.ts';
+import type { ByteReader } from './byte-reader.ts';
+
+const CHUNK_BYTES = 65_536;
+
+const damaged = (format: string, reason: string): Error =>
+  new UnrecoverableError(`The ${format} data is damaged: ${reason}.`);
+
+async function takeAll(source: ByteReader, count: number, format: string): Promise<Buffer> {
+  const bytes = await source.take(count);
+  if (bytes.length < count) throw damaged(format, 'it ends too early');
+  return bytes;
+}
+
+/**
+ * Runs chunks through a decoder, until it has found the end of its data.
+ * @returns the bytes after that end, as far as they were read
+ */
+async function* decode(
+  format: string,
+  decoder: Transform & { readonly bytesWritten: number },
+  chunks: AsyncIterator<Buffer, void>,
+): AsyncGenerator<Buffer, Buffer> {
+  let last: Buffer = Buffer.alloc(0);
+  let written = 0;
+  const feed = async (): Promise<void> => {
+    while (decoder.bytesWritten === written && !decoder.destroyed) {
+      const next = await chunks.next();
+      if (next.done === true) return void decoder.end();
+      last = next.value;
+      written += last.length;
+      await new Promise((resolve) => decoder.write(last, resolve));
+    }
+  };
+  const failures: unknown[] = [];
+  // Ends the decoder instead of destroying it, so that it still delivers the bytes before the failure.
+  feed().catch((error: unknown) => {
+    failures.push(error);
+    decoder.end();
+  });
+  try {
+    yield* decoder as AsyncIterable<Buffer>;
+  } catch (error) {
+    failures.push(damaged(format, (error as Error).message));
+  }
+  if (failures.length > 0) throw failures[0];
+  return last.subarray(last.length - (written - decoder.bytesWritten));
+}
+
+export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] === 0x8b;
+
+/** Reads all members of a gzip file (RFC 1952). Zeros between and after them are padding. */
+export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> {
+  do {
+    await skipGzipHeader(source);
+    let [crc, size] = [0, 0];
+    // With this flush mode, truncated data ends the decoder without an error. The missing trailer reports it.
+    const inflate = zlib.createInflateRaw({ chunkSize: CHUNK_BYTES, finishFlush: zlib.constants.Z_SYNC_FLUSH });
+    const member = async function* (): AsyncGenerator<Buffer, void> {
+      source.unread(yield* decode('gzip', inflate, source.rest()));
+    };
+    for await (const chunk of member()) {
+      [crc, size] = [zlib.crc32(chunk, crc), size + chunk.length];
+      yield chunk;
+    }
+    const trailer = await takeAll(source, 8, 'gzip');
+    if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
+      throw damaged('gzip', 'a checksum is wrong');
+  } while (await skipUntil(source, (byte) => byte !== 0));
+}
+
+const GZIP_FLAGS = { checksum: 2, extra: 4, name: 8, comment: 16 } as const;
+
+async function skipGzipHeader(source: ByteReader): Promise<void> {
+  if (!isGzip(await source.peek(2))) throw damaged('gzip', 'other data follows it');
+  const flags = (await takeAll(source, 10, 'gzip'))[3]!;
+  if (flags & GZIP_FLAGS.extra) await takeAll(source, (await takeAll(source, 2, 'gzip')).readUInt16LE(), 'gzip');
+  for (const text of [GZIP_FLAGS.name, GZIP_FLAGS.comment]) {
+    if (!(flags & text)) continue;
+    await skipUntil(source, (byte) => byte === 0);
+    await takeAll(source, 1, 'gzip');
+  }
+  if (flags & GZIP_FLAGS.checksum) await takeAll(source, 2, 'gzip');
+}
+
+/** Skips the bytes before the first wanted one. @returns false if there is none */
+async function skipUntil(source: ByteReader, isWanted: (byte: number) => boolean): Promise<boolean> {
+  for await (const chunk of source.rest()) {
+    const at = chunk.findIndex(isWanted);
+    if (at === -1) continue;
+    source.unread(chunk.subarray(at));
+    return true;
+  }
+  return false;
+}
+
+const ZSTD_FRAME = 0xfd2fb528;
+const isSkippable = (magic: number): boolean => magic >>> 4 === 0x184d2a5;
+
+export const isZstd = (head: Buffer): boolean =>
+  head.length >= 4 && (head.readUInt32LE() === ZSTD_FRAME || isSkippable(head.readUInt32LE()));
+
+/** Reads all frames of a zstd file (RFC 8878). */
+export async function* unzstd(source: ByteReader): AsyncGenerator<Buffer, void> {
+  const { createZstdDecompress } = zlib as { createZstdDecompress?: (options: object) => zlib.InflateRaw };
+  if (createZstdDecompress === undefined) {
+    throw new UnrecoverableError(
+      `The data is compressed with zstd, which needs Node.js 22.15; this is ${process.version}.`,
+    );
+  }
+  for (let head = await source.peek(4); head.length > 0; head = await source.peek(4)) {
+    if (!isZstd(head)) throw damaged('zstd', 'other data follows it');
+    if (head.readUInt32LE() === ZSTD_FRAME) {
+      const frame = zstdFrame(source);
+      yield* decode('zstd', createZstdDecompress({ chunkSize: CHUNK_BYTES }), frame);
+      continue;
+    }
+    let left = (await takeAll(source, 8, 'zstd')).readUInt32LE(4);
+    while (left > 0) left -= (await takeAll(source, Math.min(left, CHUNK_BYTES), 'zstd')).length;
+  }
+}
+
+/** Yields the bytes of one frame: its header, its blocks, and its checksum. */
+async function* zstdFrame(source: ByteReader): AsyncGenerator<Buffer, void> {
+  const start = await takeAll(source, 5, 'zstd');
+  const flags = start[4]!;
+  const hasWindow = (flags & 32) === 0;
+  const sizeBytes = [hasWindow ? 0 : 1, 2, 4, 8][flags >> 6]!;
+  const dictionaryBytes = [0, 1, 2, 4][flags & 3]!;
+  yield Buffer.concat([start, await takeAll(source, Number(hasWindow) + dictionaryBytes + sizeBytes, 'zstd')]);
+  for (let isLast = false; !isLast; ) {
+    const header = await takeAll(source, 3, 'zstd');
+    const bits = header.readUIntLE(0, 3);
+    isLast = (bits & 1) === 1;
+    const isOneByteRepeated = ((bits >> 1) & 3) === 1;
+    const checksumBytes = isLast && flags & 4 ? 4 : 0;
+    yield Buffer.concat([header, await takeAll(source, (isOneByteRepeated ? 1 : bits >> 3) + checksumBytes, 'zstd')]);
+  }
+}

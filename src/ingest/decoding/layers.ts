@@ -1,0 +1,57 @@
+/** A layer is a compression or a text encoding around the bytes that a format reads. */
+import { UnrecoverableError } from '../../client/errors.ts';
+import { ByteReader } from './byte-reader.ts';
+import { gunzip, isGzip, isZstd, unzstd } from './decompress.ts';
+
+const MAGIC_BYTES = 10;
+/** Firehose can compress compressed logs again. More layers than this are a decompression bomb. */
+const MAX_LAYERS = 4;
+
+/** Files that are no text, by their first bytes as hex. A format with `latin1` would take them for lines. */
+const UNREADABLE: Readonly<Record<string, RegExp>> = {
+  bzip2: /^425a683[1-9]314159265359/,
+  xz: /^fd377a585a00/,
+  zip: /^504b0304/,
+  lz4: /^04224d18/,
+  Snappy: /^ff060000734e61507059/,
+  Parquet: /^5041523115/,
+  'UTF-32': /^(?:fffe0000|0000feff)/,
+};
+
+/**
+ * Removes all layers. Their first bytes identify them, because file names and headers are often wrong.
+ * @returns `source` itself if it has no layer
+ */
+export async function unwrapped(source: ByteReader): Promise<ByteReader> {
+  let bytes = source;
+  for (let layers = 0; layers <= MAX_LAYERS; layers++) {
+    const head = await bytes.peek(MAGIC_BYTES);
+    const hex = head.toString('hex', 0, MAGIC_BYTES);
+    const [unreadable] = Object.entries(UNREADABLE).find(([, magic]) => magic.test(hex)) ?? [];
+    if (unreadable !== undefined) {
+      throw new UnrecoverableError(
+        `The data is ${unreadable}; only text can be read, plain or compressed with gzip or zstd.`,
+      );
+    }
+    if (isGzip(head)) bytes = new ByteReader(gunzip(bytes));
+    else if (isZstd(head)) bytes = new ByteReader(unzstd(bytes));
+    else if (/^(?:fffe|feff)/.test(hex))
+      bytes = new ByteReader(toUtf8(bytes, head[0] === 0xff ? 'utf-16le' : 'utf-16be'));
+    else return bytes;
+  }
+  throw new UnrecoverableError(`The data is compressed more than ${MAX_LAYERS} times.`);
+}
+
+/** Converts UTF-16. It keeps the byte order mark, which tells the format that the text is UTF-8 now. */
+async function* toUtf8(source: ByteReader, encoding: string): AsyncGenerator<Buffer, void> {
+  const decoder = new TextDecoder(encoding, { fatal: true, ignoreBOM: true });
+  const decode = (chunk?: Buffer): Buffer => {
+    try {
+      return Buffer.from(decoder.decode(chunk, { stream: chunk !== undefined }));
+    } catch (cause) {
+      throw new UnrecoverableError('The text begins as UTF-16, but is not valid UTF-16.', { cause });
+    }
+  };
+  for await (const chunk of source.rest()) yield decode(chunk);
+  yield decode();
+}

@@ -1,0 +1,67 @@
+/** A frame is the bytes of one line or one JSON value. The frames of a content do not depend on its chunks. */
+import type { BadStep, Step } from '../ports.ts';
+import type { Content } from '../readers/content.ts';
+import { BadRecord, markLength, RECORD_BYTES, stepOf } from './format.ts';
+
+/** How much of a frame that is too long is kept for its reject. */
+const KEPT_BYTES = 65_536;
+
+export interface Framing<R> {
+  /** Scans a chunk from `from` on. @returns the index after the end of the current frame, or -1 if it goes on in the next chunk */
+  end(chunk: Buffer, from: number): number;
+  /**
+   * Parses the frame that has just ended.
+   * @param bytes returns the frame. It throws BadRecord if the frame is too long
+   * @returns undefined for a frame without a record
+   * @throws BadRecord
+   */
+  parse(bytes: () => Buffer, at: number): R | undefined;
+}
+
+/** Divides content into frames, and parses them. It skips a byte order mark at the start. */
+export async function* framed<R>(
+  content: Content,
+  framing: Framing<R>,
+): AsyncGenerator<readonly (Step<R> | BadStep)[]> {
+  let at = content.from;
+  let parts: Buffer[] = [];
+  let length = 0;
+  let steps: (Step<R> | BadStep)[] = [];
+  const add = (part: Buffer): void => {
+    length += part.length;
+    parts.push(part);
+    if (length > RECORD_BYTES) parts = [Buffer.concat(parts, KEPT_BYTES)];
+  };
+  const close = (): void => {
+    const bytes = parts.length === 1 ? parts[0]! : Buffer.concat(parts);
+    const whole = (): Buffer => {
+      if (length > RECORD_BYTES) throw new BadRecord(`it has ${length} bytes; at most ${RECORD_BYTES} are allowed`);
+      return bytes;
+    };
+    const step = stepOf(content, { bytes, at, end: at + length }, () => framing.parse(whole, at));
+    if (step !== undefined) steps.push(step);
+    [at, parts, length] = [at + length, [], 0];
+  };
+  try {
+    for await (const chunk of content.bytes(at)) {
+      let from = at + length === 0 ? markLength(chunk) : 0;
+      at += from;
+      while (from < chunk.length) {
+        const end = framing.end(chunk, from);
+        add(chunk.subarray(from, end === -1 ? chunk.length : end));
+        if (end === -1) break;
+        close();
+        from = end;
+      }
+      const full = steps;
+      steps = [];
+      yield full;
+    }
+    if (length > 0) close();
+  } catch (error) {
+    // Yields the records before the failure first, so that they are committed.
+    yield steps;
+    throw error;
+  }
+  yield steps;
+}

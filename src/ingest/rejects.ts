@@ -1,0 +1,30 @@
+/** A reject is a bad record that the pipeline has set aside in the table `ebbmark_rejects`, to go on after it. */
+import { inspect } from 'node:util';
+import { textOfError } from '../core/errors.ts';
+import type { BadStep, Step } from './ports.ts';
+
+const ERROR_CHARACTERS = 2_000;
+
+/** The message of an error, as the database stores it. */
+export const storedError = (error: unknown): string => textOfError(error).slice(0, ERROR_CHARACTERS);
+
+/** Makes a reject of a record that `write` has refused. */
+export const rejectOf = ({ record, next }: Step<unknown>, error: unknown): BadStep => ({
+  error: storedError(error),
+  data: record instanceof Uint8Array ? record : Buffer.from(textOf(record)),
+  next,
+});
+
+function textOf(record: unknown): string {
+  try {
+    return JSON.stringify(record, (_, value) => (typeof value === 'bigint' ? String(value) : value)) ?? 'undefined';
+  } catch {
+    return inspect(record, { depth: 8 });
+  }
+}
+
+/** The code of a database error. Query builders put the driver's error into `cause`. Empty if there is none. */
+export function codeOf(error: unknown): string {
+  const { code, cause } = Object(error) as { readonly code?: unknown; readonly cause?: { readonly code?: unknown } };
+  return String(code ?? cause?.code ?? '');
+}

@@ -1,0 +1,62 @@
+/** Loops over many inputs: the pages of a listing, the unfinished inputs, and the pruning of finished ones. */
+import { type Context, type Settings, sleep } from './context.ts';
+import type { Listed } from './ports.ts';
+import { bounded } from './time-outs.ts';
+
+export const PAGE = 1_000;
+
+const PRUNE_MS = 60_000;
+const PRUNE_INPUTS = 10_000;
+
+/** Yields the pages of a listing until the job stops. @throws if a page takes longer than the call time-out */
+export async function* pages(
+  { environment, callTimeoutMs }: Settings,
+  listing: AsyncIterable<Listed | readonly Listed[]>,
+  stopping: AbortSignal,
+): AsyncGenerator<readonly Listed[]> {
+  const iterator = listing[Symbol.asyncIterator]();
+  try {
+    for (;;) {
+      const next = await bounded(environment, 'the listing', callTimeoutMs, stopping, () => iterator.next());
+      if (next.done === true) return;
+      yield Array.isArray(next.value) ? next.value : [next.value as Listed];
+    }
+  } catch (error) {
+    if (!stopping.aborted) throw error;
+  } finally {
+    // Does not wait, because a listing that hangs would also hang here.
+    iterator.return?.().catch(() => {});
+  }
+}
+
+/** Lists the inputs that are not done. @param wanted their ids. Null: all */
+export async function* unfinished<R, T>(
+  { sink, name }: Context<R, T>,
+  wanted: ReadonlySet<string> | null,
+): AsyncGenerator<readonly Listed[]> {
+  // Lists `reading` first: inputs that a redrive takes over become `reading`, and would be listed twice.
+  for (const state of ['reading', 'waiting', 'dead'] as const) {
+    for (let after: string | undefined, isMore = true; isMore; ) {
+      const page = await sink.list(name, { state, after, limit: PAGE });
+      after = page.at(-1)?.id;
+      isMore = page.length === PAGE;
+      yield page.flatMap(({ id, input }) => (input !== null && (wanted?.has(id) ?? true) ? [input] : []));
+    }
+  }
+}
+
+/** Deletes the rows of old inputs, until the job stops. */
+export async function prune<R, T>(
+  { environment, sink, name, keep, log }: Context<R, T>,
+  stopping: AbortSignal,
+): Promise<void> {
+  while (!stopping.aborted) {
+    // The jitter keeps the processes of a pipeline from pruning at the same time.
+    await sleep(environment, PRUNE_MS * (0.5 + environment.random()), stopping);
+    try {
+      while (!stopping.aborted && (await sink.prune(name, keep, PRUNE_INPUTS)) === PRUNE_INPUTS);
+    } catch (error) {
+      log.warn({ err: error, pipeline: name }, 'failed to prune old inputs; will retry');
+    }
+  }
+}

@@ -1,0 +1,145 @@
+/**
+ * The time-outs of a pipeline. They wrap the ports, so they also cover a queue, a reader or a database that the user has written.
+ * A call that has timed out may still take effect. The protocol allows that, as it allows any lost answer.
+ */
+import { setMaxListeners } from 'node:events';
+import { abortedBy } from '../client/abort.ts';
+import type { Context, IngestEnvironment } from './context.ts';
+import type { QueuePort, SinkPort } from './ports.ts';
+
+/** How long `QueuePort.receive` may wait for messages. */
+const POLL_MS = 20_000;
+/** The least time-out of calls whose work does not depend on the size of a batch. */
+const SLOW_CALL_MS = 60_000;
+/** How long a stopping job waits for the database, and then for the queue. */
+const DRAIN_MS = { database: 10_000, queue: 15_000 } as const;
+
+/** Runs a call. @throws if it takes longer than `ms`, or if `givingUp` is aborted first */
+export function bounded<A>(
+  { timer }: IngestEnvironment,
+  what: string,
+  ms: number,
+  givingUp: AbortSignal,
+  call: () => A | Promise<A>,
+): Promise<A> {
+  return new Promise<A>((resolve, reject) => {
+    const fail = (reason: string): void => {
+      cleanUp();
+      reject(new Error(`${what} did not answer ${reason}`));
+    };
+    const giveUp = (): void => fail('before the pipeline had to stop');
+    const cancel = timer(ms, () => fail(`within ${ms} ms`));
+    const cleanUp = (): void => {
+      cancel();
+      givingUp.removeEventListener('abort', giveUp);
+    };
+    if (givingUp.aborted) return giveUp();
+    givingUp.addEventListener('abort', giveUp, { once: true });
+    (async () => call())().finally(cleanUp).then(resolve, reject);
+  });
+}
+
+/** The ports of one job, with a time-out for each call, and a deadline for the job's end. */
+export class TimedPorts<R, T> {
+  readonly context: Context<R, T>;
+  readonly #database = new AbortController();
+  readonly #queue = new AbortController();
+  #timers: readonly (() => void)[] = [];
+
+  constructor(context: Context<R, T>) {
+    setMaxListeners(0, this.#database.signal, this.#queue.signal);
+    const { environment, callTimeoutMs, preprocess, identify } = context;
+    const call = <A>(what: string, work: () => A | Promise<A>): Promise<A> =>
+      bounded(environment, what, callTimeoutMs, this.givingUp, work);
+    this.context = {
+      ...context,
+      sink: timedSink(context, this.givingUp),
+      queue: timedQueue(context, this.#queue.signal),
+      preprocess: (message) => {
+        const contents = preprocess(message);
+        return 'then' in Object(contents) ? call('the function of `messages`', () => contents) : contents;
+      },
+      identify:
+        identify &&
+        ((input, stopping) => {
+          const { controller, unlink } = abortedBy(stopping);
+          return call(input.name, () => identify(input, controller.signal)).finally(() => {
+            unlink();
+            controller.abort();
+          });
+        }),
+    };
+  }
+
+  /** Aborted when a stopping job gives up on the database. */
+  get givingUp(): AbortSignal {
+    return this.#database.signal;
+  }
+
+  /** Starts the deadlines of a stop. */
+  startDraining(): void {
+    if (this.#timers.length > 0) return;
+    const { timer } = this.context.environment;
+    this.#timers = [
+      timer(DRAIN_MS.database, () => this.#database.abort()),
+      timer(DRAIN_MS.queue, () => this.#queue.abort()),
+    ];
+  }
+
+  close(): void {
+    for (const cancel of this.#timers) cancel();
+  }
+}
+
+function timedSink<R, T>({ sink, environment, callTimeoutMs }: Context<R, T>, givingUp: AbortSignal): SinkPort<T> {
+  const slowMs = Math.max(callTimeoutMs, SLOW_CALL_MS);
+  const call = <A>(ms: number, work: () => Promise<A>): Promise<A> =>
+    bounded(environment, 'the database', ms, givingUp, work);
+  return {
+    prepare: (...args) => call(slowMs, () => sink.prepare(...args)),
+    open: (...args) => call(callTimeoutMs, () => sink.open(...args)),
+    commit: (...args) => call(callTimeoutMs, () => sink.commit(...args)),
+    prune: (...args) => call(slowMs, () => sink.prune(...args)),
+    list: (...args) => call(slowMs, () => sink.list(...args)),
+    unfinished: (...args) => call(callTimeoutMs, () => sink.unfinished(...args)),
+  };
+}
+
+function timedQueue<R, T>({ queue, environment, callTimeoutMs }: Context<R, T>, givingUp: AbortSignal): QueuePort {
+  const call = <A>(work: () => Promise<A>, ms = callTimeoutMs): Promise<A> =>
+    bounded(environment, 'the queue', ms, givingUp, work);
+  return {
+    async receive(max, deadlineMs, stopping) {
+      const { controller, unlink } = abortedBy(stopping);
+      const receiving = queue.receive(max, deadlineMs, controller.signal);
+      try {
+        return await call(() => receiving, POLL_MS + callTimeoutMs);
+      } catch (error) {
+        controller.abort();
+        // Nobody works on messages that arrive after the time-out. If the release fails, their deadline passes.
+        receiving
+          .then((late) =>
+            queue.release(
+              late.map(({ receipt }) => receipt),
+              0,
+            ),
+          )
+          .catch(() => {});
+        throw error;
+      } finally {
+        unlink();
+      }
+    },
+    modifyDeadlines: (...args) => call(() => queue.modifyDeadlines(...args)),
+    acknowledge: (...args) => call(() => queue.acknowledge(...args)),
+    release: (...args) => call(() => queue.release(...args)),
+    ...(queue.close && {
+      close: () => {
+        // Begins even after the deadline, so that the port closes its connections.
+        const closing = queue.close!();
+        closing.catch(() => {});
+        return call(() => closing);
+      },
+    }),
+  };
+}

@@ -1,0 +1,29 @@
+import type { ActiveInput } from './active-input.ts';
+import type { Settings } from './context.ts';
+import type { SinkPort } from './ports.ts';
+
+/**
+ * Warns of new inputs that have the name of a partly stored one. That is how a corrected file arrives, and its beginning
+ * is then stored twice. The pipeline cannot tell it from a file with other records, so it still reads it.
+ */
+export async function warnOfEarlierVersions(
+  { sink, name: pipeline, log }: Settings & { readonly sink: Pick<SinkPort<never>, 'unfinished'> },
+  inputs: readonly ActiveInput[],
+): Promise<void> {
+  if (inputs.length === 0) return;
+  const keys = new Set(inputs.map(({ key }) => key));
+  try {
+    for (const { id, name, records } of await sink.unfinished(
+      pipeline,
+      inputs.map(({ input }) => input.name),
+    )) {
+      if (keys.has(id)) continue;
+      const reason =
+        `the first ${records} records of an earlier version are stored. If the new version repeats them, delete them once. ` +
+        `Then delete the row '${id}' of ebbmark_inputs. To pass a bad record without a new version, redrive with badRecords: 'reject'`;
+      log.warn({ pipeline, input: name, reason }, 'reading a new version of a partly stored input from its start');
+    }
+  } catch (error) {
+    log.warn({ err: error, pipeline }, 'failed to look for partly stored versions of new inputs');
+  }
+}

@@ -1,0 +1,278 @@
+/** Any file, cut into chunks and resumed anywhere, gives the records of a reference parser, or a loud refusal. */
+import { execFileSync } from 'node:child_process';
+import { gzipSync } from 'node:zlib';
+import { parse } from 'csv-parse/sync';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { RECORD_BYTES } from '../../src/ingest/formats/format.ts';
+import { csv, json, lines, ndjson } from '../../src/ingest/index.ts';
+import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages, zstdCompressSync } from './support/formats.ts';
+
+/** `FORMAT_RUNS=5000` tries more files. */
+const RUNS = { numRuns: Number(process.env.FORMAT_RUNS ?? 60) };
+
+const textOf = (...units: readonly string[]) =>
+  fc.string({ unit: fc.constantFrom(...units), maxLength: 16, size: 'max' });
+const values = fc
+  .array(fc.jsonValue({ maxDepth: 2, stringUnit: fc.constantFrom('a', '"', '\\', '}', '\0', '😀', '\ud83d') }), {
+    maxLength: 4,
+  })
+  // A whole number from 2^53 on would be a bigint; `numbers` tests those.
+  .map((all): unknown[] =>
+    JSON.parse(JSON.stringify(all), (_, value) => (Number.isInteger(value) ? value % 2 ** 53 || 0 : value)),
+  );
+
+function parsed(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return BAD;
+  }
+}
+
+/** Checks a property of texts, in any storage and with any size of chunks. */
+const forAll = <A>(
+  arbitrary: fc.Arbitrary<A>,
+  check: (value: A, store: (text: string) => Buffer, chunkBytes: number) => Promise<void>,
+) =>
+  fc.assert(
+    fc.asyncProperty(arbitrary, storages, chunkSizes, (value, storage, size) => check(value, STORAGES[storage]!, size)),
+    RUNS,
+  );
+
+describe('any file, resumed anywhere', () => {
+  test('lines', () =>
+    forAll(textOf('a', 'ü', '😀', '\0', '\n', '\r', '\r\n'), async (text, store, size) => {
+      const expected = text.split(/\r?\n/);
+      if (expected.at(-1) === '') expected.pop();
+      expect(await readEverywhere(lines(), store(text), size)).toMatchObject({ records: expected, refusal: null });
+    }));
+
+  test('ndjson', () => {
+    const line = fc.oneof(
+      values.map((all) => JSON.stringify(all)),
+      textOf('{', '}', '"', '1', ' ', '\r', 'null').map((text) => text.slice(0, 8)),
+    );
+    return forAll(fc.array(line, { maxLength: 5 }), async (all, store, size) => {
+      const records = all.filter((text) => text.trim() !== '').map(parsed);
+      const found = await readEverywhere(ndjson(), store(all.join('\n')), size);
+      expect([found.records, found.refusal]).toEqual([records, null]);
+    });
+  });
+
+  test('json: values one after the other', () =>
+    forAll(fc.tuple(values, fc.constantFrom('', ' ', '\r', '\r\n')), async ([all, space], store, size) => {
+      const text = all
+        .map((value) => JSON.stringify(value, null, space) + (/^["[{]/.test(JSON.stringify(value)) ? space : ' '))
+        .join('');
+      const found = await readEverywhere(json(), store(text), size);
+      expect([found.records, found.refusal]).toEqual([all, null]);
+    }));
+
+  test.each([true, 'Records'] as const)('json: the arrays of %s, with a character removed or not', (array) =>
+    forAll(
+      fc.tuple(fc.array(values, { maxLength: 2 }), fc.option(fc.nat(), { freq: 2 })),
+      async ([arrays, gap], store, size) => {
+        const wrapped = arrays.map((all) =>
+          array === true ? all : { before: { Records: [0] }, Records: all, after: ']' },
+        );
+        const texts = wrapped.map((value) => [...JSON.stringify(value, null, size % 2)]);
+        if (gap !== null) texts.at(-1)?.splice(gap % texts.at(-1)!.length, 1);
+        const reference = texts
+          .map((text) => parsed(text.join('')))
+          .map((value) => (array === true ? value : Object(value).Records));
+        const found = await readEverywhere(json({ array, parseNumber: Number }), store(texts.flat().join('')), size);
+        if (reference.every(Array.isArray)) expect([found.records, found.refusal]).toEqual([reference.flat(), null]);
+        else expect(found.refusal ?? found.errors[0]).toBeDefined();
+      },
+    ),
+  );
+
+  test.each([{}, { comment: '#' }, { relaxQuotes: true }, { trim: true }])('csv %o: any text', (options) =>
+    forAll(
+      textOf('a', 'ü', '\0', ',', '"', '""', '"x\ny"', '\n', '\r', '\r\n', '#', ' '),
+      async (text, store, size) => {
+        const found = await readEverywhere(csv({ ...options, columns: false }), store(text), size);
+        const { relaxQuotes: relax_quotes = false, ...others } = options as { relaxQuotes?: boolean };
+        const dialect = {
+          record_delimiter: ['\r\n', '\n', '\r'],
+          skip_empty_lines: true,
+          relax_column_count: true,
+          comment_no_infix: true,
+        };
+        let expected: unknown;
+        try {
+          expected = parse(text, { ...dialect, ...others, relax_quotes });
+        } catch {
+          expect(found.records).toContain(BAD);
+          return;
+        }
+        expect([found.records, found.refusal]).toEqual([expected, null]);
+      },
+    ),
+  );
+
+  test('csv: a table with a header and any line ends', () => {
+    const cell = textOf('a', 'ü', '"', ',', '\n', '\r', ' ', '1.0', '\0');
+    const rows = fc.array(fc.tuple(cell, cell, fc.constantFrom('\n', '\r', '\r\n')), { maxLength: 4 });
+    return forAll(rows, async (all, store, size) => {
+      const quoted = (text: string): string => (/[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
+      const text = `name,"no,te"${all.map(([name, note, end]) => `${end}${quoted(name)},${quoted(note)}`).join('')}`;
+      const found = await readEverywhere(csv(), store(text), size);
+      expect([found.records, found.refusal]).toEqual([all.map(([name, note]) => ({ name, 'no,te': note })), null]);
+    });
+  });
+
+  test('a compressed file that is cut off anywhere gives its first records and a refusal', async () => {
+    const all = ['one', 'two', 'three'];
+    const text = Buffer.from(`${all.join('\n')}\n`);
+    for (const whole of [
+      gzipSync(text),
+      gzipSync(gzipSync(text)),
+      ...(zstdCompressSync ? [zstdCompressSync(text)] : []),
+    ]) {
+      for (let length = 4; length < whole.length; length++) {
+        const { records, refusal } = await read(lines(), whole.subarray(0, length), null, 7);
+        expect([records, refusal]).toEqual([all.slice(0, records.length), expect.stringContaining('damaged')]);
+      }
+    }
+  });
+});
+
+describe('numbers', () => {
+  test('none changes', async () => {
+    const text =
+      '[1780921717355446273,-9007199254740993,12345678901234.56789,1e400,1e-400,0.10000000000000001,1.0,"1780921717355446273"]';
+    const exact = [
+      1780921717355446273n,
+      -9007199254740993n,
+      '12345678901234.56789',
+      '1e400',
+      '1e-400',
+      0.1,
+      1,
+      '1780921717355446273',
+    ];
+    for (const format of [ndjson(), json()]) expect((await read(format, text)).records).toEqual([exact]);
+    expect((await read(ndjson({ parseNumber: String }), '{"a\\"1":1.0,"b":[-0e1]}')).records).toEqual([
+      { 'a"1': '1.0', b: ['-0e1'] },
+    ]);
+  });
+
+  test('any integer and any float keep their value', () =>
+    fc.assert(
+      fc.asyncProperty(fc.bigInt(), fc.double({ noNaN: true, noDefaultInfinity: true }), async (integer, float) => {
+        const [first, ...floats] = (
+          await read(json(), `${integer} ${float.toExponential()} ${float.toExponential(16)}`)
+        ).records;
+        expect([BigInt(first as number), floats]).toEqual([integer, [float + 0, float + 0]]);
+      }),
+      RUNS,
+    ));
+});
+
+describe('a bad record is reported with its place, and reading goes on after it', () => {
+  const latin1 = (text: string): Buffer => Buffer.from(text, 'latin1');
+
+  test.each([
+    ['no JSON', ndjson(), '1\n{"a":\n3\n', 'byte 2 cannot be read: Unexpected end'],
+    ['JSON without line ends', ndjson(), '1\n{}{}\n3', 'the format json reads values without line ends'],
+    ['a line that is not UTF-8', lines(), 'one\ntw\xf6\nthree\n', 'byte 4 cannot be read: it is not UTF-8'],
+    ['an element that is no JSON', json({ array: true }), '[1,{a},3]', 'byte 3 cannot be read'],
+    ['too few fields', csv(), 'a,b\n1,2\n3\n5,6\n', 'byte 8 cannot be read: it has 1 fields, and there are 2 columns'],
+    ['too many fields', csv({ allowShortRows: true }), 'a,b\n1\n3,4,5\n5,6', 'it has 3 fields'],
+    ['a quote that is not closed', csv(), 'a,b\n1,2\n3,"4\n5,6\n', 'byte 8 cannot be read: Quote Not Closed'],
+    [
+      'a row that is not UTF-8',
+      csv({ encoding: 'utf-8' as 'utf8' }),
+      'a\n1\n\xe9\n3',
+      'byte 4 cannot be read: it is not UTF-8',
+    ],
+    ['two values for one name', csv(), 'a,,\n1,,\n2,x,y\n3,,', 'two columns have the name ""'],
+  ] as const)('%s', async (_, format, text, message) => {
+    const { records, errors, refusal } = await readEverywhere(format, latin1(text));
+    expect([records.map((record) => record === BAD), errors, refusal]).toEqual([
+      [false, true, false],
+      [expect.stringContaining(message)],
+      null,
+    ]);
+  });
+
+  test('a record that is too long', async () => {
+    const { records, errors } = await read(ndjson(), `1\n"${'x'.repeat(RECORD_BYTES)}"\n3`);
+    expect([records, errors]).toEqual([[1, BAD, 3], [expect.stringContaining(`at most ${RECORD_BYTES}`)]]);
+  });
+});
+
+describe('encodings and compressions', () => {
+  test('a byte order mark overrides latin1 at every position', async () => {
+    for (const bytes of [Buffer.from('\ufeffa\nZoë\nÅsa'), Buffer.from('a\nZoë\nÅsa', 'latin1')]) {
+      expect((await readEverywhere(csv({ encoding: 'latin1' }), bytes)).records).toEqual([{ a: 'Zoë' }, { a: 'Åsa' }]);
+    }
+  });
+
+  test('the records before garbage after gzip are read, and a wrong checksum is refused', async () => {
+    const bytes = gzipSync('1\n2\n');
+    const garbage = await readEverywhere(lines(), Buffer.concat([bytes, Buffer.from('garbage')]));
+    expect(garbage).toMatchObject({ records: ['1', '2'], refusal: expect.stringContaining('other data follows') });
+    bytes[bytes.length - 6]! ^= 1;
+    expect((await read(lines(), bytes)).refusal).toContain('a checksum is wrong');
+  });
+
+  test('gzip may have a name, a comment and extra fields, and span many chunks', async () => {
+    const text = Array.from({ length: 40_000 }, (_, n) => Math.imul(n, 2654435761).toString(36)).join('\n');
+    const header = Buffer.concat([
+      Buffer.from('1f8b081e000000000003', 'hex'),
+      Buffer.from('\x02\0\0\0name\0comment\0..'),
+    ]);
+    const bytes = Buffer.concat([header, execFileSync('gzip', { input: `${text}\n` }).subarray(10), gzipSync(text)]);
+    expect((await read(lines(), bytes)).records.join('\n')).toBe(`${text}\n${text}`);
+  });
+
+  test('zstd is read where Node.js has it, and refused elsewhere', async () => {
+    const { records, refusal } = await read(lines({ encoding: 'latin1' }), Buffer.from('28b52ffd200109000061', 'hex'));
+    expect([records, refusal]).toEqual(
+      zstdCompressSync ? [['a'], null] : [[], expect.stringContaining('needs Node.js 22.15')],
+    );
+  });
+
+  test.each([
+    ['bzip2', '425a6839314159265359'],
+    ['zip', '504b0304'],
+    ['Parquet', '5041523115'],
+  ])('%s is not taken for text', async (name, hex) => {
+    expect((await read(lines({ encoding: 'latin1' }), Buffer.from(hex, 'hex'))).refusal).toContain(
+      `The data is ${name}`,
+    );
+  });
+});
+
+test('CloudTrail: a file above the size of a record is read, and a digest is refused', async () => {
+  const Records = Array.from({ length: 17 }, () => 'x'.repeat(2 ** 20));
+  expect((await read(json({ array: 'Records' }), JSON.stringify({ Records }))).records).toHaveLength(17);
+  expect((await read(json({ array: 'Records' }), '{"logFiles":[]}')).refusal).toContain('has no field "Records"');
+});
+
+test('Firehose: the log events of CloudWatch, compressed twice and without line ends', async () => {
+  const member = (...ids: number[]) => gzipSync(JSON.stringify({ owner: '1', logEvents: ids.map((id) => ({ id })) }));
+  const bytes = gzipSync(Buffer.concat([member(1, 2), member(), member(3)]));
+  expect((await readEverywhere(json({ array: 'logEvents' }), bytes)).records).toEqual([
+    { id: 1 },
+    { id: 2 },
+    { id: 3 },
+  ]);
+});
+
+test('CSV takes a dialect and names, and refuses options that it does not know', async () => {
+  const records = async (options: Parameters<typeof csv>[0]) =>
+    (await readEverywhere(csv({ delimiter: ';', ...options }), 'a;b\n1;2\n')).records;
+  expect(await records({ columns: (header) => header.map((name) => name.toUpperCase()) })).toEqual([
+    { A: '1', B: '2' },
+  ]);
+  expect(await records({ columns: ['x', 'y'] })).toEqual([
+    { x: 'a', y: 'b' },
+    { x: '1', y: '2' },
+  ]);
+  expect(() => csv({ cast: true } as object)).toThrow('/cast');
+  expect(() => csv({ delimiter: '' })).toThrow('a dialect of CSV');
+});
