@@ -9,6 +9,7 @@ import {
   type SettingName,
 } from './config/settings.ts';
 import { addEnqueueCommand } from './enqueue.ts';
+import { addIngestCommand } from './ingest/command.ts';
 import { addKeyCommands } from './key-commands.ts';
 import { addLeaseCommands } from './lease-commands.ts';
 import { asCalled } from './output.ts';
@@ -42,6 +43,7 @@ export function createProgram(env: Environment): Command {
   addEnqueueCommand(program, { env });
   addLeaseCommands(program, { env });
   addTaskCommands(program, { env });
+  addIngestCommand(program, { env });
   program.commandsGroup('Topics:');
   addTopicCommands(program, { env });
   program.commandsGroup('Schedules and API keys:');

@@ -1,0 +1,94 @@
+/** `ebbmark ingest` puts a pipeline together from its settings, and runs it. */
+import { invalid } from '../../core/errors.ts';
+import { count } from '../../core/text.ts';
+import {
+  files,
+  http,
+  type Ingested,
+  Pipeline,
+  payloads,
+  type Reader,
+  type S3Listing,
+  s3Objects,
+  sqs,
+  topic,
+} from '../../ingest/index.ts';
+import { textLogger } from '../../ingest/log-lines.ts';
+import type { Environment, Flags } from '../config/settings.ts';
+import { remoteQueue } from '../connect.ts';
+import { EXIT, usage } from '../failure.ts';
+import { note } from '../output.ts';
+import { type IngestSettings, readIngestSettings } from './settings.ts';
+import { openTable, optional } from './tables.ts';
+
+export interface IngestFlags extends Flags {
+  readonly redrive?: boolean;
+  readonly backfill?: string;
+}
+
+const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
+/** After the pipeline has ended, a silent connection may still keep the process alive. It exits after this time. */
+const EXIT_MS = 2_000;
+
+/** Runs until a signal comes, or until the redrive or backfill has ended. @throws CommandError, QueueError `invalid-input` */
+export async function ingest(path: string, flags: IngestFlags, env: Environment): Promise<void> {
+  if (flags.redrive && flags.backfill !== undefined) throw usage('Use either --redrive or --backfill.');
+  const listing = flags.backfill === undefined ? null : listingOf(flags.backfill);
+  const settings = await readIngestSettings(path);
+  const { name, from, messages, filter, tuning } = settings;
+  const server = 'topics' in from ? remoteQueue(flags, env) : null;
+  const table = await openTable(settings.database, settings);
+  try {
+    const pipeline = new Pipeline({
+      ...tuning,
+      name,
+      from: 'topics' in from ? topic(server!, from.topics) : await sqsQueue(from.sqs),
+      messages,
+      filter,
+      read: await readerOf(settings),
+      into: table.into,
+      write: table.write,
+      log: textLogger(note),
+    });
+    for (const signal of SIGNALS) process.once(signal, () => void pipeline.drain());
+    if (listing !== null) report(await pipeline.backfill(listing));
+    else if (flags.redrive) report(await pipeline.redrive());
+    else {
+      process.stdout.write(`Loading into the table ${settings.table}. Ctrl-C stops.\n`);
+      await pipeline.run();
+    }
+    const { records, rejected, dead } = pipeline.counts;
+    process.stdout.write(
+      `Records stored: ${count(records)}. Rejected: ${count(rejected)}. Inputs marked as dead: ${count(dead)}.\n`,
+    );
+  } finally {
+    setTimeout(() => process.exit(), EXIT_MS).unref();
+    server?.close();
+    void table.close();
+  }
+}
+
+function report({ done, dead, open }: Ingested): void {
+  process.stdout.write(`Inputs done: ${count(done)}. Dead: ${count(dead)}. Unfinished: ${count(open)}.\n`);
+  if (dead + open > 0) process.exitCode = EXIT.failed;
+}
+
+function listingOf(address: string): S3Listing {
+  const [, bucket, prefix = ''] = /^s3:\/\/([^/]+)(?:\/(.*))?$/s.exec(address) ?? [];
+  if (bucket === undefined) throw invalid('--backfill', address, 'the address of a bucket', 's3://my-logs/2026/');
+  return { bucket, prefix };
+}
+
+async function sqsQueue(queueUrl: string) {
+  const { SQS } = await optional('@aws-sdk/client-sqs', import('@aws-sdk/client-sqs'));
+  return sqs({ queueUrl, client: new SQS() });
+}
+
+async function readerOf({ read, format }: IngestSettings): Promise<Reader<unknown, S3Listing>> {
+  if (format === null) return payloads();
+  if (read !== 's3') return { payloads, files, http }[read]({ format });
+  const { S3 } = await optional('@aws-sdk/client-s3', import('@aws-sdk/client-s3'));
+  // Other servers than AWS rarely have a host name for each bucket.
+  const forcePathStyle = Boolean(process.env.AWS_ENDPOINT_URL_S3 ?? process.env.AWS_ENDPOINT_URL);
+  return s3Objects({ client: new S3({ forcePathStyle }), format });
+}

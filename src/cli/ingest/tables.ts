@@ -1,0 +1,129 @@
+/** Writes records into one table of SQLite or PostgreSQL. */
+import { existsSync } from 'node:fs';
+import type Database from 'better-sqlite3';
+import type { PoolClient } from 'pg';
+import { invalid, show } from '../../core/errors.ts';
+import { fitsFloat, isInteger } from '../../core/json-numbers.ts';
+import { type SinkPort, UnrecoverableError } from '../../ingest/index.ts';
+import { postgres } from '../../ingest/postgres/index.ts';
+import { sqlite } from '../../ingest/sqlite/index.ts';
+import { CommandError, usage } from '../failure.ts';
+import { JsonNumber, jsonOf, type Layout, quoted, rowMaker, textOf } from './rows.ts';
+
+export interface Table<T> {
+  readonly into: SinkPort<T>;
+  write(records: readonly unknown[], transaction: T): unknown;
+  close(): unknown;
+}
+
+/** @throws CommandError, QueueError `invalid-input` */
+export async function openTable(address: string, layout: Layout): Promise<Table<unknown>> {
+  if (address.startsWith('sqlite:')) return sqliteTable(address.slice('sqlite:'.length), layout);
+  if (/^postgres(?:ql)?:/.test(address)) return postgresTable(address, layout);
+  // Shows only the scheme, because the rest may have a password.
+  throw invalid('/into/database', address.split(':')[0], 'sqlite:PATH or postgres://…', '"sqlite:shop.db"');
+}
+
+/** Loads a package that only some pipelines need. */
+export const optional = <M>(name: string, loading: Promise<M>): Promise<M> =>
+  loading.catch((error: NodeJS.ErrnoException) => {
+    throw error.code === 'ERR_MODULE_NOT_FOUND'
+      ? new CommandError(`This pipeline needs a package:  npm install ${name}`)
+      : error;
+  });
+
+async function sqliteTable(path: string, layout: Layout): Promise<Table<Database.Database>> {
+  if (!existsSync(path))
+    throw usage(`There is no database ${path}. Create it first, with the table ${show(layout.table)}.`);
+  const database = new (await import('better-sqlite3')).default(path);
+  database.pragma('journal_mode = WAL');
+  database.pragma('synchronous = FULL');
+  const types = new Map(
+    database.prepare<[string], [string, string]>('SELECT name, type FROM pragma_table_info(?)').raw().all(layout.table),
+  );
+  const rowOf = rowMaker(layout, [...types.keys()]);
+  return {
+    into: sqlite(database),
+    write(records, transaction) {
+      const statements = new Map<string, Database.Statement>();
+      for (const row of records.map(rowOf)) {
+        const names = [...row.keys()];
+        const sql = `INSERT INTO ${quoted(layout.table)} (${names.map(quoted)}) VALUES (${names.map(() => '?')})`;
+        if (!statements.has(sql)) statements.set(sql, transaction.prepare(sql));
+        statements.get(sql)!.run(names.map((name) => sqliteValue(row.get(name), types.get(name)!, layout.isCsv)));
+      }
+    },
+    close: () => database.close(),
+  };
+}
+
+const NUMBER = /^[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$/;
+
+/** Converts a value for a column. It follows SQLite's rules of type affinity, by which a numeric column rounds even a text. */
+function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
+  if (value === null || value instanceof Uint8Array) return value;
+  const text = textOf(value);
+  if (/CHAR|CLOB|TEXT/i.test(type)) return text;
+  const isNumeric = !/^(?:ANY)?$|BLOB/i.test(type);
+  if (typeof value === 'boolean') return BigInt(value);
+  if (isCsv && isNumeric && text === '') return null;
+  const isNumber = value instanceof JsonNumber || typeof value === 'number';
+  if (!isNumber && !(isNumeric && NUMBER.test(text))) return text;
+  const isReal = /REAL|FLOA|DOUB/i.test(type);
+  if (!isReal && text.length <= 20 && isInteger(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text))
+    return BigInt(text);
+  if (fitsFloat(text.replace(/^\+/, ''))) return Number(text);
+  throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);
+}
+
+/** PostgreSQL's limit of parameters in one statement. */
+const PARAMETERS = 65_535;
+const CONNECT_MS = 30_000;
+
+async function postgresTable(connectionString: string, layout: Layout): Promise<Table<PoolClient>> {
+  const { Pool } = (await optional('pg', import('pg'))).default;
+  const pool = new Pool({ connectionString, connectionTimeoutMillis: CONNECT_MS, allowExitOnIdle: true });
+  const into = postgres(pool);
+  const table = layout.table.split('.').map(quoted).join('.');
+  // pg accepts `query_timeout` for a single query, but its types do not know that.
+  const query = {
+    text: `SELECT attname AS name, typcategory AS category, typname IN ('json', 'jsonb') AS "isJson"
+      FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
+    values: [table],
+    query_timeout: CONNECT_MS,
+  };
+  const columns = new Map((await pool.query<Column>(query)).rows.map((column) => [column.name, column]));
+  const rowOf = rowMaker(layout, [...columns.keys()]);
+  return {
+    into,
+    async write(records, transaction) {
+      const rows = records.map(rowOf);
+      const names = [...new Set(rows.flatMap((row) => [...row.keys()]))];
+      while (rows.length > 0) {
+        const values: unknown[] = [];
+        const tuples = rows.splice(0, Math.floor(PARAMETERS / names.length)).map((row) => {
+          const parameter = (name: string): string =>
+            `$${values.push(postgresValue(row.get(name), columns.get(name)!, layout.isCsv))}`;
+          return `(${names.map((name) => (row.has(name) ? parameter(name) : 'DEFAULT'))})`;
+        });
+        await transaction.query(`INSERT INTO ${table} (${names.map(quoted)}) VALUES ${tuples}`, values);
+      }
+    },
+    close: () => pool.end(),
+  };
+}
+
+interface Column {
+  readonly name: string;
+  /** `S` for strings, `A` for arrays. */
+  readonly category: string;
+  readonly isJson: boolean;
+}
+
+/** Converts a value to the text that PostgreSQL parses as the type of its column. */
+function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
+  if (value === null || (isCsv && value === '' && column.category !== 'S')) return null;
+  if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
+  if (column.category === 'A' && Array.isArray(value)) return value.map((item) => postgresValue(item, column, isCsv));
+  return value instanceof Uint8Array ? value : textOf(value);
+}

@@ -1,0 +1,132 @@
+/** `ebbmark ingest` as a process, between a real server and real databases. */
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import Database from 'better-sqlite3';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { readIngestSettings } from '../../src/cli/ingest/settings.ts';
+import { openTable } from '../../src/cli/ingest/tables.ts';
+import { blocksOf, readPage } from '../docs/support/markdown.ts';
+import { serverForTest } from '../http/support/server.ts';
+import { noPostgres, startPostgres } from '../support/postgres.ts';
+import { tempDirForFile } from '../support/temp.ts';
+import { run, start } from './support/run.ts';
+
+const directory = tempDirForFile();
+const WAIT = { timeout: 60_000, interval: 50 };
+
+async function file(name: string, content: string | Buffer): Promise<string> {
+  await writeFile(join(directory, name), content);
+  return join(directory, name);
+}
+
+/** Runs the command until a topic's tasks are all acknowledged. */
+async function ingest(settings: string, payloads: readonly unknown[]) {
+  const { queue, url } = await serverForTest();
+  await queue.enqueue(
+    'in',
+    payloads.map((payload) => ({ payload: payload as string })),
+  );
+  const running = start(['ingest', settings, '--url', url]);
+  onTestFinished(() => void running.child.kill('SIGKILL'));
+  await running.until(/Loading/);
+  await vi.waitFor(() => expect(queue.status()).toMatchObject({ ready: 0, leased: 0 }), WAIT);
+  running.child.kill('SIGTERM');
+  return running.ended;
+}
+
+test('tasks become rows of SQLite, and a redrive stores those that did not fit', async () => {
+  const database = new Database(join(directory, 'shop.db'));
+  onTestFinished(() => void database.close());
+  database.exec(`CREATE TABLE orders (id INTEGER, "order" TEXT DEFAULT 'none', paid BOOLEAN, items)`);
+  const settings = await file(
+    'orders.yaml',
+    `name: orders\nfrom: { topics: in }\ninto: { database: "sqlite:${database.name}", table: orders }`,
+  );
+  const payloads = [
+    { id: 1, order: 7, paid: true, items: [{ n: 1 }] },
+    { id: 2, items: 'a\0b' },
+    { id: 3, note: 'new' },
+    { id: '12345678901234567890123' },
+  ];
+  const { code, out, err } = await ingest(settings, payloads);
+  expect([code, out]).toEqual([
+    0,
+    expect.stringContaining('Records stored: 2. Rejected: 0. Inputs marked as dead: 2.'),
+  ]);
+  expect(err).toContain('has no column "note"');
+  expect(err).toContain('SQLite would round');
+  database.exec('ALTER TABLE orders ADD note TEXT');
+  expect(await run(['ingest', settings, '--redrive'])).toMatchObject({
+    code: 1,
+    out: expect.stringContaining('Inputs done: 1. Dead: 1.'),
+  });
+  expect(database.prepare('SELECT * FROM orders ORDER BY id').raw().all()).toEqual([
+    [1, '7', 1, '[{"n":1}]', null],
+    [2, 'none', null, 'a\0b', null],
+    [3, 'none', null, null, 'new'],
+  ]);
+}, 90_000);
+
+test.skipIf(noPostgres !== null)(
+  'files become rows of PostgreSQL, with each number as it is written',
+  async () => {
+    const server = await startPostgres('fsync=off');
+    const pool = server.pool();
+    onTestFinished(() => pool.end().then(server.stop));
+    await pool.query(
+      `CREATE SCHEMA "Logs"; CREATE TABLE "Logs".events (id bigint, "user" text DEFAULT 'nobody', tags text[], event json)`,
+    );
+    const good = [
+      '{"id":1780921717355446273,"by":{"name":1.0},"tags":["a,b",null]}',
+      '{"id":2,"amount":12345678901234.56789}',
+    ];
+    const trail = await file(
+      'trail.json.gz',
+      gzipSync(`{"Records":[${good[0]},{"id":"x"},{"id":3,"by":{"name":"\\u0000"}},${good[1]}]}`),
+    );
+    const settings = {
+      name: 'events',
+      from: { topics: ['in'] },
+      messages: 'raw-uri',
+      read: 'files',
+      exclude: 'digest',
+      format: { type: 'json', array: 'Records' },
+      badRecords: 'reject',
+      into: {
+        database: `postgres://postgres@/postgres?host=${server.connection.host}`,
+        table: 'Logs.events',
+        columns: { id: 'id', user: 'by.name', tags: 'tags', event: '.' },
+      },
+    };
+    const { code, out } = await ingest(await file('events.json', JSON.stringify(settings)), [trail, 'digest.json']);
+    expect([code, out]).toEqual([
+      0,
+      expect.stringContaining('Records stored: 2. Rejected: 2. Inputs marked as dead: 0.'),
+    ]);
+    expect((await pool.query('SELECT id, "user", tags, event::text FROM "Logs".events ORDER BY id DESC')).rows).toEqual(
+      [
+        { id: '1780921717355446273', user: '1.0', tags: ['a,b', null], event: good[0] },
+        { id: '2', user: 'nobody', tags: null, event: good[1] },
+      ],
+    );
+    const { rows } = await pool.query(`SELECT convert_from(data, 'UTF8') AS data FROM ebbmark_rejects `);
+    expect(rows.map(({ data }) => data).sort()).toEqual(['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}'].sort());
+  },
+  90_000,
+);
+
+test('the settings of the documentation are valid, and wrong ones are refused with an example', async () => {
+  const examples = blocksOf(readPage('docs/ingest-command.md')).filter(({ language }) => language === 'yaml');
+  expect(examples).toHaveLength(2);
+  const read = async (text: string) => readIngestSettings(await file('settings.yaml', text));
+  for (const { text } of examples) await read(text);
+  const base = examples[0]!.text;
+  await expect(read(`${base}\nformt: csv`)).rejects.toThrow('/formt');
+  await expect(read(`${base}\nmessages: raw-uri`)).rejects.toThrow('one of ndjson, json, csv, lines');
+  await expect(read(`${base}\ninclude: "*.gz"`)).rejects.toThrow('a regular expression');
+  await expect(read('a: [')).rejects.toThrow('settings.yaml cannot be read');
+  const layout = { table: 'none', columns: null, isCsv: false };
+  await expect(openTable(`sqlite:${await file('empty.db', '')}`, layout)).rejects.toThrow('There is no table "none"');
+  await expect(openTable('mysql://me:secret@host', layout)).rejects.toThrow('"mysql" is not sqlite:PATH');
+});
