@@ -18,6 +18,7 @@ export function countFailures(queue: Backend, windows: Windows): Backend {
   };
   return {
     enqueue: (...args) => counted(queue.enqueue(...args)),
+    enqueueMany: (...args) => counted(queue.enqueueMany(...args)),
     task: (...args) => counted(queue.task(...args)),
     lease: (request) => counted(queue.lease(request), 'pull_errors'),
     settle: (request) => counted(queue.settle(request), 'completion_errors'),

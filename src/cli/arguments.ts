@@ -2,25 +2,13 @@
 import { InvalidArgumentError } from 'commander';
 import type { JsonValue } from '../api/queue.ts';
 import { topicNameFault } from '../core/names.ts';
+import { parseDuration } from '../core/units.ts';
+import { losesDigits } from '../http/parsing/json-checks.ts';
 
 /** Throws an error with the broken rule and a valid example. Commander adds the option's name and value. */
 const refuse = (rule: string, example: string): never => {
   throw new InvalidArgumentError(`It is not ${rule}; for example: ${example}`);
 };
-
-const UNITS_MS = { d: 86_400_000, h: 3_600_000, min: 60_000, m: 60_000, s: 1000, ms: 1 } as const;
-
-/** Parses `500ms`, `30s`, `5m`, `2h` or `1d`. Returns milliseconds, or null for any other text. */
-export function parseDuration(text: string): number | null {
-  const match = /^(\d{1,12}(?:\.\d{1,3})?)(ms|s|min|m|h|d)$/.exec(text.trim());
-  return match === null ? null : Math.round(Number(match[1]) * UNITS_MS[match[2] as keyof typeof UNITS_MS]);
-}
-
-/** Formats milliseconds for `parseDuration`, in the largest unit that leaves no remainder. */
-export function durationText(ms: number): string {
-  const [unit, size] = Object.entries(UNITS_MS).find((entry) => ms !== 0 && ms % entry[1] === 0) ?? ['ms', 1];
-  return `${ms / size}${unit === 'min' ? 'm' : unit}`;
-}
 
 export const durationMs = (text: string): number =>
   parseDuration(text) ?? refuse('a number with a unit (ms, s, m, h, d)', '30s');
@@ -56,10 +44,21 @@ export function topicSelector(text: string): string {
   return text;
 }
 
+/** A prefix of topics, with or without the `*` that lists show. Returns it without. */
+export const topicPrefix = (text: string): string => topicName(text.length > 1 ? text.replace(/\*$/, '') : text);
+
+/** Parses JSON. @throws SyntaxError; RangeError for a number that JavaScript would change, as the server does */
+export function parseJson(text: string): JsonValue {
+  const value = JSON.parse(text) as JsonValue;
+  if (!losesDigits(Buffer.from(text))) return value;
+  throw new RangeError('It has an integer beyond 2^53, which would lose digits; write that number as a string');
+}
+
 export function json(text: string): JsonValue {
   try {
-    return JSON.parse(text) as JsonValue;
-  } catch {
+    return parseJson(text);
+  } catch (error) {
+    if (error instanceof RangeError) throw new InvalidArgumentError(error.message);
     return refuse('JSON (text needs double quotes inside single ones)', `'{"to": "ada@example.org"}' or '"hello"'`);
   }
 }

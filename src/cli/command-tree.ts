@@ -12,6 +12,7 @@ import { addEnqueueCommand } from './enqueue.ts';
 import { addIngestCommand } from './ingest/command.ts';
 import { addKeyCommands } from './key-commands.ts';
 import { addLeaseCommands } from './lease-commands.ts';
+import { addOperationCommands } from './operation-commands.ts';
 import { asCalled } from './output.ts';
 import { addScheduleCommands } from './schedule-commands.ts';
 import { examples, withSettings } from './shared-flags.ts';
@@ -49,6 +50,8 @@ export function createProgram(env: Environment): Command {
   program.commandsGroup('Schedules and API keys:');
   addScheduleCommands(program, { env });
   addKeyCommands(program, { env });
+  program.commandsGroup('Further calls of the API, which print JSON:');
+  addOperationCommands(program, { env });
   program.commandsGroup('Store:');
   addStoreCommands(program, { env });
 

@@ -5,7 +5,7 @@ import { type Command, Option } from 'commander';
 import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, TaskPayload } from '../api/queue.ts';
 import { show } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
-import { durationMs, instant, integer, json, pair, positive, topicName } from './arguments.ts';
+import { durationMs, instant, integer, json, pair, parseJson, positive, topicName } from './arguments.ts';
 import type { Connection } from './connect.ts';
 import { CommandError, usage } from './failure.ts';
 import { note, print, word } from './output.ts';
@@ -29,9 +29,9 @@ interface EnqueueFlags extends QueueOptions {
   readonly idempotencyKey?: string;
 }
 
-/** The limits of one call, in lines and characters. They are far below the server's limit on a body. */
+/** The limits of one call, in lines and bytes. They are below the usual limit of a proxy. */
 const CALL_LINES = 200;
-const CALL_CHARACTERS = 1024 * 1024;
+const CALL_BYTES = 512 * 1024;
 /** The command lists at most this many refused lines, and counts the others. */
 const MAX_LISTED_REFUSALS = 20;
 
@@ -132,8 +132,9 @@ export async function payloadOf(options: Pick<EnqueueFlags, 'file' | 'bytes'>): 
   });
   if (options.bytes) return new Uint8Array(bytes);
   try {
-    return JSON.parse(bytes.toString('utf8')) as JsonValue;
+    return parseJson(bytes.toString('utf8'));
   } catch (error) {
+    if (error instanceof RangeError) throw usage(`${path}: ${error.message}.`);
     throw usage(`${path} is not JSON: ${(error as Error).message}. To send the bytes as they are, add --bytes.`);
   }
 }
@@ -153,12 +154,12 @@ async function enqueueLines(
   const totals = { enqueued: 0, deduplicated: 0, refused: 0 };
   const progress = new Progress('enqueued');
   let waiting: { readonly line: number; readonly task: TaskInput }[] = [];
-  let characters = 0;
+  let bytes = 0;
   const flush = async (): Promise<void> => {
     if (waiting.length === 0) return;
     const sent = waiting;
     waiting = [];
-    characters = 0;
+    bytes = 0;
     const results = await queue.enqueue(
       topic,
       sent.map(({ task }) => task),
@@ -177,8 +178,8 @@ async function enqueueLines(
       line++;
       if (text.trim() === '') continue;
       waiting.push({ line, task: { ...rest, payload: lineJson(text, line, totals) } });
-      characters += text.length;
-      if (waiting.length >= CALL_LINES || characters >= CALL_CHARACTERS) await flush();
+      bytes += Buffer.byteLength(text);
+      if (waiting.length >= CALL_LINES || bytes >= CALL_BYTES) await flush();
     }
     await flush();
   } finally {
@@ -202,10 +203,14 @@ async function linesOf(path: string): Promise<AsyncIterable<string>> {
 
 function lineJson(text: string, line: number, totals: { readonly enqueued: number }): JsonValue {
   try {
-    return JSON.parse(text) as JsonValue;
-  } catch {
+    return parseJson(text);
+  } catch (error) {
+    const fault =
+      error instanceof RangeError
+        ? `is refused. ${error.message}`
+        : 'is not JSON; for example: {"to": "ada@example.org"}';
     throw new CommandError(
-      `line ${line}: ${show(text)} is not JSON; for example: {"to": "ada@example.org"}\nThe ${totals.enqueued} tasks that were sent before it stay in the queue.`,
+      `line ${line}: ${show(text)} ${fault}\nThe ${totals.enqueued} tasks that were sent before it stay in the queue.`,
     );
   }
 }

@@ -5,7 +5,7 @@ import { keyFromEnvironment } from '../client/key.ts';
 import { type ApiKey, endOf, keyIdOf, ROLES, type Role } from '../core/api-key.ts';
 import { QueueError } from '../core/errors.ts';
 import { duration, safeText } from '../core/text.ts';
-import { durationMs, positive, several, topicName } from './arguments.ts';
+import { durationMs, positive, several, topicPrefix } from './arguments.ts';
 import { connectKeys, type KeyConnection } from './connect.ts';
 import { keysAreOff, usage } from './failure.ts';
 import { note, print, shortTime, table } from './output.ts';
@@ -36,7 +36,7 @@ export function addKeyCommands(program: Command, context: CliContext): void {
     .option(
       '--prefix <text>',
       'Only topics whose names begin with this, such as mail/. Repeat it for more (default: all topics).',
-      several(topicName),
+      several(topicPrefix),
     )
     .option('--expires <time>', 'How long the key is valid, such as 90d (default: until it is revoked).', durationMs)
     .option('--rate <n>', 'Most requests a second to each server (default: no limit).', positive)

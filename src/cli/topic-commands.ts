@@ -110,11 +110,12 @@ export function addTopicCommands(program: Command, context: CliContext): void {
   const redrive = program
     .command('redrive')
     .description('Retry dead letters of a topic. Their attempts are counted from the start.')
-    .argument('<topic>', TOPIC, topicName)
+    .argument('<topic>', TOPICS, topicSelector)
+    .option('--reason <text>', 'Only tasks that failed for this reason, as ebbmark dead-letter-summary shows it.')
     .option('--id <id>', 'Only this task. Repeat it for more.', several(String))
     .option('--limit <n>', 'Most tasks to retry, the oldest first (default: all).', positive);
   withQueue(redrive, context, redriveTopic);
-  examples(redrive, 'ebbmark tasks mail/welcome --state dead', 'ebbmark redrive mail/welcome --limit 100');
+  examples(redrive, 'ebbmark tasks mail/welcome --state dead', "ebbmark redrive 'mail/*' --limit 100");
 
   const cursors = program
     .command('cursors')
@@ -175,13 +176,14 @@ async function listTopics({ queue }: Connection, options: ListOptions): Promise<
 
 async function redriveTopic(
   { queue }: Connection,
-  options: QueueOptions & { readonly id?: readonly string[]; readonly limit?: number },
+  options: QueueOptions & { readonly id?: readonly string[]; readonly limit?: number; readonly reason?: string },
   name: string,
 ): Promise<void> {
   const ids: string[] = [];
   for (const id of options.id ?? []) ids.push(await wholeId(queue, name, id));
   const answer = await queue.redrive(name, {
     ...(options.id === undefined ? {} : { ids }),
+    ...(options.reason === undefined ? {} : { reason: options.reason }),
     ...(options.limit === undefined ? {} : { limit: options.limit }),
   });
   print(options, answer, () =>

@@ -14,7 +14,8 @@ import {
   type TopicSettings,
 } from '../core/settings.ts';
 import { safeText, time } from '../core/text.ts';
-import { durationText, parseDuration, parseInstant } from './arguments.ts';
+import { durationText, parseDuration, parseRate } from '../core/units.ts';
+import { parseInstant } from './arguments.ts';
 import { usage } from './failure.ts';
 import { facts } from './output.ts';
 
@@ -94,11 +95,4 @@ export function withUnit(error: unknown, changes: readonly string[]): unknown {
   const plain = changes.find((change) => /^\w+Ms=\d+$/.test(change));
   if (!(error instanceof QueueError) || error.code !== 'invalid-input' || plain === undefined) return error;
   return usage(`${error.code}: ${error.detail}\n${plain} means milliseconds. Seconds are:  ${plain}s`);
-}
-
-/** Parses a rate such as `10/s`, `500/m` or `1/30s`. Returns null for any other text. */
-function parseRate(text: string): { tasks: number; perMs: number; burst: number } | null {
-  const [, tasks, per = ''] = /^(\d{1,9})\/(.+)$/.exec(text) ?? [];
-  const perMs = parseDuration(/^\d/.test(per) ? per : `1${per}`);
-  return tasks === undefined || perMs === null ? null : { tasks: Number(tasks), perMs, burst: Number(tasks) };
 }

@@ -30,19 +30,14 @@ const CALLS = 4;
 export class Batcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly O[]>;
   readonly #waiting: Waiting<I, O>[] = [];
-  readonly #calls: number;
   #bytes = 0;
   #inFlight = 0;
   #timer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
-  /**
-   * @param send makes the call, and returns one result for each item, in the same order
-   * @param keepsOrder if true, only one call is in flight at a time, so the server receives the items in order
-   */
-  constructor(send: (items: readonly I[]) => Promise<readonly O[]>, keepsOrder = false) {
+  /** @param send makes the call, and returns one result for each item, in the same order */
+  constructor(send: (items: readonly I[]) => Promise<readonly O[]>) {
     this.#send = send;
-    this.#calls = keepsOrder ? 1 : CALLS;
   }
 
   get isIdle(): boolean {
@@ -54,7 +49,7 @@ export class Batcher<I, O> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ item, bytes, context: context.active(), resolve, reject });
       this.#bytes += bytes;
-      if (this.#inFlight >= this.#calls) return;
+      if (this.#inFlight >= CALLS) return;
       if (this.#waiting.length >= BATCH_ENTRIES || this.#bytes >= BATCH_BYTES) this.#flush();
       else if (this.#inFlight === 0) this.#soon ??= setImmediate(() => this.#flush());
       else this.#timer ??= setTimeout(() => this.#flush(), LINGER_MS);
@@ -71,7 +66,7 @@ export class Batcher<I, O> {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#soon = null;
     this.#timer = null;
-    if (this.#inFlight >= this.#calls || this.#waiting.length === 0) return;
+    if (this.#inFlight >= CALLS || this.#waiting.length === 0) return;
     this.#inFlight++;
     void this.#sendBatch(this.#nextBatch()).finally(() => {
       this.#inFlight--;
@@ -102,7 +97,6 @@ export class Batcher<I, O> {
       for (const [at, { resolve }] of batch.entries()) resolve(answers[at]!);
     } catch (error) {
       if (batch.length === 1 || !isRefusal(error) || isBatchWide(error)) for (const { reject } of batch) reject(error);
-      else if (this.#calls === 1) for (const one of batch) await this.#sendBatch([one]);
       else await Promise.all(batch.map((one) => this.#sendBatch([one])));
     }
   }

@@ -1,7 +1,10 @@
+import type { QueueMethods, TopicTask } from '../api/queue.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
+import type { Duration } from '../core/units.ts';
+import { fromWire } from '../core/wire.ts';
 import { type Backend, clientBackends } from './backend.ts';
 import { Connection } from './connection.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
@@ -10,14 +13,17 @@ import { ClientClosedError, handled } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 import { LongPollPool } from './long-poll-pool.ts';
-import { Publisher } from './publisher.ts';
+import { ClientBase, Operations } from './operations.ts';
+import { Publisher, type ResultOptions } from './publisher.ts';
 import { Subscriber } from './subscriber.ts';
 import type { SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
-import { type AnyTopics, SchemaRegistry, type TopicName, type TopicSchemas } from './topic-schemas.ts';
+import { SchemaRegistry, type TopicSchemas } from './topic-schemas.ts';
+import type { AnyTopics, ResultOf, TaskInfoOf, TopicName, TopicSelector, Topics } from './topic-types.ts';
 import { Warnings } from './warnings.ts';
+import { type WithUnits, withoutUnits } from './with-units.ts';
 
-export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
+export interface ClientOptions<T = AnyTopics> {
   /** The schemas of payloads, by topic; see `defineTopics`. The client then refuses all other topics. */
   readonly topics?: T;
   /**
@@ -26,7 +32,7 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
    */
   readonly key?: string;
   /** How long to wait for an answer of the server, in milliseconds. Long polls may take longer. Default: 10,000. */
-  readonly requestTimeoutMs?: number;
+  readonly requestTimeoutMs?: number | Duration;
   /**
    * How long to retry a call while no server can be reached, in milliseconds from the first failure. Default: 60,000.
    *
@@ -37,7 +43,7 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
    *
    * This also applies to results and settlements, but not to leases: a subscriber retries those for ever.
    */
-  readonly retryMs?: number;
+  readonly retryMs?: number | Duration;
   /** How long `drain()` waits for running work before it closes anyway, in milliseconds. Default: 120,000. */
   readonly drainTimeoutMs?: number;
   /**
@@ -53,10 +59,11 @@ export interface ClientOptions<T extends TopicSchemas = AnyTopics> {
   readonly onError?: (error: unknown, context: ErrorContext) => void;
 }
 
+const DEFAULT_URL = 'http://127.0.0.1:8080';
 const LONGEST_MS = 2 ** 31 - 1;
 const RESULT_WAIT_MS = 20_000;
-/** The maximum number of connections for `result()` calls: a quarter of a server's default limit. */
-const RESULT_CONNECTIONS = 256;
+/** The maximum number of connections for `result()` calls: a sixteenth of a server's default limit. */
+const RESULT_CONNECTIONS = 64;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',
   'key',
@@ -73,9 +80,27 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
  *     const client = new Client('http://127.0.0.1:8080');
  *     const task = await client.publisher().publish('mail/welcome', { to: 'ada@example.org' });
  *
- * You need not await its promises: they never cause an unhandled rejection.
+ * It also has the methods of the embedded queue, such as `configure`, `cancel` and `setSchedule`. Its type parameter gives
+ * payloads and results their types; see `Topics`.
+ *
+ * You need not await the promises of publishers, subscribers and drains: they never cause an unhandled rejection.
  */
-export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
+export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implements TwoPhase {
+  /** Reads a task: its state, attempts and result. With `waitMs`, waits until it is settled. @throws QueueError `task-not-found` */
+  declare readonly task: <const N extends TopicName<T>>(
+    topic: N,
+    id: string,
+    options?: WithUnits<Parameters<QueueMethods['task']>[2]>,
+  ) => Promise<TaskInfoOf<T, N>>;
+  /** Reads the task that has a message id. @throws QueueError `task-not-found` */
+  declare readonly taskByMessageId: <const N extends TopicName<T>>(
+    topic: N,
+    messageId: string,
+  ) => Promise<TaskInfoOf<T, N>>;
+
+  readonly #operations: Operations;
+  /** Waits for results on behalf of `result`. */
+  #results: Publisher<T> | null = null;
   readonly #context: ClientContext;
   readonly #disconnect: () => void;
   readonly #parts = new Set<Drainable>();
@@ -85,10 +110,13 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
 
   /**
    * Creates a client.
-   * @param queue the address of a server, or a queue from `openQueue`. The client does not stop that queue.
+   * @param queue the address of a server, or a queue from `openQueue`. The client does not stop that queue. Default: the
+   *   address in EBBMARK_URL, or http://127.0.0.1:8080.
    * @throws QueueError `invalid-input`, `topic-invalid`
    */
-  constructor(queue: string | URL | Backend, options: ClientOptions<T> = {}) {
+  constructor(queue: string | URL | Backend = process.env.EBBMARK_URL || DEFAULT_URL, given: ClientOptions<T> = {}) {
+    super((name, args) => this.#operations.call(name, args));
+    const options = withoutUnits<ClientOptions<T>>(given);
     checkFields(options, '', "a client's options", OPTIONS, '{"retryMs": 60000}');
     const requestTimeoutMs = optionalInteger(options.requestTimeoutMs, '/requestTimeoutMs', 1, LONGEST_MS) ?? 10_000;
     const retryMs = optionalInteger(options.retryMs, '/retryMs', 0, LONGEST_MS) ?? 60_000;
@@ -100,10 +128,13 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
       ? new HttpQueue(queue, { requestTimeoutMs, key: key ?? keyFromEnvironment(), tls: options.tls })
       : null;
     const connection = new Connection(isRemote, (error) => report(error, { during: 'connection' }));
+    const backend = isRemote ? remote! : checkBackend(queue);
     this.#context = {
-      backend: isRemote ? remote! : checkBackend(queue),
+      backend,
+      enqueueJson: (tasks, producer) =>
+        remote?.enqueueJson(tasks, producer) ?? backend.enqueueMany(tasks.map(parseTask), { producer }),
       connection,
-      topics: new SchemaRegistry(options.topics ?? null),
+      topics: new SchemaRegistry((options.topics as TopicSchemas | undefined) ?? null),
       resultPolls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,
       retryMs,
@@ -111,7 +142,9 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
       report,
     };
     clientBackends.set(this, this.#context.backend);
+    this.#operations = new Operations(this.#context);
     this.#disconnect = () => {
+      this.#operations.close();
       connection.close();
       remote?.close();
     };
@@ -129,12 +162,19 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
    *   rest: `mail/*`.
    * @throws QueueError `invalid-input`, `topic-invalid`
    */
-  subscriber<const N extends TopicName<T>>(
+  subscriber<const N extends TopicSelector<T>>(
     topics: N | readonly N[],
-    options: SubscriberOptions = {},
+    options: WithUnits<SubscriberOptions> = {},
   ): Subscriber<TaskOf<T, N>> {
-    const names: readonly string[] = typeof topics === 'string' ? [topics] : topics;
-    return this.#add((onClosed) => new Subscriber<TaskOf<T, N>>(this.#context, names, options, onClosed));
+    const names = ([topics].flat() as readonly string[]).flatMap((name) => this.#context.topics.select(name));
+    const plain = withoutUnits<SubscriberOptions>(options);
+    return this.#add((onClosed) => new Subscriber<TaskOf<T, N>>(this.#context, names, plain, onClosed));
+  }
+
+  /** Waits for the result of a task, as `TaskHandle.result` does. Another process may have published the task. */
+  result<const N extends TopicName<T>>(topic: N, id: string, options?: ResultOptions): Promise<ResultOf<T, N>> {
+    this.#results ??= this.publisher();
+    return this.#results.result(topic, id, options);
   }
 
   get draining(): boolean {
@@ -164,6 +204,7 @@ export class Client<T extends TopicSchemas = AnyTopics> implements TwoPhase {
     this.startDraining();
     try {
       await Promise.all([...this.#parts].map((part) => part.drain()));
+      await this.#operations.written();
     } finally {
       this.close();
     }
@@ -188,8 +229,10 @@ function reporter(onError: ClientOptions['onError']): ClientContext['report'] {
   };
 }
 
+const parseTask = (text: string): TopicTask => fromWire(JSON.parse(text));
+
 function checkBackend(queue: Backend): Backend {
-  for (const call of ['enqueue', 'lease', 'settle', 'task'] as const) {
+  for (const call of ['enqueueMany', 'lease', 'settle', 'task'] as const) {
     if (typeof queue?.[call] !== 'function') {
       throw invalid('/queue', queue, 'an address or an open queue', '"http://127.0.0.1:8080", or await openQueue(…)');
     }

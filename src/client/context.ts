@@ -1,3 +1,4 @@
+import type { EnqueueResult, Producer } from '../api/queue.ts';
 import type { Backend } from './backend.ts';
 import type { Connection } from './connection.ts';
 import type { LongPollPool } from './long-poll-pool.ts';
@@ -20,6 +21,8 @@ export interface ErrorContext {
 /** The parts that the publishers and subscribers of a client share. */
 export interface ClientContext {
   readonly backend: Backend;
+  /** Calls `enqueueMany` with tasks that are JSON text. */
+  readonly enqueueJson: (tasks: readonly string[], producer: Producer) => Promise<readonly EnqueueResult[]>;
   readonly connection: Connection;
   readonly topics: SchemaRegistry;
   readonly resultPolls: LongPollPool;

@@ -1,4 +1,5 @@
 /** The queue of a remote server. Its methods derive from the table of operations, so it has one for each route. */
+import { STATUS_CODES } from 'node:http';
 import {
   type Args,
   classWith,
@@ -8,7 +9,6 @@ import {
   OPERATIONS,
   type Output,
 } from '../api/operations/index.ts';
-import { takesOptions } from '../api/operations/operation.ts';
 import type {
   Backup,
   EnqueueManyOptions,
@@ -16,6 +16,7 @@ import type {
   EnqueueResult,
   LeasedTask,
   LeaseRequest,
+  Producer,
   Queue,
   QueueMethods,
   SettleRequest,
@@ -27,7 +28,9 @@ import type {
 } from '../api/queue.ts';
 import { bytesConverter } from '../api/schemas/bytes.ts';
 import { traitsOf } from '../api/schemas/schema.ts';
-import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
+import { ERROR_CODES, type ErrorCode, type InputIssue, invalid, QueueError } from '../core/errors.ts';
+import { isWellFormed } from '../core/names.ts';
+import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import { fromWire, toWire } from '../core/wire.ts';
 import type { Status } from '../http/observability/status-page.ts';
@@ -35,7 +38,8 @@ import { ConnectionError } from './errors.ts';
 import { type HttpAnswer, type HttpCall, HttpTransport } from './http-transport.ts';
 
 /** The calls that a queue in this process and a remote queue have in common. */
-export type QueueCalls = TaskFlow & Pick<Queue, (HttpOperation & keyof QueueMethods) | 'taskByMessageId' | 'backup'>;
+export type QueueCalls = TaskFlow &
+  Pick<Queue, (HttpOperation & keyof QueueMethods) | 'taskByMessageId' | 'drained' | 'backup'>;
 
 type Derived = Exclude<HttpOperation, NamesWith<{ route: 'custom' }> | 'presence'>;
 type Methods = { readonly [N in Derived]: (...args: Args<N>) => Promise<Output<N>> };
@@ -45,6 +49,23 @@ const DERIVED = HTTP_OPERATIONS.filter(
 
 /** The time-out of a presence call. The worker then connects again. */
 const PRESENCE_MS = 86_400_000;
+
+/** The duration of one poll of `drained`. It is below the time-out of common proxies. */
+const DRAINED_POLL_MS = 20_000;
+/** The additional time for a call that may process millions of tasks. */
+const BULK_MS = 3_600_000;
+
+/** The statuses with which a proxy refuses the request itself. Any other answer of a proxy counts as an outage. */
+const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
+  400: 'invalid-input',
+  401: 'unauthenticated',
+  403: 'forbidden',
+  407: 'unauthenticated',
+  413: 'body-too-large',
+  414: 'headers-too-large',
+  429: 'rate-limited',
+  431: 'headers-too-large',
+};
 
 type CallOptions = Pick<HttpCall, 'headers' | 'signal'> & { readonly waitMs?: number | undefined };
 
@@ -88,6 +109,15 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return (await this.#call('enqueueMany', [{ tasks, producer }])).tasks as readonly EnqueueResult[];
   }
 
+  /** Like `enqueueMany`, for tasks that are JSON text already. */
+  async enqueueJson(tasks: readonly string[], producer: Producer): Promise<readonly EnqueueResult[]> {
+    const body = `{"tasks":[${tasks.join()}],"producer":${JSON.stringify(producer)}}`;
+    const answer = await this.#transport.send({ ...ROUTES.enqueueMany.encode([]), body, timeoutMs: this.#timeoutMs });
+    const results = (this.#read(answer) as Partial<Output<'enqueueMany'>> | null)?.tasks;
+    if (results?.length !== tasks.length) throw this.#foreign(answer.status);
+    return results as readonly EnqueueResult[];
+  }
+
   /** Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased. */
   async lease({ signal, ...request }: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const route = ROUTES.lease;
@@ -112,6 +142,24 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     const [task] = (await this.#call('tasks', [topic, { messageId }])).tasks;
     if (task === undefined) throw new QueueError('task-not-found');
     return task;
+  }
+
+  /** Waits until a topic or a prefix has no ready, delayed or leased tasks. @returns false if the wait ended first */
+  async drained(topic: string, { timeoutMs, signal }: Args<'drained'>[1] = {}): Promise<boolean> {
+    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+    const deadline = performance.now() + (ms ?? Number.POSITIVE_INFINITY);
+    do {
+      const waitMs = Math.min(DRAINED_POLL_MS, Math.max(0, Math.ceil(deadline - performance.now())));
+      try {
+        const info = await this.#call('topic', [topic, { drainedWaitMs: waitMs }], { waitMs, signal });
+        if ('drained' in info && info.drained === true) return true;
+      } catch (error) {
+        if (signal?.aborted) return false;
+        if (error instanceof QueueError && error.code === 'topic-not-found') return true;
+        throw error;
+      }
+    } while (performance.now() < deadline);
+    return false;
   }
 
   async backup(): Promise<Backup> {
@@ -167,10 +215,16 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     if (status === 204) return undefined;
     const answer = parseJson(text);
     if (status >= 200 && status < 300 && answer !== undefined) return answer;
-    throw (
-      problemError(answer) ??
-      new ConnectionError(this.#transport.url, `answered ${status}, but not like an Ebbmark server; check the address`)
-    );
+    throw problemError(answer) ?? this.#foreign(status);
+  }
+
+  /** The error for an answer that does not come from Ebbmark. */
+  #foreign(status: number): Error {
+    const { url } = this.#transport;
+    const code = PROXY_REFUSALS[status];
+    if (code !== undefined)
+      return new QueueError(code, `A proxy in front of ${url} answered ${status} ${STATUS_CODES[status]}`);
+    return new ConnectionError(url, `answered ${status}, but not like an Ebbmark server; check the address`);
   }
 }
 
@@ -181,13 +235,11 @@ function routeOf(name: HttpOperation) {
   const [method, template] = operation.http!.split(' ') as [HttpCall['method'], string];
   const inQuery = traitsOf(query).fields ?? {};
   const encodeBytes = bytesConverter(body, toWire) ?? ((value: unknown) => value);
-  const hasOptions = takesOptions(operation);
-  const optionsOf = (args: readonly unknown[]) =>
-    ((hasOptions && args[params.length]) || {}) as Record<string, unknown>;
+  const optionsOf = (args: readonly unknown[]) => (args[params.length] ?? {}) as Record<string, unknown>;
   return {
     encode(args: readonly unknown[]): Pick<HttpCall, 'method' | 'path' | 'body'> {
       let index = 0;
-      const path = template.replace(/:\w+/g, () => encodeURIComponent(args[index++] as string));
+      const path = template.replace(/:\w+/g, () => pathSegment(args[index], params[index++]!.name));
       const search = new URLSearchParams();
       const inBody: Record<string, unknown> = {};
       // Unknown options are sent too, so that the server refuses a misspelt one.
@@ -204,6 +256,7 @@ function routeOf(name: HttpOperation) {
     },
     decode: bytesConverter(output, fromWire) ?? ((value: unknown) => value),
     waitOf(args: readonly unknown[]): CallOptions {
+      if (operation.writes && operation.bulk) return { waitMs: BULK_MS };
       const options = optionsOf(args);
       return waits === undefined ? {} : ({ waitMs: options[waits], signal: options.signal } as CallOptions);
     },
@@ -213,6 +266,12 @@ function routeOf(name: HttpOperation) {
 const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(name)])) as Readonly<
   Record<HttpOperation, ReturnType<typeof routeOf>>
 >;
+
+/** Encodes an argument for a path. An empty one would select another route, and `undefined` would name a topic. */
+function pathSegment(value: unknown, name: string): string {
+  if (typeof value === 'string' && value !== '' && isWellFormed(value)) return encodeURIComponent(value);
+  throw invalid(`/${name}`, value, 'well-formed text of at least one character', '"mail/welcome"');
+}
 
 /** Parses JSON. Returns undefined if the text is invalid. */
 function parseJson(text: string): unknown {

@@ -1,10 +1,12 @@
 import http from 'node:http';
 import https from 'node:https';
+import { isIP } from 'node:net';
 import { type ConnectionOptions, createSecureContext } from 'node:tls';
 import { context, propagation } from '@opentelemetry/api';
 import { invalid } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { ConnectionError } from './errors.ts';
+import { proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
 
 export interface HttpCall {
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
@@ -34,15 +36,21 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 
+/**
+ * After a burst, a client keeps few connections, because all clients share the server's limit. It closes them before a load
+ * balancer would drop them silently.
+ */
+const POOL = { keepAlive: true, maxFreeSockets: 8, timeout: 30_000 } as const;
+
 /** Sends calls to one server, on persistent connections. */
 export class HttpTransport {
   readonly url: string;
-  readonly #target: http.RequestOptions;
+  readonly #target: https.RequestOptions;
   readonly #agent: http.Agent;
   readonly #request: typeof http.request;
   readonly #connected: 'connect' | 'secureConnect';
   readonly #basePath: string;
-  readonly #authorization: Readonly<Record<string, string>>;
+  readonly #headers: Readonly<Record<string, string>>;
   readonly #secure: () => SecureOptions;
 
   /**
@@ -58,17 +66,27 @@ export class HttpTransport {
     this.url = `${url.origin}${url.pathname}`.replace(/\/$/, '');
     this.#secure = isTls ? secureOptionsOf(tls) : () => ({});
     checkTls(this.#secure);
-    this.#basePath = url.pathname.replace(/\/$/, '');
-    this.#agent = isTls ? new https.Agent({ keepAlive: true }) : new http.Agent({ keepAlive: true });
-    this.#authorization = key === null ? {} : { authorization: `Bearer ${key}` };
-    this.#request = isTls ? https.request : http.request;
+    const proxy = proxyFor(url);
+    // Without TLS there is no tunnel. The request goes to the proxy, with the whole address as its path.
+    const relay = isTls ? null : proxy;
+    const peer = relay ?? url;
+    const isSecure = peer.protocol === 'https:';
+    this.#basePath = relay === null ? url.pathname.replace(/\/$/, '') : this.url;
+    this.#agent =
+      isTls && proxy !== null ? new TunnelAgent(proxy, url, POOL) : new (isSecure ? https : http).Agent(POOL);
+    this.#headers = {
+      ...(key !== null && { authorization: `Bearer ${key}` }),
+      ...(relay !== null && { host: url.host, ...proxyAuthorization(relay) }),
+    };
+    this.#request = isSecure ? https.request : http.request;
     // Node sends no byte of a request before this socket event.
-    this.#connected = isTls ? 'secureConnect' : 'connect';
-    const host = url.hostname.replace(/^\[|\]$/g, '');
+    this.#connected = isSecure ? 'secureConnect' : 'connect';
+    const host = peer.hostname.replace(/^\[|\]$/g, '');
     this.#target = {
       agent: this.#agent,
       host,
-      port: url.port === '' ? (isTls ? 443 : 80) : Number(url.port),
+      port: peer.port === '' ? (isSecure ? 443 : 80) : Number(peer.port),
+      ...(relay !== null && { servername: isIP(host) === 0 ? host : '' }),
       ...(url.username === ''
         ? {}
         : { auth: `${decodeURIComponent(url.username)}:${decodeURIComponent(url.password)}` }),
@@ -180,7 +198,7 @@ export class HttpTransport {
       ...secure,
       method,
       path: this.#basePath + path,
-      headers: { ...this.#authorization, ...headers },
+      headers: { ...this.#headers, ...headers },
     });
     let arrived = false;
     request.once('socket', (socket) => {

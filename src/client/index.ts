@@ -1,6 +1,7 @@
 export type { JsonValue, TaskChange, TaskPayload } from '../api/queue.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
+export type { Duration, Rate } from '../core/units.ts';
 export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
 export type { ErrorContext } from './context.ts';
@@ -18,14 +19,19 @@ export {
 } from './errors.ts';
 export { HttpQueue } from './http-queue.ts';
 export { keyFromEnvironment } from './key.ts';
-export type { Publisher, PublishOptions, ResultOptions, TaskHandle } from './publisher.ts';
+export type { PublishCounts, PublishManyOptions } from './publish-many.ts';
+export type { Publisher, PublishOptions, ResultOptions, TaskHandle, TaskToPublish } from './publisher.ts';
 export type { Handler, RunOptions, Subscriber } from './subscriber.ts';
 export type { SubscriberOptions } from './subscriber-options.ts';
 export type { Task, TaskOf } from './task.ts';
-export {
-  type AnyTopics,
-  defineTopics,
-  type PayloadOf,
-  type TopicName,
-  type TopicSchemas,
-} from './topic-schemas.ts';
+export { defineTopics, type TopicSchemas } from './topic-schemas.ts';
+export type {
+  AnyTopics,
+  PayloadOf,
+  ResultOf,
+  TaskInfoOf,
+  TopicName,
+  TopicSelector,
+  Topics,
+  TopicType,
+} from './topic-types.ts';

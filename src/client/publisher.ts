@@ -1,31 +1,37 @@
-import { randomUUID } from 'node:crypto';
 import { SpanKind } from '@opentelemetry/api';
-import type { EnqueueResult, TaskInfo, TaskInput, TaskPayload } from '../api/queue.ts';
-import { ENQUEUE_TASKS } from '../core/bounds.ts';
+import type { TaskInfo, TaskInput, TaskPayload } from '../api/queue.ts';
 import { type ErrorCode, invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
-import { messageIdFromKey } from '../core/message-keys.ts';
 import { integer } from '../core/numbers.ts';
+import type { Duration } from '../core/units.ts';
+import { toWire } from '../core/wire.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
 import { abortedBy } from './abort.ts';
-import { Batcher } from './batcher.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable } from './drainable.ts';
-import { ClientClosedError, ConnectionError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
-import type { AnyTopics, PayloadOf, TopicName, TopicSchemas } from './topic-schemas.ts';
+import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
+import { PublishBatcher } from './publish-batcher.ts';
+import { type PublishCounts, type PublishManyOptions, publishAll } from './publish-many.ts';
+import type { AnyTopics, NameOf, PayloadOf, ResultOf, TopicName } from './topic-types.ts';
+import { type WithUnits, withoutUnits } from './with-units.ts';
 
-export type PublishOptions = Omit<TaskInput, 'payload'>;
+export type PublishOptions = WithUnits<Omit<TaskInput, 'payload'>>;
+
+/** A task for `publishMany`: its topic, its payload, and the options of a publish. */
+export type TaskToPublish<T = AnyTopics> = {
+  [K in keyof T]: { readonly topic: NameOf<K>; readonly payload: PayloadOf<T, K> } & PublishOptions;
+}[keyof T];
 
 export interface ResultOptions {
   /** How long to wait, in milliseconds. A time-out does not cancel the task. Default: no limit. */
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | Duration;
   /** Aborts the wait, but does not cancel the task. */
   readonly signal?: AbortSignal;
 }
 
 /** A published task. */
-export interface TaskHandle {
+export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
   readonly topic: string;
   readonly id: string;
   /** Whether the topic already had a task with the same `messageId`. The handle then refers to that task. */
@@ -33,7 +39,7 @@ export interface TaskHandle {
   /** Set only for a duplicate: whether the existing task is done, dead, expired or cancelled. */
   readonly settled?: boolean;
   /**
-   * Set only for a duplicate with `onDuplicate: 'replace'`. False: the task keeps its old payload, because it is leased
+   * Set only for a duplicate with `replace` or `debounce`. False: the task keeps its old payload, because it is leased
    * or settled.
    */
   readonly replaced?: boolean;
@@ -48,26 +54,24 @@ export interface TaskHandle {
    * @throws ConnectionError if no server can be reached for `retryMs` (see `ClientOptions`)
    * @throws QueueError `task-not-found` if the task was deleted after its retention
    */
-  result(options?: ResultOptions): Promise<TaskPayload>;
+  result(options?: ResultOptions): Promise<R>;
 }
 
 const RESULT_OPTIONS: ReadonlySet<string> = new Set<keyof ResultOptions>(['timeoutMs', 'signal']);
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
-/** The approximate size of a task in a call, without its payload and metadata. */
-const TASK_BYTES = 200;
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 
 /** Adds tasks to topics, and waits for their results. */
-export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
+export class Publisher<T = AnyTopics> extends Drainable {
   readonly #context: ClientContext;
-  /** One batcher for each topic. It preserves the order of publishes, because the topic may be ordered. */
-  readonly #batchers = new Map<string, TaskBatcher>();
+  readonly #batcher: PublishBatcher;
   /** Resolves when all payloads published so far are validated. */
   #checked: Promise<void> = Promise.resolve();
 
   constructor(context: ClientContext, onClosed: () => void) {
     super(context, onClosed);
     this.#context = context;
+    this.#batcher = new PublishBatcher(context, this.closing);
   }
 
   /**
@@ -78,11 +82,10 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
    * While no server answers, this tries again for `retryMs`, by default for 60 seconds. In a web handler, use a client with
    * a short `retryMs`, such as 2,000, so that requests do not pile up.
    *
-   * Each publish has a deduplication id. If an answer is lost, the client retries, and the task is still stored only once. Two
-   * exceptions exist. If the topic's `dedupWindowMs` is shorter than `retryMs`, a late retry can store the task again. With
-   * `onDuplicate: 'again'`, the client does not retry a publish that may have succeeded.
+   * If an answer is lost, the client retries, and the task is still stored only once. The tasks of one topic are stored in the
+   * order of their publishes, also if you do not await them.
    *
-   * @param payload a JSON value, or bytes. Do not change the value before the promise resolves; bytes are copied.
+   * @param payload a JSON value, or bytes. The client copies it at once.
    * @returns the task, once it is on disk
    * @throws QueueError if the queue refuses the task. `topic-full` and `store-full`: there is no room until workers complete other
    *   tasks. `outcome-unknown`: the task may have been stored.
@@ -93,39 +96,69 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     topic: N,
     payload: PayloadOf<T, N>,
     options: PublishOptions = {},
-  ): Promise<TaskHandle> {
-    // Copies bytes, because the caller may reuse its buffer at once.
-    const own = payload instanceof Uint8Array ? Uint8Array.prototype.slice.call(payload) : payload;
-    return handled(this.#traced(topic, own, options));
+  ): Promise<TaskHandle<ResultOf<T, N>>> {
+    return handled(this.#traced(topic, payload, options, true) as Promise<TaskHandle<ResultOf<T, N>>>);
+  }
+
+  /**
+   * Publishes the tasks of any iterable or stream. It reads only a few thousand tasks ahead, so the source can be of any size.
+   *
+   *     await publisher.publishMany(links.map((url) => ({ topic: `crawl/${new URL(url).host}`, payload: url, messageId: url })));
+   *
+   * After an error it stops reading, waits for the tasks under way, and rejects. Tasks before and after the failed one may be stored.
+   *
+   * @returns the counts, once all tasks are on disk
+   * @throws the errors of `publish`, of the iterable, and of `onRefused`
+   */
+  publishMany(
+    tasks: Iterable<TaskToPublish<T>> | AsyncIterable<TaskToPublish<T>>,
+    options: PublishManyOptions<TaskToPublish<T>> = {},
+  ): Promise<PublishCounts> {
+    const publish = async (task: TaskToPublish<T>) => {
+      const { topic, payload, ...rest } = (task ?? {}) as TaskToPublish;
+      return this.#traced(topic, payload, rest, false);
+    };
+    const run = async (): Promise<PublishCounts> => {
+      this.checkOpen();
+      this.beginWork();
+      return publishAll(tasks, options, publish, this.#batcher).finally(() => this.endWork());
+    };
+    return handled(run());
+  }
+
+  /** Waits for the result of a task, as `TaskHandle.result` does. Another process may have published the task. */
+  result<const N extends TopicName<T>>(topic: N, id: string, options?: ResultOptions): Promise<ResultOf<T, N>> {
+    return handled(this.#result(topic, id, options) as Promise<ResultOf<T, N>>);
   }
 
   protected override stopAccepting(): void {}
   protected override releaseUnstarted(): void {}
 
-  #traced(topic: string, payload: unknown, options: PublishOptions): Promise<TaskHandle> {
+  /** @param isNew false: the task belongs to a `publishMany` under way, which a drain lets finish */
+  #traced(topic: string, payload: unknown, options: PublishOptions, isNew: boolean): Promise<TaskHandle> {
     const by = tracer();
-    if (by === null) return this.#publish(topic, payload, options);
+    if (by === null) return this.#publish(topic, payload, options, isNew);
     return sending(
       by,
       { topic, tasks: [options], isBatch: false, kindOtherwise: SpanKind.CLIENT },
-      ([carried = options]) => this.#publish(topic, payload, carried),
+      ([carried = options]) => this.#publish(topic, payload, carried, isNew),
       ({ id }) => ({ id }),
     );
   }
 
-  async #publish(topic: string, payload: unknown, options: PublishOptions): Promise<TaskHandle> {
-    this.checkOpen();
+  async #publish(topic: string, payload: unknown, options: PublishOptions, isNew: boolean): Promise<TaskHandle> {
+    if (isNew || this.isClosed) this.checkOpen();
     this.beginWork();
     try {
       const { topics } = this.#context;
       checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
-      if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
       topics.check(topic);
+      if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
+      const text = taskJson(topic, payload, options);
       if (!topics.isOpen) await this.#inOrder(topics.parse(topic, payload));
-      const answer = await this.#batcher(topic).publish(payload as TaskPayload, options);
+      const answer = await this.#batcher.add(topic, text);
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
-      const { id, settled, replaced } = answer;
-      const deduplicated = answer.deduplicated && options.messageId !== undefined;
+      const { id, deduplicated, settled, replaced } = answer;
       const { metadata = {} } = options;
       const result = (wait?: ResultOptions): Promise<TaskPayload> =>
         handled(awaiting({ topic, id, metadata }, () => this.#result(topic, id, wait)));
@@ -150,33 +183,9 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
     await check;
   }
 
-  #batcher(topic: string): TaskBatcher {
-    let batcher = this.#batchers.get(topic);
-    if (batcher === undefined) {
-      batcher = new TaskBatcher((tasks) => this.#enqueue(topic, tasks), true);
-      this.#batchers.set(topic, batcher);
-      // Evicts idle batchers, because a publisher can use millions of topics.
-      if (this.#batchers.size % 256 === 0) {
-        for (const [name, other] of this.#batchers) {
-          if (other !== batcher && other.isIdle) this.#batchers.delete(name);
-        }
-      }
-    }
-    return batcher;
-  }
-
-  #enqueue(topic: string, tasks: readonly TaskInput[]): Promise<readonly EnqueueResult[]> {
-    const { backend, connection, retryMs } = this.#context;
-    return connection.call(() => backend.enqueue(topic, tasks), {
-      forMs: retryMs,
-      signal: this.closing,
-      isRepeatable: (error) => isRepeatable(tasks[0]!) || !mayHaveSucceeded(error),
-    });
-  }
-
   async #result(topic: string, id: string, options: ResultOptions = {}): Promise<TaskPayload> {
     checkFields(options, '', 'a wait for a result', RESULT_OPTIONS, '{"timeoutMs": 10000}');
-    const { timeoutMs, signal } = options;
+    const { timeoutMs, signal } = withoutUnits<{ timeoutMs?: number; signal?: AbortSignal }>(options);
     if (timeoutMs !== undefined) integer(timeoutMs, '/timeoutMs', 0, LONGEST_TIMEOUT_MS);
     if (this.isClosed) throw new ClientClosedError();
     this.beginWork();
@@ -207,40 +216,12 @@ export class Publisher<T extends TopicSchemas = AnyTopics> extends Drainable {
   }
 }
 
-/**
- * Batches the tasks of one topic. It gives each task without a message id a generated one, which makes retries safe.
- * Generated ids share a random key and end with a counter, so the store keeps them close together.
- */
-class TaskBatcher extends Batcher<TaskInput, EnqueueResult> {
-  #key = '';
-  #count = 0;
-
-  /** Adds a task to the next batch. @throws QueueError `invalid-input` if the payload or the metadata are not JSON */
-  publish(payload: TaskPayload, options: PublishOptions): Promise<EnqueueResult> {
-    const bytes = payload instanceof Uint8Array ? payload.byteLength * 1.4 : jsonText(payload, '/payload').length;
-    const metadata = options.metadata === undefined ? 0 : jsonText(options.metadata, '/metadata').length;
-    const task = Object.assign({ payload }, options);
-    return this.add(task.messageId === undefined ? this.#withKey(task) : task, TASK_BYTES + bytes + metadata);
-  }
-
-  protected override canJoin(first: TaskInput, task: TaskInput): boolean {
-    return isRepeatable(first) === isRepeatable(task);
-  }
-
-  #withKey(task: TaskInput): TaskInput {
-    const index = this.#count++ % ENQUEUE_TASKS;
-    if (index === 0) this.#key = randomUUID();
-    const messageId = messageIdFromKey(this.#key, index);
-    return Object.assign(task, task.onDuplicate === undefined ? { messageId } : { messageId, onDuplicate: 'keep' });
-  }
+/** Writes a task as JSON, so that later changes of the caller's objects cannot reach it. @throws QueueError `invalid-input` */
+function taskJson(topic: string, payload: unknown, options: PublishOptions): string {
+  const fields = { topic, ...withoutUnits(options) };
+  if (payload instanceof Uint8Array) return jsonText(toWire({ ...fields, payload }), '');
+  return `{"payload":${jsonText(payload, '/payload')},${jsonText(fields, '').slice(1)}`;
 }
-
-const isRepeatable = ({ onDuplicate }: TaskInput): boolean => onDuplicate !== 'again' && onDuplicate !== 'debounce';
-
-const mayHaveSucceeded = (error: unknown): boolean =>
-  error instanceof ConnectionError
-    ? error.mayHaveArrived
-    : error instanceof QueueError && error.code === 'outcome-unknown';
 
 function resultOf(task: TaskInfo): TaskPayload {
   if (task.state === 'done') return task.result;

@@ -13,7 +13,7 @@ import { LeaseKeeper } from './lease-keeper.ts';
 import { Presence } from './presence.ts';
 import { Settlements } from './settlements.ts';
 import { type SubscriberOptions, subscriberSettings } from './subscriber-options.ts';
-import { Delivery, type DeliveryHost, type Task } from './task.ts';
+import { Delivery, type DeliveryHost, type Task, type TaskResult } from './task.ts';
 
 export interface RunOptions {
   /** How many tasks to work on at the same time. Default: 1. */
@@ -24,7 +24,8 @@ export interface RunOptions {
  * Works on one task. When it returns, the task is complete, and the returned JSON value is its result. When it throws, the task
  * has failed, and is tried again later (see `Task.fail`).
  */
-export type Handler<K extends Task> = (task: K) => unknown;
+// biome-ignore lint/suspicious/noConfusingVoidType: a handler may return nothing, or settle its task itself
+export type Handler<K extends Task> = (task: K) => TaskResult<K> | void | Promise<TaskResult<K> | void>;
 
 const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency']);
 

@@ -1,4 +1,3 @@
-import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { LeasedTask, SettleItem, TaskChange, TaskPayload } from '../api/queue.ts';
 import { REASON_BYTES } from '../core/bounds.ts';
 import { isInstance, QueueError, textOfError } from '../core/errors.ts';
@@ -7,10 +6,11 @@ import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
 import { handled, isLeaseLost, isRefusal, RetryAfterError, refusalOf, UnrecoverableError } from './errors.ts';
 import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';
 import type { Nack, Settlements } from './settlements.ts';
-import type { DefinitionOf, NameOf, SchemaRegistry, TopicSchemas } from './topic-schemas.ts';
+import type { SchemaRegistry } from './topic-schemas.ts';
+import type { NameOf, ParsedPayloadOf, ResultOf, Selected } from './topic-types.ts';
 
 /** A task that a worker has leased. The client extends the lease until the task is settled. */
-export interface Task<P = unknown, N extends string = string> {
+export interface Task<P = unknown, N extends string = string, R = unknown> {
   readonly topic: N;
   readonly id: string;
   /** The publisher's own id for the task. Null: none. */
@@ -36,7 +36,7 @@ export interface Task<P = unknown, N extends string = string> {
    * @throws QueueError `lease-lost`: another worker may have the task. `result-too-large`, `invalid-input`: the result was refused,
    *   but the worker keeps its lease, and can try again. `task-settled`: this worker has already settled the task.
    */
-  success(result?: TaskPayload): Promise<void>;
+  success(result?: R): Promise<void>;
   /**
    * Fails this attempt. The queue tries the task again after the topic's backoff. If no attempts are left, the task becomes a dead
    * letter. A handler need not call this: it can throw the reason.
@@ -64,9 +64,12 @@ export interface Task<P = unknown, N extends string = string> {
 }
 
 /** The type of the tasks of some topics: a union, discriminated by `topic`. */
-export type TaskOf<T extends TopicSchemas, N extends string> = N extends string
-  ? Task<StandardSchemaV1.InferOutput<T[DefinitionOf<T, N>]>, NameOf<N>>
+export type TaskOf<T, N, Name = Selected<T, N>> = Name extends string
+  ? Task<ParsedPayloadOf<T, Name>, NameOf<Name>, ResultOf<T, Name>>
   : never;
+
+/** The result that a handler gives for a task. */
+export type TaskResult<K> = K extends { success(result?: infer R): Promise<void> } ? R : never;
 
 /** The parts of a subscriber that a delivery uses. */
 export interface DeliveryHost {

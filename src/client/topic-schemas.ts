@@ -1,29 +1,9 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import type { TaskPayload } from '../api/queue.ts';
 import { type InputIssue, invalid, QueueError } from '../core/errors.ts';
 import { checkSelector } from '../core/names.ts';
 
 /** Schemas of payloads, by topic. A name that ends with `*` stands for all topics that begin with the rest. */
 export type TopicSchemas = Readonly<Record<string, StandardSchemaV1>>;
-
-/** The schemas of a client without `topics`: any payload for any topic. */
-export type AnyTopics = { readonly '*': StandardSchemaV1<TaskPayload, TaskPayload> };
-
-/** The topic names that a schema's key matches: the key itself, or for `mail/*` any name that begins with `mail/`. */
-export type NameOf<K extends string> = K extends `${infer Prefix}*` ? `${Prefix}${string}` : K;
-
-/** All topics that are defined. */
-export type TopicName<T extends TopicSchemas> = { [K in keyof T & string]: NameOf<K> }[keyof T & string];
-
-/** The key of the schema that applies to a topic: the topic's name, or a prefix. */
-export type DefinitionOf<T extends TopicSchemas, N extends string> = N extends keyof T
-  ? N
-  : {
-      [K in keyof T & string]: K extends `${infer Prefix}*` ? (N extends `${Prefix}${string}` ? K : never) : never;
-    }[keyof T & string];
-
-/** The payload that can be published to a topic. */
-export type PayloadOf<T extends TopicSchemas, N extends string> = StandardSchemaV1.InferInput<T[DefinitionOf<T, N>]>;
 
 /**
  * Defines the payloads of topics, for TypeScript and at run time:
@@ -74,6 +54,17 @@ export class SchemaRegistry {
   }
 
   /**
+   * Replaces a prefix that has no schema by the defined topics below it. So a worker leaves other topics to the workers that
+   * know them.
+   */
+  select(selector: string): readonly string[] {
+    const { text, prefix } = checkSelector(selector);
+    if (this.isOpen || !prefix || this.#schemaOf(selector) !== null) return [selector];
+    const below = this.#names.filter((name) => name.startsWith(text));
+    return below.length > 0 ? below : [selector];
+  }
+
+  /**
    * Parses a payload with the schema of its topic.
    * @throws QueueError `invalid-input` with all mistakes, if it does not fit
    */
@@ -98,13 +89,16 @@ export class SchemaRegistry {
     return own ?? this.#prefixes.find(([prefix]) => topic.startsWith(prefix))?.[1] ?? null;
   }
 
+  get #names(): readonly string[] {
+    return [...this.#exact.keys(), ...this.#prefixes.map(([prefix]) => `${prefix}*`)];
+  }
+
   #undefinedTopic(topic: string): QueueError {
-    const names = [...this.#exact.keys(), ...this.#prefixes.map(([prefix]) => `${prefix}*`)];
     return invalid(
       '/topic',
       topic,
       'a topic that this client defines',
-      names.join(', ') || 'add it to the option `topics`',
+      this.#names.join(', ') || 'add it to the option `topics`',
     );
   }
 }

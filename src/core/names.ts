@@ -32,6 +32,7 @@ export function topicNameFault(name: unknown): string | null {
   if (!isWellFormed(name)) return 'free of lone surrogates';
   if (utf8Bytes(name) > TOPIC_BYTES) return `at most ${TOPIC_BYTES} bytes of UTF-8 long`;
   if (CONTROL.test(name)) return 'free of control characters';
+  if (name === '*' || name.endsWith('/*')) return 'the name of one topic, but a prefix';
   if (name.includes('*')) return "free of '*', except at the end of a prefix such as 'crawl/*'";
   if (name === '.' || name === '..') return "other than '.' and '..', which HTTP clients remove from addresses";
   return null;

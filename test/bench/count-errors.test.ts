@@ -29,7 +29,7 @@ function once<A extends unknown[], R>(code: 'busy' | 'store-unavailable', call: 
 
 test('a failed call is counted even if a retry succeeds', async () => {
   const { client, counted } = await start((queue) => ({
-    enqueue: once('busy', async (...args: Parameters<Backend['enqueue']>) => queue.enqueue(...args)),
+    enqueueMany: once('busy', (...args: Parameters<Backend['enqueueMany']>) => queue.enqueueMany(...args)),
     task: once('store-unavailable', (...args: Parameters<Backend['task']>) => queue.task(...args)),
     lease: once('busy', (...args: Parameters<Backend['lease']>) => queue.lease(...args)),
     settle: once('store-unavailable', (...args: Parameters<Backend['settle']>) => queue.settle(...args)),

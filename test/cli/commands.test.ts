@@ -470,6 +470,23 @@ describe('what goes wrong', () => {
   });
 });
 
+describe('the whole API', () => {
+  it('has commands from the table of operations, and takes prefixes where the API does', async () => {
+    await server.enqueue('hooks/a', { payload: 1 });
+    const [{ leaseId }] = await server.lease('hooks/a');
+    await server.settle({ nack: [{ leaseId, dead: true, reason: 'gone' }] });
+    expect(await json(['dead-letter-summary', '--prefix', 'hooks/'])).toMatchObject({ dead: 1 });
+    expect(await json(['redrive', 'hooks/*'])).toMatchObject({ redriven: 1 });
+    expect(await ebbmark(['drained', 'hooks/*', '--timeout', '1ms'])).toMatchObject({ code: 1, out: 'false\n' });
+    expect((await ebbmark(['why', 'hooks/*'])).err).toContain('not the name of one topic, but a prefix');
+  });
+
+  it('refuses an integer that would lose digits', async () => {
+    const refused = await ebbmark(['enqueue', 'ids', '{"id": 3889108265204450031}']);
+    expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('would lose digits') });
+  });
+});
+
 describe('help', () => {
   it('suffices', async () => {
     const { out, code } = await run(['--help']);

@@ -228,7 +228,7 @@ describe('commands', () => {
   it.each([
     [['x'], /--role <role>.* not specified/],
     [['x', '--role', 'root'], /not one of produce, consume, observe, admin; for example: consume/],
-    [['x', '--role', 'admin', '--prefix', 'a*'], /free of '\*'/],
+    [['x', '--role', 'admin', '--prefix', 'a*b'], /free of '\*'/],
     [['x', '--role', 'admin', '--rate', '0'], /positive integer/],
     [['x', '--role', 'admin', '--expires', 'soon'], /a number with a unit/],
     [['x', '--role', 'admin', '--burst', '5'], /--burst needs --rate/],

@@ -8,7 +8,6 @@ import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { startProxy } from './support/proxy.ts';
-import { startTapped } from './support/queue.ts';
 
 async function startBreakable(options: ClientOptions = {}) {
   const server = await serverForTest();
@@ -215,7 +214,7 @@ it.each([
   );
 });
 
-it('with onDuplicate again, a publish that may have been carried out is not made again', async () => {
+it('a publish whose answer is lost is there once, also if it has run and its message id is free', async () => {
   const { server, proxy, client } = await startBreakable();
   const publisher = client.publisher();
   proxy.hold();
@@ -224,24 +223,43 @@ it('with onDuplicate again, a publish that may have been carried out is not made
   const [task] = await server.queue.lease({ topics: ['crawl'] });
   await server.queue.settle({ ack: [{ leaseId: task!.leaseId }] });
   proxy.cut();
-  await expect(published).rejects.toThrow(ConnectionError);
+  expect(await published).toMatchObject({ id: task!.id, deduplicated: false });
   expect(server.queue.status()).toMatchObject({ ready: 0, enqueued: 1 });
 });
 
-it('with onDuplicate again, a publish that was refused for the moment is made again', async () => {
-  let refusals = 2;
-  const { client } = await startTapped(
-    (queue) => ({
-      enqueue: (topic, tasks, options) =>
-        refusals-- > 0
-          ? Promise.reject(new ConnectionError('test', 'is not there', { mayHaveArrived: false }))
-          : queue.enqueue(topic, tasks, options),
-    }),
-    { onError: () => {} },
-  );
-  expect(await client.publisher().publish('crawl', 1, { messageId: 'page', onDuplicate: 'again' })).toMatchObject({
-    deduplicated: false,
+it('publishes and settings for many topics take a few connections', async () => {
+  const { client, proxy } = await startBreakable();
+  const topics = Array.from({ length: 1_000 }, (_, n) => `customer/${n}`);
+  const publisher = client.publisher();
+  await Promise.all(topics.map((topic) => publisher.publish(topic, 1)));
+  expect(proxy.connections).toBeLessThanOrEqual(4);
+  await Promise.all(topics.slice(0, 50).map((topic) => client.configure(topic, { maxInFlight: 1 })));
+  expect(proxy.connections).toBeLessThanOrEqual(8);
+});
+
+it('a backlog fails with the call before it, and not one batch after the other', async () => {
+  let calls = 0;
+  const url = await startAnswering((_request, response) => {
+    calls++;
+    response.writeHead(502).end();
   });
+  const publisher = connect(url, { retryMs: 0 }).publisher();
+  const outcomes = await Promise.allSettled(Array.from({ length: 1_000 }, (_, n) => publisher.publish('mail', n)));
+  expect([calls, outcomes.filter(({ status }) => status === 'rejected').length]).toEqual([1, 1_000]);
+});
+
+it('an operation is repeated after a lost answer only if that is safe', async () => {
+  const { server, proxy, client } = await startBreakable();
+  const [id] = await server.enqueue('mail', { payload: 1 });
+  proxy.hold();
+  const [paused, cancelled] = [client.pause('mail'), client.cancel('mail', id!)];
+  await eventually(async () => {
+    const { settings, counts } = await server.queue.topic('mail');
+    return settings.paused && counts.ready === 0;
+  });
+  proxy.cut();
+  await expect(cancelled).rejects.toThrow(ConnectionError);
+  expect(await paused).toMatchObject({ settings: { paused: true } });
 });
 
 it('a connection that the server closed while it lay idle costs no pause', async () => {
@@ -273,6 +291,6 @@ it('an address may have a path, and a name with a password', async () => {
     .publisher()
     .publish('mail', 1);
   const request = await seen.promise;
-  expect(request.url).toBe('/queue/v1/topics/mail/tasks');
+  expect(request.url).toBe('/queue/v1/tasks');
   expect(request.headers.authorization).toBe(`Basic ${Buffer.from('ada:p w').toString('base64')}`);
 });

@@ -40,8 +40,8 @@ onBoth('publishing', (start) => {
     const { connect, queue } = await start();
     const publisher = connect().publisher();
     const at = Date.now() + 3_600_000;
-    const delayed = await publisher.publish('later', 1, { delayMs: 60_000 });
-    const timed = await publisher.publish('later', 1, { runAt: at });
+    const delayed = await publisher.publish('later', 1, { delayMs: '1m' });
+    const timed = await publisher.publish('later', 1, { runAt: new Date(at) });
     expect(await queue.task('later', delayed.id)).toMatchObject({ state: 'delayed' });
     expect(await queue.task('later', timed.id)).toMatchObject({ state: 'delayed', dueAt: at });
   });
@@ -62,9 +62,9 @@ onBoth('publishing', (start) => {
     const calls: number[] = [];
     const publisher = new Client(
       tapped(queue, {
-        enqueue: (topic, tasks, options) => {
+        enqueueMany: (tasks, options) => {
           calls.push(tasks.length);
-          return queue.enqueue(topic, tasks, options);
+          return queue.enqueueMany(tasks, options);
         },
       }),
     ).publisher();
@@ -120,6 +120,52 @@ onBoth('publishing', (start) => {
     expect(Buffer.from(payload as Uint8Array).toString()).toBe('three');
   });
 
+  it('stores a payload as it was, also if the caller changes it at once', async () => {
+    const { connect, queue } = await start();
+    const publisher = connect().publisher();
+    const page = { n: 0 };
+    const published = [1, 2].map((n) => publisher.publish('pages', Object.assign(page, { n })));
+    await Promise.all(published);
+    expect(await queue.lease({ max: 2 })).toMatchObject([1, 2].map((n) => ({ payload: { n }, messageId: null })));
+  });
+
+  it('publishMany reads an iterable only a little ahead, and keeps the order of each topic', async () => {
+    const { connect, queue } = await start();
+    let mostAhead = 0;
+    async function* links() {
+      for (let n = 0; n < 3_000; n++) {
+        if (n % 100 === 0) mostAhead = Math.max(mostAhead, n - queue.status().enqueued);
+        yield { topic: `crawl/${n % 7}`, payload: n };
+      }
+    }
+    const counts = await connect().publisher().publishMany(links());
+    expect(counts).toEqual({ published: 3_000, deduplicated: 0, refused: 0 });
+    expect(mostAhead).toBeLessThanOrEqual(2_000);
+    const payloads = (await queue.lease({ topics: ['crawl/3'], max: 1_000 })).map(({ payload }) => payload);
+    expect(payloads).toEqual(Array.from({ length: 429 }, (_, n) => 3 + 7 * n));
+  });
+
+  it('publishMany stops at a refusal, unless onRefused takes it', async () => {
+    const { connect } = await start();
+    const publisher = connect().publisher();
+    const tasks = new Set([
+      { topic: 'a', payload: 1, messageId: 'm' },
+      { topic: 'a', payload: 1, messageId: 'm' },
+      { topic: 'b', payload: 2, priority: 77 },
+      { topic: '', payload: 3 },
+    ]);
+    const refused: unknown[] = [];
+    const counts = await publisher.publishMany(tasks, {
+      onRefused: (error, task) => refused.push(task.payload, error.code),
+    });
+    expect(counts).toEqual({ published: 1, deduplicated: 1, refused: 2 });
+    expect(refused).toEqual([3, 'topic-invalid', 2, 'invalid-input']);
+    function* endless() {
+      for (;;) yield { topic: 'b', payload: 2, priority: 77 };
+    }
+    await expect(publisher.publishMany(endless())).rejects.toMatchObject({ code: 'invalid-input' });
+  });
+
   it('names the value, the rule and an example in a validation error', async () => {
     const { connect } = await start();
     const publisher = connect().publisher();
@@ -128,13 +174,9 @@ onBoth('publishing', (start) => {
     const refusals: readonly (readonly [Promise<unknown>, RegExp])[] = [
       [publisher.publish('a\nb', 1), /"a\\nb" is not free of control characters; for example/],
       [publisher.publish('mail*', 1), /"mail\*" is not the name of one topic; for example/],
-      // @ts-expect-error a payload has JSON text
       [publisher.publish('mail', () => 1), /\/payload: .* is not a JSON value; for example/],
-      // @ts-expect-error as above
       [publisher.publish('mail', 10n), /10n is not a JSON value; for example: "10"/],
-      // @ts-expect-error as above
       [publisher.publish('mail', cyclic), /it cannot be written as JSON: Converting circular .*; for example/],
-      // @ts-expect-error as above
       [publisher.publish('mail', { rows: [new Map()] }), /\/payload\/rows\/0: a Map is not a JSON value/],
       [
         publisher.publish('mail', { price: Number.NaN }),

@@ -13,6 +13,19 @@ const topics = defineTopics({
   'crawl/slow/*': z.object({ url: z.string(), after: z.string().transform((text) => new Date(text)) }),
 });
 
+interface Mail {
+  to: string;
+}
+interface Receipt {
+  sent: string;
+}
+interface Types {
+  'mail/welcome': { payload: Mail; result: Receipt };
+  'mail/bill': { payload: { cents: number }; result: number };
+  'crawl/*': { payload: string };
+  'crawl/slow/*': { payload: string[] };
+}
+
 /** Nothing but what the standard asks for. */
 const even: StandardSchemaV1<number, number> = {
   '~standard': {
@@ -89,6 +102,42 @@ onBoth('typed topics', (start) => {
     expect([await bill.result(), await welcome.result()]).toEqual([3, 'a@b']);
   });
 
+  it('below a prefix are all that its subscriber takes', async () => {
+    const { connect, queue } = await start();
+    const client = connect({ topics: defineTopics({ 'mail/a': z.string(), 'mail/b': z.number() }) });
+    await queue.enqueue('mail/new', { payload: 1 });
+    void client.subscriber('mail/*').run((task) => (task.topic === 'mail/a' ? task.payload.length : task.payload));
+    expect(await (await client.publisher().publish('mail/a', 'four')).result()).toBe(4);
+    expect((await queue.topic('mail/new')).counts.ready).toBe(1);
+  });
+
+  it('need no schemas', async () => {
+    const client = (await start()).connect<Types>();
+    const publisher = client.publisher();
+    const mail: Mail = { to: 'ada' };
+    void client.subscriber('mail/*').run(async (task) => {
+      expectTypeOf(task.payload).toEqualTypeOf<Mail | { cents: number }>();
+      return task.topic === 'mail/welcome' ? { sent: task.payload.to } : task.payload.cents;
+    });
+    const handle = await publisher.publish('mail/welcome', mail);
+    expectTypeOf(await handle.result()).toEqualTypeOf<Receipt>();
+    expectTypeOf(await client.result('mail/welcome', handle.id)).toEqualTypeOf<Receipt>();
+    expectTypeOf((await client.task('mail/welcome', handle.id)).payload).toEqualTypeOf<Mail>();
+    expect((await handle.result()).sent).toBe('ada');
+    await publisher.publishMany([
+      { topic: 'crawl/a', payload: '/' },
+      { topic: 'crawl/slow/a', payload: ['/'] },
+    ]);
+    // @ts-expect-error the longer prefix applies
+    await publisher.publish('crawl/slow/a', '/');
+    // @ts-expect-error the payload of another topic
+    await publisher.publishMany([{ topic: 'mail/bill', payload: mail }]);
+    // @ts-expect-error no such topic
+    await publisher.publish('mail/other', mail);
+    // @ts-expect-error the result of another topic
+    void client.subscriber('mail/bill').run(() => ({ sent: 'ada' }));
+  });
+
   it('follow any library of the standard, also one that takes its time', async () => {
     const { connect } = await start();
     const publisher = connect({ topics: defineTopics({ even }) }).publisher();
@@ -135,8 +184,8 @@ describe('definitions', () => {
     const client = new Client('http://127.0.0.1:1', { topics });
     client.subscriber('crawl/example.org');
     client.subscriber(['crawl/*', 'crawl/slow/*', 'mail.bill']);
-    // @ts-expect-error wider than any definition
-    expect(() => client.subscriber('mail.*')).toThrow(/"mail.\*" is not a topic that this client defines/);
+    // @ts-expect-error no definition begins so
+    expect(() => client.subscriber('post/*')).toThrow(/"post\/\*" is not a topic that this client defines/);
     // @ts-expect-error not defined
     expect(() => client.subscriber('male.bill')).toThrow(/"male.bill" is not a topic that this client defines/);
     client.close();

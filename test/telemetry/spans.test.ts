@@ -211,15 +211,15 @@ describe('over HTTP', () => {
     const spans = startSdk();
     const { connect } = await startWorld('over HTTP');
     await connect().publisher().publish('t', 1);
-    const [request] = await spans.until('POST /v1/topics/:topic/tasks');
+    const [request] = await spans.until('POST /v1/tasks');
     expect(brief(request!)).toEqual({
       kind: 'SERVER',
       status: 'UNSET',
       links: [],
       attributes: {
         'http.request.method': 'POST',
-        'http.route': '/v1/topics/:topic/tasks',
-        'http.response.status_code': 201,
+        'http.route': '/v1/tasks',
+        'http.response.status_code': 200,
       },
     });
     const [byServer, byClient] = spans.all().filter(({ name }) => name === 'send t');

@@ -6,7 +6,7 @@ import {
   Client,
   type ClientOptions,
   type ErrorContext,
-  type TopicSchemas,
+  type Topics,
 } from '../../../src/client/index.ts';
 import { openQueue, type Queue, type TaskInfo } from '../../../src/index.ts';
 import { eventually, startServer } from '../../http/support/server.ts';
@@ -17,7 +17,7 @@ export interface ClientWorld {
   readonly queue: Queue;
   /** What clients were told of in the background. */
   readonly told: readonly Told[];
-  connect<T extends TopicSchemas = AnyTopics>(options?: ClientOptions<T>): Client<T>;
+  connect<T extends Topics<T> = AnyTopics>(options?: ClientOptions<T>): Client<T>;
 }
 
 export const KINDS = ['over HTTP', 'in process'] as const;
@@ -49,6 +49,7 @@ export async function startWorld(kind: Kind): Promise<ClientWorld> {
 /** A queue as clients call it, with some calls in the test's hand. */
 export const tapped = (queue: Queue, calls: Partial<Backend>): Backend => ({
   enqueue: (topic, tasks, options) => queue.enqueue(topic, tasks, options),
+  enqueueMany: (tasks, options) => queue.enqueueMany(tasks, options),
   lease: (request) => queue.lease(request),
   settle: (request) => queue.settle(request),
   task: (topic, id, options) => queue.task(topic, id, options),

@@ -1,0 +1,101 @@
+/**
+ * A forward proxy is the way out of many company networks. The client finds it in HTTPS_PROXY, HTTP_PROXY and NO_PROXY, as curl
+ * does. For https it opens a tunnel, so the proxy sees neither the API key nor the tasks.
+ */
+import http from 'node:http';
+import https from 'node:https';
+import { BlockList, isIP } from 'node:net';
+import type { Duplex } from 'node:stream';
+import { urlToHttpOptions } from 'node:url';
+import { invalid } from '../core/errors.ts';
+
+/** How long a proxy may take to open a tunnel. */
+const TUNNEL_MS = 10_000;
+/** No proxy can reach these addresses of this machine. */
+const LOOPBACK = ['localhost', '127.0.0.0/8', '::1'];
+
+/**
+ * Returns the proxy for an address. Null: the client connects directly.
+ * @throws QueueError `invalid-input` if the variable holds no address
+ */
+export function proxyFor(target: URL, env: Readonly<Record<string, string | undefined>> = process.env): URL | null {
+  const read = (name: string): string => env[name.toLowerCase()] || env[name] || '';
+  const name = target.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY';
+  const text = read(name);
+  const exceptions = [
+    ...LOOPBACK,
+    ...read('NO_PROXY')
+      .toLowerCase()
+      .split(/[\s,]+/),
+  ];
+  if (text === '' || exceptions.some((entry) => matches(entry, target))) return null;
+  const address = text.includes('://') ? text : `http://${text}`;
+  if (/^https?:/.test(address) && URL.canParse(address)) return new URL(address);
+  throw invalid(
+    name,
+    text.replace(/^.*@/s, '…@'),
+    'the address of an http or https proxy',
+    'http://proxy.example:3128',
+  );
+}
+
+/** Whether an entry of NO_PROXY covers an address: `*`, a domain with its subdomains, a host and port, or an IP range. */
+function matches(entry: string, target: URL): boolean {
+  const host = target.hostname.replace(/^\[|\]$/g, '');
+  const [network = '', bits] = entry.split('/');
+  if (bits !== undefined) return isInRange(host, network, Number(bits));
+  const domain = entry.replace(/^\*?\./, '');
+  const names = [host, target.hostname, authorityOf(target)];
+  return entry === '*' || (domain !== '' && names.some((name) => name === domain || name.endsWith(`.${domain}`)));
+}
+
+function isInRange(host: string, network: string, bits: number): boolean {
+  const version = isIP(host);
+  if (version === 0 || isIP(network) !== version || !(bits >= 0 && bits <= (version === 4 ? 32 : 128))) return false;
+  const family = version === 4 ? 'ipv4' : 'ipv6';
+  const range = new BlockList();
+  range.addSubnet(network, Math.floor(bits), family);
+  return range.check(host, family);
+}
+
+const authorityOf = ({ hostname, port, protocol }: URL): string =>
+  `${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`;
+
+/** The header with the user and password of a proxy's address. */
+export function proxyAuthorization(proxy: URL): Record<string, string> {
+  const { auth } = urlToHttpOptions(proxy);
+  return auth ? { 'proxy-authorization': `Basic ${Buffer.from(auth).toString('base64')}` } : {};
+}
+
+/** Makes TLS connections to one server through the tunnels of a proxy (CONNECT). */
+export class TunnelAgent extends https.Agent {
+  readonly #proxy: URL;
+  readonly #authority: string;
+
+  constructor(proxy: URL, target: URL, options: https.AgentOptions) {
+    super(options);
+    this.#proxy = proxy;
+    this.#authority = authorityOf(target);
+  }
+
+  override createConnection(options: https.RequestOptions, done: (error: Error | null, socket?: Duplex) => void) {
+    const { protocol, hostname, port } = urlToHttpOptions(this.#proxy);
+    const request = (protocol === 'https:' ? https : http).request({
+      ...{ hostname, port, method: 'CONNECT', path: this.#authority, agent: false },
+      // Otherwise Node would check the certificate of an https proxy against the name in the Host header.
+      servername: isIP(hostname!) === 0 ? hostname! : '',
+      headers: { host: this.#authority, ...proxyAuthorization(this.#proxy) },
+    });
+    const timer = setTimeout(() => request.destroy(new Error(`no tunnel within ${TUNNEL_MS} ms`)), TUNNEL_MS);
+    request.once('close', () => clearTimeout(timer));
+    const fail = (why: string): void => done(new Error(`the proxy ${this.#proxy.host} ${why}`));
+    request.once('error', (error: NodeJS.ErrnoException) => fail(`failed with ${error.code ?? error.message}`));
+    request.once('connect', ({ statusCode }, socket) => {
+      if (statusCode === 200) return done(null, super.createConnection({ ...options, socket } as never)!);
+      socket.destroy();
+      fail(`refused the tunnel with the status ${statusCode}`);
+    });
+    request.end();
+    return undefined;
+  }
+}

@@ -1,0 +1,115 @@
+/**
+ * The client has a method for each operation of the table, apart from those that publishers and subscribers use. The methods
+ * have the names and arguments of the embedded queue. They retry while no server answers.
+ */
+import { setMaxListeners } from 'node:events';
+import {
+  type Args,
+  classWith,
+  HTTP_OPERATIONS,
+  type HttpOperation,
+  invoke,
+  type NamesWith,
+  OPERATIONS,
+  type Output,
+} from '../api/operations/index.ts';
+import type { QueueMethods } from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
+import { Semaphore } from '../core/semaphore.ts';
+import type { ClientContext } from './context.ts';
+import { ClientClosedError, ConnectionError } from './errors.ts';
+import { HttpQueue } from './http-queue.ts';
+import { type WithUnits, withoutUnits } from './with-units.ts';
+
+export type ClientOperation =
+  | Exclude<HttpOperation, NamesWith<{ route: 'custom' } | { tag: 'leases' }>>
+  | 'taskByMessageId'
+  | 'drained';
+
+export const CLIENT_OPERATIONS = [
+  ...HTTP_OPERATIONS.filter((name) => {
+    const operation = OPERATIONS[name];
+    return operation.route !== 'custom' && operation.http !== null && operation.tag !== 'leases';
+  }),
+  'taskByMessageId',
+  'drained',
+] as readonly ClientOperation[];
+
+type Loose<List extends readonly unknown[]> = { [I in keyof List]: WithUnits<List[I]> };
+/** The client declares these itself, with the types of its topics. */
+type Typed = 'task' | 'taskByMessageId';
+type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
+
+/** Mapping over `QueueMethods` keeps its documentation. Operations with the scope `filter` lose their server-side argument. */
+type Methods = {
+  readonly [N in keyof OfQueue]: (
+    ...args: Loose<N extends NamesWith<{ scope: 'filter' }> ? Args<N> : Parameters<OfQueue[N]>>
+  ) => ReturnType<OfQueue[N]>;
+} & {
+  readonly [N in Exclude<ClientOperation, keyof QueueMethods>]: (...args: Loose<Args<N>>) => Promise<Output<N>>;
+};
+
+/** The base class of the client. */
+export const ClientBase = classWith<Methods, ClientOperation>(CLIENT_OPERATIONS);
+
+/** The maximum numbers of concurrent calls to a server. Further calls wait, so that a loop cannot take all its connections. */
+const CONNECTIONS = { short: 8, waiting: 32 } as const;
+
+/** Carries out the operations of one client. */
+export class Operations {
+  readonly #context: ClientContext;
+  readonly #isRemote: boolean;
+  readonly #closing = new AbortController();
+  /** The running calls that change the queue. */
+  readonly #writes = new Set<Promise<unknown>>();
+  readonly #short = new Semaphore(CONNECTIONS.short);
+  readonly #waiting = new Semaphore(CONNECTIONS.waiting);
+
+  constructor(context: ClientContext) {
+    this.#context = context;
+    this.#isRemote = context.backend instanceof HttpQueue;
+    // Lifts Node's limit of listeners, because each running call adds one to this signal.
+    setMaxListeners(0, this.#closing.signal);
+  }
+
+  call(name: ClientOperation, args: readonly unknown[]): Promise<unknown> {
+    const call = this.#call(name, args, this.#closing.signal);
+    if (!OPERATIONS[name].writes) return call;
+    this.#writes.add(call);
+    return call.finally(() => this.#writes.delete(call));
+  }
+
+  /** Resolves when the changes that are under way have ended. A drain waits for this. */
+  async written(): Promise<void> {
+    await Promise.allSettled(this.#writes);
+  }
+
+  /** Rejects all running and later calls with `ClientClosedError`. */
+  close(): void {
+    this.#closing.abort(new ClientClosedError());
+  }
+
+  async #call(name: ClientOperation, given: readonly unknown[], closing: AbortSignal): Promise<unknown> {
+    const { backend, connection, retryMs } = this.#context;
+    const operation = OPERATIONS[name];
+    if (!(name in backend) || (operation.route === 'server' && !this.#isRemote))
+      throw new QueueError('unsupported', `${name} needs a server; give the client an address instead of a queue`);
+    const args = given.map((arg) => withoutUnits(arg as object));
+    const repeatable = !operation.writes || operation.repeatable;
+    const isSafe = typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
+    const send = () =>
+      connection.call(() => invoke(backend as never, name, args), {
+        forMs: retryMs,
+        signal: closing,
+        isRepeatable: (error) => isSafe || !mayHaveSucceeded(error),
+      });
+    if (!this.#isRemote) return send();
+    const waitMs = operation.waits === undefined ? 0 : (args.at(-1) as Record<string, unknown>)[operation.waits];
+    return (waitMs || name === 'drained' ? this.#waiting : this.#short).run(send, closing);
+  }
+}
+
+const mayHaveSucceeded = (error: unknown): boolean =>
+  error instanceof ConnectionError
+    ? error.mayHaveArrived
+    : error instanceof QueueError && error.code === 'outcome-unknown';

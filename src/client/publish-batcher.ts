@@ -1,0 +1,165 @@
+/**
+ * The publish batcher combines the tasks of all topics into a few calls of `enqueueMany`.
+ *
+ * - **Order.** A topic is in at most one call at a time, so the queue gets its tasks in order. Topics take turns.
+ * - **Exactly once.** Each call in flight has its own producer, which numbers the tasks. So a retry stores nothing twice.
+ * - **Splitting.** If a proxy or the server refuses a whole call for its size or for one task, the batcher sends the halves.
+ */
+import { randomUUID } from 'node:crypto';
+import { type Context, context, ROOT_CONTEXT } from '@opentelemetry/api';
+import type { EnqueueResult, Producer } from '../api/queue.ts';
+import { BATCH_ENTRIES, RECEIPT_MS } from '../core/bounds.ts';
+import { isInstance, QueueError } from '../core/errors.ts';
+import { callIn } from '../telemetry/spans.ts';
+import type { ClientContext } from './context.ts';
+import { isTransient } from './errors.ts';
+import { Fifo } from './fifo.ts';
+
+/** The maximum number of concurrent calls, and so of connections. More would add load to a server that is already slow. */
+const CALLS = 4;
+/** The maximum size of the tasks in one call. With its envelope, the call stays below the 1 MiB that nginx allows by default. */
+const CALL_BYTES = 1_000_000;
+
+interface Waiting {
+  /** The task as JSON. */
+  readonly text: string;
+  readonly bytes: number;
+  readonly addedAt: number;
+  /** The trace context of the caller. */
+  readonly context: Context;
+  readonly resolve: (result: EnqueueResult) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** The unsent tasks of one topic. A backlog exists while it waits for its turn, or while its topic is in a call. */
+interface Backlog {
+  readonly topic: string;
+  readonly tasks: Fifo<Waiting>;
+}
+
+export class PublishBatcher {
+  /** The size of all tasks that have no result yet. */
+  bytes = 0;
+  readonly #context: ClientContext;
+  readonly #closing: AbortSignal;
+  readonly #backlogs = new Map<string, Backlog>();
+  readonly #turns = new Fifo<Backlog>();
+  /** The producers without a call in flight, each with its next sequence number. */
+  readonly #idle: Producer[] = [];
+  #calls = 0;
+  #maxBytes = CALL_BYTES;
+  #isScheduled = false;
+
+  /** @param closing aborts all calls */
+  constructor(context: ClientContext, closing: AbortSignal) {
+    this.#context = context;
+    this.#closing = closing;
+  }
+
+  /** Adds a task to a call at the end of this turn of the event loop, or later. @param text the task as JSON */
+  add(topic: string, text: string): Promise<EnqueueResult> {
+    return new Promise((resolve, reject) => {
+      let backlog = this.#backlogs.get(topic);
+      if (backlog === undefined) {
+        backlog = { topic, tasks: new Fifo() };
+        this.#backlogs.set(topic, backlog);
+        this.#turns.push(backlog);
+      }
+      const bytes = Buffer.byteLength(text) + 1;
+      backlog.tasks.push({ text, bytes, addedAt: performance.now(), context: context.active(), resolve, reject });
+      this.bytes += bytes;
+      this.#schedule();
+    });
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    setImmediate(() => {
+      this.#isScheduled = false;
+      while (this.#calls < CALLS && this.#turns.first !== undefined) void this.#call();
+    });
+  }
+
+  async #call(): Promise<void> {
+    const { batch, backlogs } = this.#nextBatch();
+    const producer = this.#idle.pop() ?? { id: randomUUID(), sequence: 0 };
+    let { id } = producer;
+    this.#calls++;
+    try {
+      if (batch.length > 0) await this.#send(batch, producer);
+    } catch (error) {
+      // A copy of this process, such as a restored snapshot, uses the same id.
+      if (isInstance(error, QueueError) && error.code === 'sequence-reused') id = randomUUID();
+      for (const { reject } of batch) reject(error);
+      if (isTransient(error)) this.#rejectOverdue(error);
+    }
+    this.#calls--;
+    this.#idle.push({ id, sequence: producer.sequence + batch.length });
+    for (const { bytes } of batch) this.bytes -= bytes;
+    for (const backlog of backlogs) {
+      if (backlog.tasks.first === undefined) this.#backlogs.delete(backlog.topic);
+      else this.#turns.push(backlog);
+    }
+    if (this.#turns.first !== undefined) this.#schedule();
+  }
+
+  /** Takes tasks from the topics whose turn it is. A task above the size limit gets a call of its own. */
+  #nextBatch(): { readonly batch: readonly Waiting[]; readonly backlogs: readonly Backlog[] } {
+    const batch: Waiting[] = [];
+    const backlogs: Backlog[] = [];
+    let bytes = 0;
+    const fits = (task: Waiting): boolean =>
+      batch.length === 0 || (batch.length < BATCH_ENTRIES && bytes + task.bytes <= this.#maxBytes);
+    for (let backlog = this.#turns.first; backlog !== undefined; backlog = this.#turns.first) {
+      const { tasks } = backlog;
+      if (tasks.first !== undefined && !fits(tasks.first)) break;
+      backlogs.push(this.#turns.shift());
+      while (tasks.first !== undefined && fits(tasks.first)) {
+        bytes += tasks.first.bytes;
+        batch.push(tasks.shift());
+      }
+    }
+    return { batch, backlogs };
+  }
+
+  /** Sends tasks, and gives each its result. @throws an error that applies to all tasks that have no result yet */
+  async #send(batch: readonly Waiting[], producer: Producer): Promise<void> {
+    try {
+      const results = await this.#enqueue(batch, producer);
+      for (const [at, { resolve }] of batch.entries()) resolve(results[at]!);
+    } catch (error) {
+      const code = isInstance(error, QueueError) ? error.code : null;
+      if (code !== 'body-too-large' && code !== 'invalid-input') throw error;
+      if (batch.length === 1) return batch[0]!.reject(error);
+      if (code === 'body-too-large') {
+        this.#maxBytes = Math.min(this.#maxBytes, batch.reduce((sum, { bytes }) => sum + bytes, 0) / 2);
+      }
+      const half = batch.length >> 1;
+      await this.#send(batch.slice(0, half), producer);
+      await this.#send(batch.slice(half), { id: producer.id, sequence: producer.sequence + half });
+    }
+  }
+
+  #enqueue(batch: readonly Waiting[], producer: Producer): Promise<readonly EnqueueResult[]> {
+    const { connection, enqueueJson, retryMs } = this.#context;
+    const texts = batch.map(({ text }) => text);
+    // The queue forgets a call after a day. This uses the wall clock, which also runs while the machine sleeps.
+    const safeUntil = Date.now() + RECEIPT_MS / 2;
+    const retry = { forMs: retryMs, signal: this.#closing, isRepeatable: () => Date.now() < safeUntil };
+    // A call with several tasks has no single parent span.
+    const parent = batch.length === 1 ? batch[0]!.context : ROOT_CONTEXT;
+    return callIn(parent, () => connection.call(() => enqueueJson(texts, producer), retry));
+  }
+
+  /** Fails the tasks that have waited for `retryMs` behind a failing call. Otherwise each batch would wait that long again. */
+  #rejectOverdue(error: unknown): void {
+    const addedBefore = performance.now() - this.#context.retryMs;
+    for (const { tasks } of this.#backlogs.values()) {
+      while (tasks.first !== undefined && tasks.first.addedAt <= addedBefore) {
+        this.bytes -= tasks.first.bytes;
+        tasks.shift().reject(error);
+      }
+    }
+  }
+}

@@ -1,0 +1,68 @@
+/** Publishes the tasks of an iterable with backpressure: it reads the next task only while few are under way. */
+import { invalid, type QueueError } from '../core/errors.ts';
+import { checkFields } from '../core/fields.ts';
+import { isRefusal } from './errors.ts';
+
+export interface PublishManyOptions<Task> {
+  /** Receives each task that the queue refuses, and the call goes on. Default: the first refusal ends the call. */
+  readonly onRefused?: (error: QueueError, task: Task) => void;
+}
+
+export interface PublishCounts {
+  /** The number of new tasks. */
+  readonly published: number;
+  /** The number of tasks whose message id the topic had already. */
+  readonly deduplicated: number;
+  /** The number of tasks that went to `onRefused`. */
+  readonly refused: number;
+}
+
+const OPTIONS: ReadonlySet<string> = new Set<keyof PublishManyOptions<never>>(['onRefused']);
+/** The limits of the tasks under way. They keep all calls of the batcher full. */
+const AHEAD = { tasks: 2_000, bytes: 16 * 1024 * 1024 } as const;
+
+/** @param batcher tells the size of the tasks under way */
+export async function publishAll<Task>(
+  tasks: Iterable<Task> | AsyncIterable<Task>,
+  options: PublishManyOptions<Task>,
+  publish: (task: Task) => Promise<{ readonly deduplicated: boolean }>,
+  batcher: { readonly bytes: number },
+): Promise<PublishCounts> {
+  checkFields(options, '', 'the options of publishMany', OPTIONS, '{ onRefused: console.error }');
+  if (typeof tasks !== 'object' || tasks === null || !(Symbol.iterator in tasks || Symbol.asyncIterator in tasks))
+    throw invalid('/tasks', tasks, 'an iterable of tasks', '[{"topic": "mail/welcome", "payload": 1}]');
+  const counts = { published: 0, deduplicated: 0, refused: 0 };
+  const failures: unknown[] = [];
+  let underWay = 0;
+  let wake = (): void => {};
+  const nextResult = () => new Promise<void>((resolve) => (wake = resolve));
+  const publishOne = async (task: Task): Promise<void> => {
+    try {
+      counts[(await publish(task)).deduplicated ? 'deduplicated' : 'published']++;
+    } catch (error) {
+      if (options.onRefused === undefined || !isRefusal(error)) throw error;
+      counts.refused++;
+      await options.onRefused(error, task);
+    }
+  };
+  const ended = (): void => {
+    underWay--;
+    wake();
+  };
+  const failed = (error: unknown): void => {
+    if (failures.length === 0) failures.push(error);
+    ended();
+  };
+  try {
+    for await (const task of tasks) {
+      if (failures.length > 0) break;
+      underWay++;
+      publishOne(task).then(ended, failed);
+      while (underWay >= AHEAD.tasks || (underWay > 0 && batcher.bytes >= AHEAD.bytes)) await nextResult();
+    }
+  } finally {
+    while (underWay > 0) await nextResult();
+  }
+  if (failures.length > 0) throw failures[0];
+  return counts;
+}

@@ -1,0 +1,75 @@
+/** The types of payloads and results, by topic. They exist only in the compiler; `topic-schemas.ts` checks at run time. */
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { TaskInfo } from '../api/queue.ts';
+
+/** The types of one topic. Both are JSON values or bytes. */
+export interface TopicType {
+  readonly payload: unknown;
+  readonly result?: unknown;
+}
+
+/**
+ * The topics of a client, each with its types or with the schema of its payload. A name that ends with `*` stands for all topics
+ * that begin with the rest.
+ *
+ *     new Client<{ 'mail/welcome': { payload: Mail; result: Receipt }; 'crawl/*': { payload: Page } }>();
+ */
+export type Topics<T> = { readonly [K in keyof T]: TopicType | StandardSchemaV1 };
+
+// biome-ignore lint/suspicious/noExplicitAny: as with JSON.parse, code that declares no types must compile without casts
+type Untyped = any;
+
+/** The topics of a client without types: any payload and any result for any topic. */
+export type AnyTopics = { readonly '*': { readonly payload: Untyped; readonly result: Untyped } };
+
+/** The topic names that a key matches: the key itself, or for `mail/*` any name that begins with `mail/`. */
+export type NameOf<K> = K extends `${infer Prefix}*` ? `${Prefix}${string}` : K & string;
+
+/** All topics that are defined. */
+export type TopicName<T> = NameOf<keyof T>;
+
+/** The prefixes that contain a name: `a/*` and `a/b/*` for `a/b/c`. */
+type PrefixesOf<Name, Before extends string = ''> = Name extends `${infer Part}/${infer Rest}`
+  ? `${Before}${Part}/*` | PrefixesOf<Rest, `${Before}${Part}/`>
+  : never;
+
+/** What a subscriber can ask for: a defined topic, or a prefix of defined topics. */
+export type TopicSelector<T> = TopicName<T> | PrefixesOf<keyof T> | '*';
+
+/** The keys that are prefixes of a name. */
+type Covering<Key, N> = Key extends `${infer Prefix}*` ? (N extends `${Prefix}${string}` ? Key : never) : never;
+/** The prefixes among `Keys` that no longer one extends. */
+type Longest<Keys, Key = Keys> = Key extends `${infer Prefix}*`
+  ? [Extract<Exclude<Keys, Key>, `${Prefix}${string}`>] extends [never]
+    ? Key
+    : never
+  : never;
+
+/** The definition that applies to a topic: its own, or that of its longest prefix. */
+type Definition<T, N> = N extends keyof T ? T[N] : T[Longest<Covering<keyof T, N>> & keyof T];
+
+type Input<D> = D extends StandardSchemaV1
+  ? StandardSchemaV1.InferInput<D>
+  : D extends TopicType
+    ? D['payload']
+    : never;
+type Output<D> = D extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<D> : Input<D>;
+type Result<D> = D extends { readonly result: infer R } ? R : Untyped;
+
+/** The payload that a publisher gives for a topic. */
+export type PayloadOf<T, N> = Input<Definition<T, N>>;
+/** The payload that a handler gets. With a schema, it is the parsed one. */
+export type ParsedPayloadOf<T, N> = Output<Definition<T, N>>;
+/** The result of a topic's tasks. */
+export type ResultOf<T, N> = Result<Definition<T, N>>;
+
+/** The names and prefixes that a selector stands for: the keys below it, and itself if a definition applies to it. */
+export type Selected<T, N> =
+  | (N extends `${infer Prefix}*` ? Extract<keyof T, `${Prefix}${string}`> : never)
+  | (N extends TopicName<T> ? N : never);
+
+/** A task as the queue has it, with the types of its topic. */
+export type TaskInfoOf<T, N> = Omit<TaskInfo, 'payload' | 'result'> & {
+  readonly payload: PayloadOf<T, N>;
+  readonly result: ResultOf<T, N> | null;
+};

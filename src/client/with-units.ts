@@ -1,0 +1,39 @@
+/** The client's options accept durations, dates and rates as people write them. The queue gets plain numbers. */
+import { invalid } from '../core/errors.ts';
+import { type Duration, parseDuration, parseRate, type Rate } from '../core/units.ts';
+
+const TIMES = ['runAt', 'blockedUntil'] as const;
+
+/** Options in which `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and `rate` takes `'100/m'`. */
+export type WithUnits<Options> = {
+  [K in keyof Options]:
+    | Options[K]
+    | (K extends `${string}Ms` ? Duration : K extends (typeof TIMES)[number] ? Date : K extends 'rate' ? Rate : never);
+};
+
+/**
+ * Converts durations, dates and rates to numbers. It leaves all other values to the checks of their options.
+ * @throws QueueError `invalid-input`
+ */
+export function withoutUnits<Options>(options: WithUnits<Options>): Options {
+  let plain = options;
+  if (typeof options !== 'object') return options as Options;
+  for (const name in options) {
+    const value = plainValue(name, options[name]);
+    if (!Object.is(value, options[name])) plain = { ...plain, [name]: value };
+  }
+  return plain as Options;
+}
+
+function plainValue(name: string, value: unknown): unknown {
+  if (value instanceof Date && (TIMES as readonly string[]).includes(name)) {
+    if (Number.isNaN(value.getTime())) throw invalid(`/${name}`, String(value), 'a time', 'new Date(2030, 0, 31)');
+    return value.getTime();
+  }
+  if (typeof value !== 'string' || !(name.endsWith('Ms') || name === 'rate')) return value;
+  const parsed = name === 'rate' ? parseRate(value) : parseDuration(value);
+  if (parsed !== null) return parsed;
+  throw name === 'rate'
+    ? invalid('/rate', value, 'a number of tasks in a time', '"100/m"')
+    : invalid(`/${name}`, value, 'milliseconds, or a number with a unit (ms, s, m, h, d)', '"30s"');
+}

@@ -1,0 +1,73 @@
+/** The client's methods that derive from the table of operations. */
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { HTTP_OPERATIONS, OPERATIONS } from '../../src/api/operations/index.ts';
+import { Client, ClientClosedError } from '../../src/client/index.ts';
+import { serverForTest } from '../http/support/server.ts';
+import { onBoth, stands, startWorld } from './support/queue.ts';
+
+onBoth('operations', (start) => {
+  it('set limits and schedules, with durations, dates and rates as people write them', async () => {
+    const client = (await start()).connect();
+    const blockedUntil = new Date('2030-01-31');
+    const { settings } = await client.configure('pay/*', { rate: '100/m', cooldownMs: '2s', blockedUntil });
+    const rate = { tasks: 100, perMs: 60_000, burst: 100 };
+    expect(settings).toMatchObject({ rate, cooldownMs: 2_000, blockedUntil: blockedUntil.getTime() });
+    await client.setSchedule('daily', { topic: 'reports', pattern: '0 8 * * *', payload: 1, ttlMs: '1h' });
+    expect(await client.schedule('daily')).toMatchObject({ ttlMs: 3_600_000 });
+    // @ts-expect-error no unit
+    await expect(client.configure('pay/*', { cooldownMs: '2' })).rejects.toThrow(/cooldownMs: "2" is not .* a unit/);
+  });
+
+  it('find, cancel and redrive tasks, and wait for a result by its id', async () => {
+    const { connect, queue } = await start();
+    const client = connect();
+    const { id } = await client.publisher().publish('mail/a', { to: 'ada' }, { messageId: 'm' });
+    expect((await client.taskByMessageId('mail/a', 'm')).payload.to).toBe('ada');
+    await queue.settle({ nack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, dead: true })) });
+    expect(await client.redrive('mail/*')).toMatchObject({ redriven: 1 });
+    await queue.settle({ ack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, result: 7 })) });
+    expect(await connect().result('mail/a', id, { timeoutMs: '1m' })).toBe(7);
+    await expect(client.cancel('mail/a', id)).rejects.toMatchObject({ code: 'task-settled' });
+    await expect(client.purge(undefined as never)).rejects.toThrow(/topic/);
+  });
+
+  it('wait until a prefix is drained', async () => {
+    const client = (await start()).connect();
+    expect(await client.drained('unknown')).toBe(true);
+    const { id } = await client.publisher().publish('mail/a', 1);
+    expect(await client.drained('mail/*', { timeoutMs: 0 })).toBe(false);
+    const stop = new AbortController();
+    const [drained, stopped] = [client.drained('mail/*'), client.drained('mail/*', { signal: stop.signal })];
+    expect(await stands(drained)).toBe('pending');
+    stop.abort();
+    expect(await stopped).toBe(false);
+    await client.cancel('mail/a', id);
+    expect(await drained).toBe(true);
+  });
+
+  it('that change the queue end before a drain does', async () => {
+    const client = (await start()).connect();
+    const paused = client.pause('mail');
+    await client.drain();
+    expect(await paused).toMatchObject({ settings: { paused: true } });
+    await expect(client.topics()).rejects.toThrow(ClientClosedError);
+  });
+});
+
+it('the client has each route of the API, or a publisher or subscriber that uses it', async () => {
+  const client = (await startWorld('in process')).connect();
+  const tags = HTTP_OPERATIONS.filter((name) => !(name in client)).map((name) => {
+    const operation = OPERATIONS[name];
+    return 'tag' in operation && operation.tag === 'leases' ? 'leases' : name;
+  });
+  expect(new Set(tags)).toEqual(new Set(['enqueue', 'enqueueMany', 'leases']));
+  await expect(client.me()).rejects.toMatchObject({ code: 'unsupported' });
+});
+
+it('a client without an address takes EBBMARK_URL', async () => {
+  vi.stubEnv('EBBMARK_URL', (await serverForTest()).url);
+  const client = new Client();
+  vi.unstubAllEnvs();
+  onTestFinished(() => client.close());
+  expect(await client.me()).toMatchObject({ requiresKeys: false });
+});

@@ -1,0 +1,109 @@
+/** The client behind a reverse proxy that has limits of its own, and behind the forward proxy of a company network. */
+import { once } from 'node:events';
+import http from 'node:http';
+import net from 'node:net';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { proxyFor } from '../../src/client/forward-proxy.ts';
+import { Client, type ClientOptions } from '../../src/client/index.ts';
+import { serverForTest, type TestServer } from '../http/support/server.ts';
+import { makeAuthority } from '../support/authority.ts';
+
+/** Starts a proxy that passes requests and tunnels on to a server, whatever host they name. */
+async function startProxy({ port }: TestServer, statusFor: (bytes: number) => number | null = () => null) {
+  const seen: http.IncomingMessage[] = [];
+  const proxy = http.createServer((request, response) => {
+    seen.push(request);
+    const status = statusFor(Number(request.headers['content-length'] ?? 0));
+    if (status !== null) return void request.resume().once('end', () => response.writeHead(status).end('<html>'));
+    const { method, headers, url } = request;
+    const options = { port, method, path: new URL(url!, 'http://x').pathname, agent: false };
+    const passed = http.request({ ...options, headers: { ...headers, host: `127.0.0.1:${port}` } }, (answer) =>
+      answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+    );
+    request.pipe(passed);
+  });
+  proxy.on('connect', (request, socket) => {
+    seen.push(request);
+    if (request.headers['proxy-authorization'] === undefined) return void socket.end('HTTP/1.1 407 No\r\n\r\n');
+    const tunnel = net.connect(port, '127.0.0.1', () => socket.write('HTTP/1.1 200 OK\r\n\r\n'));
+    for (const end of [socket, tunnel]) end.on('error', () => {});
+    socket.pipe(tunnel).pipe(socket);
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void proxy.close().closeAllConnections());
+  return { seen, host: `127.0.0.1:${(proxy.address() as net.AddressInfo).port}` };
+}
+
+function connect(url: string, options: ClientOptions = {}, env: Record<string, string> = {}): Client {
+  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+  const client = new Client(url, options);
+  vi.unstubAllEnvs();
+  onTestFinished(() => client.close());
+  return client;
+}
+
+it('counts the size of a call in bytes, so that text in any script passes a default nginx', async () => {
+  const server = await serverForTest();
+  const { host, seen } = await startProxy(server);
+  const publisher = connect(`http://${host}`).publisher();
+  await Promise.all(Array.from({ length: 40 }, () => publisher.publish('mail', '日'.repeat(10_000))));
+  expect(seen.map(({ headers }) => Number(headers['content-length']) <= 1024 * 1024)).toEqual([true, true]);
+});
+
+it('splits a call that a proxy finds too large, keeps the order, and fails only a task that never fits', async () => {
+  const server = await serverForTest();
+  const { host, seen } = await startProxy(server, (bytes) => (bytes > 5_000 ? 413 : null));
+  const publisher = connect(`http://${host}`).publisher();
+  const publishAll = (sizes: readonly number[]) =>
+    Promise.allSettled(sizes.map((size, n) => publisher.publish('mail', { n, text: 'x'.repeat(size) })));
+  const outcomes = await publishAll([1_000, 1_000, 1_000, 6_000, 1_000, 1_000, 1_000, 1_000]);
+  expect(outcomes[3]).toMatchObject({ reason: { code: 'body-too-large', detail: expect.stringContaining('proxy') } });
+  expect(await server.queue.lease({ max: 9 })).toMatchObject([0, 1, 2, 4, 5, 6, 7].map((n) => ({ payload: { n } })));
+  seen.length = 0;
+  await publishAll(new Array(8).fill(1_000));
+  expect(seen.filter(({ headers }) => Number(headers['content-length']) > 5_000)).toEqual([]);
+});
+
+it.each([
+  [401, 'unauthenticated'],
+  [403, 'forbidden'],
+])('does not take the status %i of a proxy for an outage', async (status, code) => {
+  const { host, seen } = await startProxy(await serverForTest(), () => status);
+  await expect(connect(`http://${host}`).publisher().publish('mail', 1)).rejects.toMatchObject({ code });
+  expect(seen).toHaveLength(1);
+});
+
+it('sends plain requests to HTTP_PROXY', async () => {
+  const { host, seen } = await startProxy(await serverForTest());
+  const client = connect('http://queue.test:8080', {}, { http_proxy: `ada:p%20w@${host}`, no_proxy: 'other.test' });
+  await client.publisher().publish('mail', 1);
+  const headers = { host: 'queue.test:8080', 'proxy-authorization': `Basic ${btoa('ada:p w')}` };
+  expect(seen).toMatchObject([{ url: 'http://queue.test:8080/v1/tasks', headers }]);
+});
+
+it('opens a tunnel through HTTPS_PROXY, and checks the certificate of the server', async () => {
+  const authority = await makeAuthority('company');
+  const tls = await authority.issue('server', { addresses: ['127.0.0.1', '192.0.2.1'] });
+  const { host, seen } = await startProxy(await serverForTest({ tls, anyHost: true }));
+  const me = (address: string, proxy: string) =>
+    connect(address, { tls: { ca: authority.ca }, retryMs: 0 }, { https_proxy: proxy, no_proxy: 'other.test' }).me();
+  await expect(me('https://192.0.2.1', `http://ada:pw@${host}`)).resolves.toMatchObject({ requiresKeys: false });
+  expect(seen).toMatchObject([{ method: 'CONNECT', url: '192.0.2.1:443' }]);
+  await expect(me('https://192.0.2.2', `http://ada:pw@${host}`)).rejects.toThrow('ERR_TLS_CERT_ALTNAME_INVALID');
+  await expect(me('https://192.0.2.1', `http://${host}`)).rejects.toThrow('refused the tunnel with the status 407');
+});
+
+it.each([
+  ['https://queue.example.org', 'example.org', false],
+  ['https://queue.example.org', 'a.test, .EXAMPLE.org', false],
+  ['https://queue.example.org', 'queue.example.org:443', false],
+  ['https://queue.example.org', '*', false],
+  ['https://10.1.2.3', '10.0.0.0/8', false],
+  ['https://localhost:8080', '', false],
+  ['https://[::1]:8080', '', false],
+  ['http://queue.example.org', '', false],
+  ['https://queue.example.org', 'ample.org,queue.example.org:80,10.0.0.0/8,', true],
+  ['https://11.1.2.3', '10.0.0.0/8', true],
+])('%s with NO_PROXY=%s uses the proxy: %s', (url, NO_PROXY, isUsed) => {
+  expect(proxyFor(new URL(url), { HTTPS_PROXY: 'proxy.test:3128', NO_PROXY }) !== null).toBe(isUsed);
+});
