@@ -189,12 +189,12 @@ export class Engine {
   /**
    * Decides a caller's list of items. That takes one decision, unless the items need more than `STEP_BYTES` of large rows. Then
    * it takes several, each with its own commit.
-   * @param decide returns one result for each item of a step. `offset` is the index of the step's first item
+   * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
    * @throws the errors of `execute`. If an earlier step is durable by then, QueueError `outcome-unknown` takes their place
    */
   async executeInSteps<I, R>(
     items: readonly I[],
-    decide: (step: readonly I[], offset: number) => readonly R[],
+    decide: (step: readonly I[], earlier: readonly R[]) => readonly R[],
   ): Promise<R[]> {
     const results: R[] = [];
     let size = items.length;
@@ -203,7 +203,7 @@ export class Engine {
       const step = items.slice(offset, offset + size);
       try {
         results.push(
-          ...(await this.execute(() => decide(step, offset), undefined, step.length > 1 ? STEP_BYTES : undefined)),
+          ...(await this.execute(() => decide(step, results), undefined, step.length > 1 ? STEP_BYTES : undefined)),
         );
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);

@@ -1,6 +1,7 @@
 /** An ordered topic leases a task only after all earlier tasks are settled. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import type { LeaseRequest, SettingsPatch } from '../../src/api/queue.ts';
+import { State } from '../../src/engine/state/state.ts';
 import { leasesOf } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
 import { Server } from './support/server.ts';
@@ -157,4 +158,20 @@ test('tasks that a topic had before it became ordered come first', async () => {
   await queue.configure('a', { ordered: true });
   await queue.enqueue('a', { payload: 'new', priority: 9 });
   expect(await drain(server)).toEqual([9, 0, 5, 'new']);
+});
+
+test('a nack reads no other lease in a topic that became ordered with many leases', async () => {
+  const server = await started({ ordered: false });
+  const tasks = [];
+  for (let call = 0; call < 2; call++) {
+    await put(server, ...Array(1_000).keys());
+    tasks.push(...(await lease(server, { max: 1_000 })));
+  }
+  await server.queue.configure('orders/*', { ordered: true });
+  const peek = vi.spyOn(State.prototype, 'peek');
+  const { nack } = await server.queue.settle({ nack: leasesOf(tasks.slice(0, 50).reverse()) });
+  const reads = peek.mock.calls.length;
+  peek.mockRestore();
+  expect(nack.filter(({ ok }) => ok)).toHaveLength(50);
+  expect(reads).toBeLessThan(500);
 });

@@ -4,6 +4,7 @@ import { silentLogger } from '../../src/api/logger.ts';
 import type { TaskInput } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { Server } from './support/server.ts';
 
 const MB = 1_000_000;
@@ -46,7 +47,7 @@ function meteredStore(server: Server, isInline: boolean) {
 async function start(server: Server, isInline = true) {
   const { store, load } = meteredStore(server, isInline);
   const env = { ...server.clock.environment, soon: queueMicrotask, cacheBytes: MB };
-  return { queue: await EngineQueue.start(store, env, silentLogger), load };
+  return { queue: await EngineQueue.start(store, env, silentLogger), load, store };
 }
 
 test.each<[string, number, number, Partial<TaskInput>, number]>([
@@ -115,6 +116,29 @@ describe.each([
     expect((await queue.lease({ max: TASKS })).map((task) => task.payload)).toEqual([...inputs.keys()]);
   });
 
+  test('a producer can repeat a call that took several steps, also after a failure between them', async () => {
+    const { queue, load, store } = await restarted(async () => {});
+    const tasks = inputs.flatMap(({ messageId }, index) => [
+      { topic: 'a', messageId, payload: index, onDuplicate: 'replace' as const },
+      { topic: 'b', payload: index },
+    ]);
+    const call = () => queue.enqueueMany(tasks, { producer: { id: 'p', sequence: 0 } });
+    const { commit } = store;
+    let commits = 0;
+    store.commit = (changes, trimmed) =>
+      changes.length > 0 && ++commits === 2
+        ? Promise.reject(new StoreUnavailableError('full'))
+        : commit(changes, trimmed);
+    await expect(call()).rejects.toMatchObject({ code: 'outcome-unknown' });
+    const results = await call();
+    expect(await call()).toEqual(results);
+    expect(load.peakUncommitted).toBeLessThan(20 * MB);
+    for (const topic of ['a', 'b'])
+      expect((await queue.lease({ topics: [topic], max: 1_000 })).map((task) => task.payload)).toEqual([
+        ...inputs.keys(),
+      ]);
+  });
+
   test('one call releases many large tasks with new payloads in several steps', async () => {
     const { queue, load, prepared } = await restarted(leaseAll);
     const { release } = await queue.settle({ release: prepared.map((lease) => ({ ...lease, payload: 1 })) });
@@ -150,4 +174,20 @@ describe.each([
       expect(load.peakBytes).toBeLessThan(40 * MB);
     },
   );
+});
+
+test('why reads only a step of the large tasks that block a topic', async () => {
+  const server = new Server();
+  const first = await start(server);
+  await first.queue.enqueue('a', Array(100).fill({ payload }));
+  for (let left = 100; left > 0; ) {
+    const nack = (await first.queue.lease({ max: 100 })).map(({ leaseId }) => ({ leaseId, delayMs: 60_000 }));
+    left -= (await first.queue.settle({ nack })).nack.length;
+  }
+  await first.queue.configure('a', { ordered: true });
+  await first.queue.stop();
+  const { queue, load } = await start(server);
+  load.uncommitted = load.peakUncommitted = 0;
+  expect((await queue.why('a')).blockers[0]).toMatchObject({ code: 'in-order', until: expect.any(Number) });
+  expect(load.peakUncommitted).toBeLessThan(5 * MB);
 });

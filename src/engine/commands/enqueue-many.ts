@@ -1,4 +1,4 @@
-/** Enqueues tasks into many topics, all in one decision. With a producer, a receipt for each shard makes the call repeatable. */
+/** Enqueues tasks into many topics. With a producer, a receipt for each shard makes the call repeatable. */
 import { checkTaskList, refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueResult, TaskInput, TopicTask } from '../../api/queue.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
@@ -26,6 +26,8 @@ interface Item {
   checked: Checked | null;
 }
 
+type Answer = ReturnType<Receipt['once']>;
+
 export async function enqueueMany(
   engine: Engine,
   tasks: readonly TopicTask[],
@@ -52,21 +54,23 @@ export async function enqueueMany(
     isStoreFull ??= store.isFull();
     return enqueueOne(engine, { topic, now, uids, isStoreFull, tenant }, task, position);
   };
-  const answers = await engine.execute(() => {
-    const receipts = load(engine, items, name, now);
-    const answers = forAll(items, (item) => {
+  const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
+    // A receipt covers a whole call, so each step records the results of the earlier steps again.
+    const covered = items.slice(0, earlier.length + step.length);
+    const receipts = load(engine, covered, name, now);
+    const answers = forAll(covered, (item, at) => {
       const { topic, input, position } = item;
       item.checked ??= check(input, position, null, state.topic(topic).settings, now, engine.maxPayloadBytes);
       const { checked } = item;
+      const decide = (): EnqueueResult => earlier[at]?.result ?? decideOn(item, checked);
       const receipt = receipts.get(item.shard);
-      if (receipt === undefined) return { result: decideOn(item, checked), isRepeat: false };
+      if (receipt === undefined) return { result: decide(), isRepeat: false };
       const { messageId } = input;
       const checksum = checksumOf(topic, messageId, checked instanceof QueueError ? textOf(input) : checked.payload);
-      const sequence = producer!.sequence + position;
-      return receipt.once({ sequence, checksum, messageId }, () => decideOn(item, checked));
+      return receipt.once({ sequence: producer!.sequence + position, checksum, messageId }, decide);
     });
     for (const receipt of receipts.values()) receipt.save();
-    return answers;
+    return answers.slice(earlier.length);
   });
   for (const [at, { index }] of items.entries()) results[index] = answers[at]!.result;
   countResults(

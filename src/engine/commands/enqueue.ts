@@ -64,7 +64,7 @@ export async function enqueue(
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
   let isStoreFull: boolean | undefined;
-  const results = await engine.executeInSteps(copies, (step, offset) => {
+  const results = await engine.executeInSteps<TaskInput, EnqueueResult>(copies, (step, { length: offset }) => {
     const topic = state.topic(name);
     tasks ??= copies.map((input, index) => check(input, index, key, topic.settings, now, engine.maxPayloadBytes));
     const checked = tasks.slice(offset, offset + step.length);

@@ -5,7 +5,7 @@
 
 import { type Ending, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { TIERS } from '../../core/bounds.ts';
+import { LEASE_TASKS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -37,7 +37,7 @@ interface Failure extends Ending {
 export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
   const reason = 'lease ran out';
   const isEarlier = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
-  if (topic.settings.ordered && row.era >= topic.era && [...engine.leases.of(topic)].some(isEarlier))
+  if (topic.settings.ordered && row.era >= topic.era && leasesInOrder(engine, topic).some(isEarlier))
     requeue(engine, row, { ...released(row, reason, now), leaseId: null }, null, now);
   else
     fail(
@@ -80,7 +80,7 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
     const history = historyWith(row, outcome === 'nack' ? { ...failure, outcome: 'dead' } : failure, now);
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
-    if (topic.settings.ordered && topic.settings.stopAtDead) releaseFollowers(state, topic, row, byWorker, now);
+    if (topic.settings.ordered && topic.settings.stopAtDead) releaseFollowers(engine, topic, row, byWorker, now);
     return;
   }
   const dueAt = dueAfter(row, waitMs, now);
@@ -108,7 +108,7 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
     return;
   }
   requeueInPlace(state, row, patch, dueAt, now);
-  if (ordered) releaseFollowers(state, topic, row, byWorker, now);
+  if (ordered) releaseFollowers(engine, topic, row, byWorker, now);
 }
 
 function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
@@ -121,11 +121,11 @@ function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, due
  * @param byWorker the worker itself has returned the first task. The later tasks then keep their lease id, so its reports on
  * them succeed
  */
-function releaseFollowers(state: State, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
-  const keys = topic.logs
-    .filter((log) => log.tier < TIERS && byOrder(first, log) <= 0)
-    .flatMap(({ tier, open }) => [...(open ?? [])].map((id) => ({ topic: topic.name, tier, id })))
-    .filter(({ tier, id }) => tier !== first.tier || id > first.id);
+function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
+  const { state } = engine;
+  const keys = leasesInOrder(engine, topic).filter(
+    (other) => other.leasedAt === first.leasedAt && (byOrder(other, first) || other.id - first.id) > 0,
+  );
   for (const row of state.all('task', keys)) {
     if (row.status !== 'leased' || row.leaseId !== first.leaseId) continue;
     const patch = { ...released(row, 'a task before it came back', now), leaseId: byWorker ? row.leaseId : null };
@@ -133,6 +133,13 @@ function releaseFollowers(state: State, topic: Topic, first: TaskRow, byWorker: 
     else requeueInPlace(state, row, patch, null, now);
   }
 }
+
+/**
+ * The leases of an ordered topic. They come from one call, so there are at most `LEASE_TASKS`. More leases are older than the
+ * setting `ordered`, and have no order to keep. Comparing those for each failure would take quadratic time (Q10).
+ */
+const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
+  topic.counts().leased > LEASE_TASKS ? [] : [...leases.of(topic)];
 
 /** Returns the columns of a released task. A release does not count as an attempt. */
 const released = (row: TaskRow, reason: string | null, now: number): Pick<TaskRow, 'attempt' | 'history'> => ({

@@ -6,11 +6,13 @@ import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { shellWord } from '../../core/shell-word.ts';
 import { duration } from '../../core/text.ts';
-import { DELAYED_TIER, type TaskRow } from '../../storage/tables.ts';
+import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
 import { refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
 import { first } from '../scheduling/lease-index.ts';
 import { byOrder, waitsFor } from '../state/ordered-topics.ts';
+import type { State } from '../state/state.ts';
+import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isDelayed } from '../state/transitions.ts';
@@ -83,13 +85,22 @@ const runNow = (topic: string, id: string): string =>
 function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefined {
   const { tier, open } = logs.find((log) => log.tier < TIERS && log.delayed > 0)!;
   const places = [...first(open ?? [], KNOBS.stepRows)].map((id) => ({ topic: name, tier, id }));
-  return state.all('task', places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
+  return firstRows(state, places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 
+/** The rows of the leading keys that fit into one step. */
+const firstRows = (state: State, keys: readonly KeyOf<'task'>[]): readonly TaskRow[] =>
+  state.all(
+    'task',
+    withinBytes(keys, (key) => largeBytesOf(state.topics, key)),
+  );
+
 const leasesOf = ({ state, leases }: Engine, topic: Topic): Blocker['leases'] =>
-  state
-    .all('task', [...first(leases.of(topic), LEASES_SHOWN)])
-    .map((row) => ({ id: taskIdOf(row), worker: row.worker, until: row.leaseUntil! }));
+  firstRows(state, [...first(leases.of(topic), LEASES_SHOWN)]).map((row) => ({
+    id: taskIdOf(row),
+    worker: row.worker,
+    until: row.leaseUntil!,
+  }));
 
 function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();

@@ -369,7 +369,7 @@ export const MUTANTS: readonly Mutant[] = [
     'later-ones-stay',
     'a failed task of an ordered topic does not recall the later tasks of its lease',
     RETRY,
-    'if (ordered) releaseFollowers(state, topic, row, byWorker, now);',
+    'if (ordered) releaseFollowers(engine, topic, row, byWorker, now);',
     '',
     { seeds: 1_000 },
   ),
