@@ -32,6 +32,8 @@ export class ContentWriteAhead {
   readonly #pending = new Map<object, Pending>();
   /** The last waiting call of each log. */
   readonly #last = new Map<string, Pending>();
+  /** The call whose decision is running. */
+  #deciding: object | null = null;
 
   constructor(store: Pick<Store, 'writeAhead'>) {
     this.#store = store;
@@ -43,10 +45,15 @@ export class ContentWriteAhead {
    * @throws CacheMiss
    */
   guard<A>(decide: () => A, state: State): A {
-    const answer = decide();
-    const written = this.#check(decide, state.changedRows);
-    if (written !== null) throw new CacheMiss([{ written }]);
-    return answer;
+    this.#deciding = decide;
+    try {
+      const answer = decide();
+      const written = this.#check(decide, state.changedRows);
+      if (written !== null) throw new CacheMiss([{ written }]);
+      return answer;
+    } finally {
+      this.#deciding = null;
+    }
   }
 
   /** Checks whether a call must wait for a write, its own or an earlier call's. @returns a promise to wait for, or null */
@@ -75,9 +82,12 @@ export class ContentWriteAhead {
     pending.ended.resolve();
   }
 
-  /** Whether a worker's ack, nack or other report on this task is pending, because it waits for a write of large content. */
+  /**
+   * Whether another call's report on this task waits for a write of large content. The running call does not count: the lease
+   * reaper itself writes ahead when it turns a large task into a dead letter.
+   */
   isReported({ uid }: TaskRow): boolean {
-    for (const { leased } of this.#pending.values()) if (leased.has(uid)) return true;
+    for (const [call, { leased }] of this.#pending) if (call !== this.#deciding && leased.has(uid)) return true;
     return false;
   }
 
