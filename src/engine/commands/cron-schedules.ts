@@ -99,6 +99,12 @@ export async function deleteSchedule(engine: Engine, name: string): Promise<void
   engine.schedules.clear(name);
 }
 
+/** The stored schedule, or null if it differs from `row`. It compares versions, because the cache may have reloaded the row. */
+function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
+  const stored = state.get('schedule', { name: row.name });
+  return stored?.incarnation === row.incarnation && stored.version === row.version ? stored : null;
+}
+
 function known({ state }: Engine, name: string): ScheduleRow {
   const row = state.get('schedule', { name: checkScheduleName(name) });
   if (row === null) throw scheduleNotFound(name);
@@ -115,8 +121,8 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     const now = env.now();
     if (isAhead(row, now)) {
       await engine.execute(() => {
-        if (state.get('schedule', { name }) !== row) return;
-        state.put('schedule', row, changed(row, { firedUpTo: now, nextAt: timetable.next(now) }));
+        const same = unchanged(engine, row);
+        if (same !== null) state.put('schedule', same, changed(same, { firedUpTo: now, nextAt: timetable.next(now) }));
       });
       continue;
     }
@@ -133,9 +139,10 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     }
     const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
-      if (state.get('schedule', { name }) !== row) return null;
+      const same = unchanged(engine, row);
+      if (same === null) return null;
       const enqueued = results.flatMap(({ id }, index) => (id === null ? [] : [{ at: due.times[index]!, id }]));
-      state.put('schedule', row, {
+      state.put('schedule', same, {
         ...row,
         version: row.version + 1,
         firedUpTo: due.times.at(-1)!,
