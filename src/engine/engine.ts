@@ -15,7 +15,7 @@ import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { FencedError, type Store } from '../storage/store.ts';
+import { FencedError, type Store, StoreDamagedError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
@@ -174,8 +174,7 @@ export class Engine {
         if (loads > USUAL_LOADS) await this.env.yieldToEventLoop?.();
       }
     } catch (error) {
-      // This error tells the caller that a task is settled. That settlement must be durable first.
-      if (error instanceof QueueError && error.code === 'task-settled') await commits.join();
+      if (revealsState(error, commits.isRemote)) await commits.join();
       // Triggers a commit, because cache eviction runs only after commits. Otherwise failing calls would fill the heap.
       else if (unpin !== null) void commits.join();
       throw error;
@@ -277,3 +276,19 @@ export class Engine {
     if (this.scheduler.waiters.hasWoken) void this.commits.join();
   }
 }
+
+/**
+ * Whether an error must wait for a commit, like an answer. A settlement that it reveals may not be durable yet. On a shared
+ * store, any row may be outdated: only a commit proves that no other server has taken over.
+ */
+function revealsState(error: unknown, isRemote: boolean): boolean {
+  if (!(error instanceof QueueError)) return isRemote && error instanceof StoreDamagedError;
+  return isRemote ? !STATELESS_ERRORS.has(error.code) : error.code === 'task-settled';
+}
+
+const STATELESS_ERRORS: ReadonlySet<string> = new Set([
+  'not-owner',
+  'outcome-unknown',
+  'invalid-input',
+  'shutting-down',
+]);

@@ -24,7 +24,7 @@ import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { formatLeaseToken } from '../core/lease-token.ts';
-import { pagesOf, type Store } from '../storage/store.ts';
+import { FencedError, pagesOf, type Store } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
@@ -41,6 +41,7 @@ import { createServices, type Services } from './services/create-services.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
 import { readLarge } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
+import type { Topic } from './state/topic.ts';
 import { forCallers, reasonOf } from './store-errors.ts';
 import type { Repairs, Suspect } from './suspect.ts';
 import { deferred } from './util/deferred.ts';
@@ -82,8 +83,7 @@ export class EngineQueue extends QueueBase implements Queue {
           this.#events.notify(`drained/${prefix.key.prefix}`);
         }
       },
-      damaged: ({ name, damage }) =>
-        log.error({ topic: name, damage }, 'quarantined a damaged topic; stop the servers, and run `ebbmark audit`'),
+      damaged: (topic) => void this.#reportDamage(topic, log),
       tasksDue: (topics) => this.#services.leaseReaper.add(topics),
       delayedDue: (topics) => this.#services.delayedPromoter.add(topics),
       waitingDue: (topics) => this.#services.taskExpirer.add(topics),
@@ -296,6 +296,17 @@ export class EngineQueue extends QueueBase implements Queue {
       this.#running--;
       if (this.#running === 0) this.#idle();
     }
+  }
+
+  /** Logs a quarantine, unless this server is fenced. A fenced server reads rows that the new owner is changing. */
+  async #reportDamage({ name, damage }: Topic, log: QueueLogger): Promise<void> {
+    const { commits } = this.#engine;
+    while (commits.isRemote) {
+      const error = await commits.join().catch((error: unknown) => error);
+      if (error === undefined) break;
+      if (error instanceof FencedError || this.#stopped !== null) return;
+    }
+    log.error({ topic: name, damage }, 'quarantined a damaged topic; stop the servers, and run `ebbmark audit`');
   }
 
   async #sleep(ms: number): Promise<void> {
