@@ -164,7 +164,8 @@ export class Router {
   /** Calls a method on a peer. @param isShare wraps the answer in a `Share`, which lists the shards that it covers */
   #callPeer(peer: Peer, method: Method, args: readonly unknown[], isShare = false): Promise<unknown> {
     const { bulk, waits } = PEER_METHODS[method];
-    const timeoutMs = bulk ? BULK_MS : ANSWER_MS + (waits === undefined ? 0 : WAIT_MS);
+    const waitMs = waits === undefined ? 0 : Number((args.at(-1) as Record<string, unknown> | undefined)?.[waits]) || 0;
+    const timeoutMs = bulk ? BULK_MS : ANSWER_MS + Math.max(0, Math.min(waitMs, WAIT_MS));
     const send = (args: readonly unknown[], signal?: AbortSignal) =>
       this.#send(peer, isShare ? 'share' : method, isShare ? [method, ...args] : args, timeoutMs, signal, method);
     if (waits === undefined) return send(args);
