@@ -253,7 +253,7 @@ class StoreAudit {
       const isDead = !isDelayed(task) && task.tier === DEAD_TIER;
       // Not a fault: a new task may reuse the message id of a dead letter, or an id that a purge has freed.
       if (row?.uid !== task.uid && (isDead || (row?.generation ?? 0) > 0)) continue;
-      if (row === null && task.messageId !== null && (await this.#isFoundByUid(task))) continue;
+      if (row?.uid !== task.uid && task.messageId !== null && (await this.#isFoundByUid(task))) continue;
       const place = placeOf(task);
       if (row?.uid === task.uid && row.place === place && (row.settledAt !== null) === isDead) continue;
       const detail = row === null ? 'it has no row' : `its row names task ${row.uid} at ${row.place}`;
