@@ -11,7 +11,7 @@
  *   makes calls wait for that read. So the bound needs no background job, and holds also after a pause of the process.
  * - If the store is unavailable, a server uses its cache for up to OUTAGE_MS. After that, calls fail with `store-unavailable`.
  */
-import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
+import { createHash, timingSafeEqual } from 'node:crypto';
 import {
   type ApiKey,
   endOf,
@@ -139,8 +139,13 @@ export class Keyring implements KeyCalls {
 
   async createKey(input: KeyInput): Promise<NewKey> {
     const checked = checkKey(input);
-    const id = randomBytes(KEY_ID_DIGITS / 2).toString('hex');
-    const key = formatKey(id, randomBytes(KEY_SECRET_DIGITS / 2).toString('hex'));
+    // Two tokens have 256 random bits. The hash only turns them into hex digits.
+    const randomHex = (digits: number) =>
+      sha256(this.#env.token() + this.#env.token())
+        .toString('hex')
+        .slice(0, digits);
+    const id = randomHex(KEY_ID_DIGITS);
+    const key = formatKey(id, randomHex(KEY_SECRET_DIGITS));
     const hash = sha256(key).toString('hex');
     const made = await this.#change(({ version, keys }) => {
       // Returns the key if an earlier attempt has stored it without getting a confirmation.
