@@ -35,6 +35,7 @@ const SLOW_IN_CI = [
     'schedules',
     'dashboard',
     'journal',
+    'differential',
     'mixed-load',
   ].map((name) => `test/slow/cassandra/${name}.test.ts`),
   'test/slow/faults/sqlite.test.ts',
@@ -66,7 +67,7 @@ export const SUITES: readonly Suite[] = [
   {
     name: 'simulator',
     minutes: 2,
-    short: 'npm run sim -- --seeds 1000',
+    short: 'npm run sim -- --store sqlite --seeds 300 && npm run sim -- --store cassandra --seeds 150',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
   {

@@ -27,7 +27,7 @@ export interface Moment {
   readonly clock: number;
 }
 
-/** A task as the producer sent it. The payload `{ t: token }` identifies it in deliveries. */
+/** A task as the producer sent it. The field `t` of its payload holds the token, which identifies it in deliveries. */
 export interface SentTask {
   readonly token: number;
   readonly input: TaskInput;
@@ -36,9 +36,15 @@ export interface SentTask {
 /** The arguments and the result of each kind of call. */
 export interface Calls {
   enqueue: { args: { topic: string; tasks: readonly SentTask[]; key?: string }; value: readonly EnqueueResult[] };
+  /** `batch` names the producer and the sequence number. All retries of one batch count as one call. */
+  enqueueMany: {
+    args: { batch: string; tasks: readonly (SentTask & { readonly topic: string })[] };
+    value: readonly EnqueueResult[];
+  };
   lease: { args: Omit<LeaseRequest, 'signal'>; value: readonly LeasedTask[] };
   settle: { args: SettleRequest; value: SettleResult };
   cancel: { args: { topic: string; id: string }; value: TaskInfo };
+  endAttempt: { args: { topic: string; id: string }; value: TaskInfo };
   reschedule: {
     args: { topic: string; id: string; change: { priority?: number; delayMs?: number } };
     value: TaskInfo;
@@ -54,6 +60,8 @@ export interface Calls {
   setSchedule: { args: { name: string; input: ScheduleInput }; value: ScheduleInfo };
   schedule: { args: { name: string }; value: ScheduleInfo };
   deleteSchedule: { args: { name: string }; value: null };
+  /** A call whose answer the history checker ignores. */
+  other: { args: { what: string }; value: unknown };
 }
 export type CallKind = keyof Calls;
 

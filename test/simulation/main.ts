@@ -4,17 +4,19 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { PROFILES, type Profile } from './scenario.ts';
-import { simulate } from './simulate.ts';
+import { PROFILES, STORES } from './scenario.ts';
+import { type SimulationOptions, simulate } from './simulate.ts';
 import { Summary, type SummaryNumbers } from './summary.ts';
 
-const HELP = `Simulates servers, producers, workers and operators on a virtual clock, and checks the promises Q1 to Q9.
+const HELP = `Simulates servers, producers, workers and operators on a virtual clock, and checks the promises Q1 to Q10.
+Half of the seeds run one server on a SQLite-like store. The others run one to five servers on a simulated Cassandra.
 
   npm run sim -- --seeds 2000             seeds 1 to 2000
   npm run sim -- --seeds 500 --from 7000  500 seeds, starting at 7000
   npm run sim -- --seed 42                one seed
   npm run sim -- --seed 42 --trace        one seed, with a line for each event
 
+  --store NAME     only one kind of store: ${STORES.join(', ')}
   --profile NAME   only one kind of fault: ${PROFILES.join(', ')}
   --seconds N      stop after N seconds of real time
   --jobs N         parallel processes (default: one for each core)
@@ -28,6 +30,7 @@ const { values: opt } = parseArgs({
     seeds: { type: 'string', default: '1000' },
     from: { type: 'string', default: '1' },
     seed: { type: 'string' },
+    store: { type: 'string' },
     profile: { type: 'string' },
     seconds: { type: 'string', default: '3600' },
     jobs: { type: 'string', default: String(availableParallelism()) },
@@ -58,27 +61,30 @@ async function main(): Promise<number> {
     console.log(HELP);
     return 0;
   }
-  const profile = opt.profile === undefined ? undefined : oneOf('profile', opt.profile, PROFILES);
+  const options: SimulationOptions = {
+    ...(opt.store !== undefined && { store: oneOf('store', opt.store, STORES) }),
+    ...(opt.profile !== undefined && { profile: oneOf('profile', opt.profile, PROFILES) }),
+    ...(opt.trace && { trace: console.log }),
+  };
   const first = whole('seed', opt.seed ?? opt.from);
   const count = opt.seed === undefined ? whole('seeds', opt.seeds) : 1;
   const jobs = Math.min(whole('jobs', opt.jobs), count);
   const seconds = whole('seconds', opt.seconds);
   const summary =
-    jobs > 1 ? await runInParallel(jobs, first, count, seconds) : await runSeeds(first, count, seconds, profile);
+    jobs > 1 ? await runInParallel(jobs, first, count, seconds) : await runSeeds(first, count, seconds, options);
   console.log(opt.json ? JSON.stringify(summary.numbers()) : summary.text());
   return summary.failed === 0 ? 0 : 1;
 }
 
-async function runSeeds(first: number, count: number, seconds: number, profile: Profile | undefined): Promise<Summary> {
+async function runSeeds(first: number, count: number, seconds: number, options: SimulationOptions): Promise<Summary> {
   const end = performance.now() + seconds * 1_000;
   const step = whole('step', opt.step);
-  const trace = opt.trace ? { trace: (line: string) => console.log(line) } : {};
   const summary = new Summary();
   for (let seed = first; seed < first + count && performance.now() < end; seed += step) {
-    const report = await simulate(seed, { ...(profile === undefined ? {} : { profile }), ...trace });
+    const report = await simulate(seed, options);
     summary.add(report);
     if (report.violations.length === 0) continue;
-    console.error(`seed ${seed} (${report.scenario.profile}) breaks a promise:`);
+    console.error(`seed ${seed} (${report.scenario.store}, ${report.scenario.profile}) breaks a promise:`);
     for (const violation of report.violations.slice(0, 10)) console.error(`  ${violation}`);
     if (!opt['keep-going']) break;
   }
@@ -93,9 +99,11 @@ async function runInParallel(jobs: number, first: number, count: number, seconds
     Array.from({ length: jobs }, async (_, index) => {
       const own = ['--from', String(first + index), '--seeds', String(count - index), '--seconds', String(seconds)];
       const shared = ['--step', String(jobs), '--jobs', '1', '--json'];
-      const profile = opt.profile === undefined ? [] : ['--profile', opt.profile];
+      const only = (['store', 'profile'] as const).flatMap((name) =>
+        opt[name] === undefined ? [] : [`--${name}`, opt[name]],
+      );
       const keepGoing = opt['keep-going'] ? ['--keep-going'] : [];
-      const args = [...process.execArgv, fileURLToPath(import.meta.url), ...own, ...shared, ...profile, ...keepGoing];
+      const args = [...process.execArgv, fileURLToPath(import.meta.url), ...own, ...shared, ...only, ...keepGoing];
       const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
       children.push(child);
       const out = (await child.stdout!.toArray()).join('');

@@ -1,4 +1,7 @@
 /** Runs the phases of a simulation: setup, load with faults, a drain without faults, and the final checks. */
+import { DEAD_TIER } from '../../src/core/bounds.ts';
+import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { Administrator } from './actors/administrator.ts';
 import { Client, type World } from './actors/client.ts';
 import { Operator } from './actors/operator.ts';
 import { Producer } from './actors/producer.ts';
@@ -8,8 +11,8 @@ import type { Random } from './random.ts';
 import type { Deployment } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
-/** The drain ends after this long without a task. It exceeds each delay, lease and back-off. */
-const DRAIN_IDLE_MS = 9_000;
+/** Each task is delivered within this time. It exceeds each delay, lease and back-off, and the grace after a failover. */
+const DRAIN_IDLE_MS = 15_000;
 /** The drain ends after this long without a task if the tables show no unsettled task. */
 const DRAIN_SETTLED_MS = 1_000;
 /** The maximum latency of a message when no faults occur. */
@@ -18,8 +21,11 @@ const MAX_LATENCY_MS = 50;
 const SQUATTED_MS = 3_000;
 /** A pause that is long enough for a failover. */
 const LONG_PAUSE_MS = 12_000;
-/** The deadline for a graceful stop. */
-const STOP_MS = 10_000;
+/** No lease runs out for this long after a server has got a shard. */
+const LEASE_GRACE_MS = 10_000;
+/** When no fault occurs, a waiting worker gets a new task within this time. */
+const WOKEN_MS = 1_500;
+const DAY_MS = 86_400_000;
 /** The deadline for each call after faults have stopped, including long polls. */
 const CALL_TIMEOUT_MS = 60_000;
 
@@ -41,27 +47,30 @@ export class Phases {
   }
 
   async run(): Promise<void> {
-    const { cluster, loop, scenario } = this.#world;
+    const { servers, loop, scenario } = this.#world;
     const inspector = this.#client('inspector');
-    cluster.startAll();
+    const administrator = new Administrator('administrator', this.#random.fork(), this.#world);
+    await servers.start(scenario.servers);
+    // The rules for calm runs expect leases to run out on time.
+    if (scenario.store === 'cassandra' && scenario.profile === 'calm') await loop.sleep(LEASE_GRACE_MS);
     for (const { name, patch } of scenario.topics) await inspector.configureWithRetry(name, patch);
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
     await keeper?.create();
-    this.setup = cluster.calls.map(({ n }) => n);
+    this.setup = servers.calls.map(({ n }) => n);
 
     this.#faults.rates = scenario.rates;
-    const actors = this.#actors(keeper);
+    const actors = this.#actors(keeper, administrator);
     const stopFaults = this.#injectProcessFaults();
     await actors.produced;
     // With a squatter, wait longer, so that other leases expire behind its task.
-    await loop.sleep(this.#random.exponential(scenario.squatter ? SQUATTED_MS : 500));
+    await loop.sleep(scenario.afterLoadMs + (scenario.squatter ? this.#random.exponential(SQUATTED_MS) : 0));
     await stopFaults();
     const { delayMs } = scenario.rates;
     this.#faults.rates = { ...NO_FAULTS, delayMs };
     this.#world.quiet = true;
     // Allow for actors that are still in their think time.
-    if (!(await this.#within(CALL_TIMEOUT_MS + 4_000 * scenario.timeScale, actors.finished))) {
-      for (const { n, kind, ended } of cluster.calls) {
+    if (!(await loop.within(CALL_TIMEOUT_MS + 4_000 * scenario.timeScale, actors.finished))) {
+      for (const { n, kind, ended } of servers.calls) {
         if (ended === null) this.violations.push(`liveness: ${kind} #${n} was never answered`);
       }
       if (this.violations.length === 0) this.violations.push('liveness: an actor did not finish');
@@ -70,37 +79,45 @@ export class Phases {
     while (this.#faults.late > 0) await loop.sleep(100);
     // Wait for the answers to slow commits.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
+    await servers.untilHealthy();
     // Wait until the servers are idle. An abandoned call could otherwise pause a topic after the resume below.
     for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS; ) {
       await loop.sleep(MAX_LATENCY_MS / 5);
-      if (!cluster.idle) idleSince = loop.now;
+      if (!servers.idle) idleSince = loop.now;
     }
     for (const { name, patch } of scenario.topics) {
       // With `stopAtDead`, a dead letter would block the topic for ever.
       await inspector.configureWithRetry(name, { paused: false, ...(patch.stopAtDead ? { stopAtDead: false } : {}) });
     }
     await loop.sleep(this.#world.lastDueAt - loop.now);
-    if (keeper !== null && !(await this.#within(CALL_TIMEOUT_MS, keeper.delete()))) {
+    if (keeper !== null && !(await loop.within(CALL_TIMEOUT_MS, keeper.delete()))) {
       this.violations.push('liveness: the schedule missed a firing, or could not be deleted');
     }
+    this.violations.push(...((await this.#deployment.checkRecovery?.(servers, this.#random)) ?? []));
     this.quietFrom = loop.now;
     await this.#drain();
     if (this.#random.chance(0.3)) {
-      // Crash the server to expose state that was correct only in memory. Do it before the reads, which could repair
-      // some.
-      cluster.pick(this.#random)?.process.crash();
-      await this.#drain(scenario.exclusive ? DRAIN_IDLE_MS : this.#deployment.takeOverMs);
+      // Crash a server to expose state that was correct only in memory. Do it before the reads, which could repair some.
+      servers.pick(this.#random)?.process.exit('kill');
+      await servers.untilHealthy();
+      await this.#drain();
     }
     await this.#readFinalState(inspector);
-    this.violations.push(...(await this.#deployment.check()), ...(await this.#deployment.checkCleanup()));
-    if (!(await this.#within(STOP_MS, cluster.stopAll()))) this.violations.push('liveness: a server did not stop');
+    await this.#checkWakeUps();
+    if (scenario.store === 'sqlite' && scenario.jumpEveryMs > 0) await this.#correctClock();
+    await administrator.checkPrefix();
+    this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
+    this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }
 
   #client(name: string): Client {
     return new Client(name, this.#random.fork(), this.#world);
   }
 
-  #actors(keeper: ScheduleKeeper | null): { readonly produced: Promise<unknown>; readonly finished: Promise<unknown> } {
+  #actors(
+    keeper: ScheduleKeeper | null,
+    administrator: Administrator,
+  ): { readonly produced: Promise<unknown>; readonly finished: Promise<unknown> } {
     const { scenario } = this.#world;
     const many = <T>(count: number, make: (index: number) => T): T[] =>
       Array.from({ length: count }, (_, index) => make(index));
@@ -118,70 +135,116 @@ export class Phases {
       new Operator(`operator ${index}`, this.#random.fork(), this.#world).run(),
     );
     const squatters = scenario.squatter ? [new Squatter('squatter', this.#random.fork(), this.#world).run()] : [];
-    return { produced, finished: Promise.all([produced, ...workers, ...operators, ...squatters, keeper?.run()]) };
+    return {
+      produced,
+      finished: Promise.all([produced, ...workers, ...operators, ...squatters, keeper?.run(), administrator.run()]),
+    };
   }
 
-  /** Randomly pauses servers and makes their clocks jump. Returns a function that stops these faults. */
-  #injectProcessFaults(): () => Promise<void> {
-    const { cluster, loop, scenario } = this.#world;
+  /** Injects the faults that are not tied to a store call. Returns a function that ends them. */
+  #injectProcessFaults(): () => Promise<unknown> {
+    const { servers, loop, scenario } = this.#world;
     const random = this.#random.fork();
+    const injected: unknown[] = [];
     let stopped = false;
-    const every = (meanMs: number, act: () => void): void => {
+    const every = (meanMs: number, inject: () => unknown): void => {
       if (meanMs === 0) return;
       loop.after(random.exponential(meanMs), () => {
         if (stopped) return;
-        act();
-        every(meanMs, act);
+        injected.push(inject());
+        every(meanMs, inject);
       });
     };
-    let paused = 0;
-    every(scenario.pauseEveryMs, () => {
-      const running = cluster.pick(random);
-      if (running === null || running.process.paused) return;
-      this.#faults.counts.pause++;
-      const { process } = running;
-      process.pause();
-      paused++;
-      // A server that holds an exclusive store cannot be replaced, so it always resumes.
-      if (scenario.exclusive || random.chance(0.5)) {
-        const long = !scenario.exclusive && random.chance(0.4);
-        loop.after(long ? LONG_PAUSE_MS + random.exponential(1_500) : random.exponential(scenario.pauseMs), () => {
-          process.resume();
-          paused--;
-        });
-        return;
-      }
-      // Make a zombie: the server is presumed dead and replaced, then resumes its work for a while, and crashes.
-      const sleepMs = random.chance(0.5) ? LONG_PAUSE_MS + random.exponential(1_500) : 300 + random.exponential(1_500);
-      loop.after(random.exponential(300), () => cluster.replace(process));
-      loop.after(sleepMs, () => {
-        process.resume();
-        loop.after(random.exponential(1_000), () => {
-          process.crash();
-          paused--;
-        });
-      });
-    });
+    every(scenario.pauseEveryMs, () => this.#pauseServer(random));
     every(scenario.jumpEveryMs, () => {
-      const running = cluster.pick(random);
-      if (running === null) return;
-      this.#faults.counts.jump++;
-      if (scenario.exclusive) running.process.jump(random.pick([-5000, -1900, -500, 500, 1900, 5000]));
-      else running.process.jumpTo(random.pick([-150, -50, 0, 50, 150]));
+      this.#faults.count('jump');
+      servers.pick(random)?.process.jump(random.pick([-5000, -1900, -500, 500, 1900, 5000]));
     });
-    return async () => {
+    if (scenario.keyspaceFaults.length > 0) {
+      every(scenario.keyspaceFaultEveryMs, () => this.#deployment.injectFault?.(servers, random));
+    }
+    return () => {
       stopped = true;
-      while (paused > 0) await loop.sleep(100);
+      return Promise.all(injected);
     };
   }
 
+  async #pauseServer(random: Random): Promise<void> {
+    const { servers, loop, scenario } = this.#world;
+    const process = servers.pick(random)?.process;
+    if (process === undefined || process.paused) return;
+    this.#faults.count('pause');
+    // A server that locks its store cannot be replaced while it is paused.
+    const isShared = scenario.store === 'cassandra';
+    // A zombie is presumed dead and replaced. It then resumes its work for a while.
+    const isZombie = isShared && scenario.profile !== 'pauses' && random.chance(0.5);
+    process.pause();
+    if (isZombie) {
+      await loop.sleep(random.exponential(300));
+      process.cut();
+      servers.replace(process);
+    }
+    await loop.sleep(random.exponential(scenario.pauseMs) + (isShared && random.chance(0.4) ? LONG_PAUSE_MS : 0));
+    process.resume();
+    if (!isZombie) return;
+    await loop.sleep(random.exponential(3_000));
+    process.exit('kill');
+  }
+
+  /** Checks that no worker sleeps beside a ready task: some workers wait, and then each of them can get one task. */
+  async #checkWakeUps(): Promise<void> {
+    const { servers, loop, scenario } = this.#world;
+    const random = this.#random;
+    const topic = random.pick(scenario.topics).name;
+    const limits = {
+      maxInFlight: null,
+      minIntervalMs: random.pick([null, 10]),
+      cooldownMs: null,
+      rate: null,
+      ordered: false,
+    };
+    await servers.direct((queue) => queue.configure(topic, limits));
+    const workers = Array.from({ length: random.int(1, 4) }, async () => {
+      const request = {
+        max: random.pick([1, 10]),
+        maxPerTopic: 1,
+        waitMs: 3 * WOKEN_MS,
+        ...(random.chance(0.5) && { topics: [topic] }),
+      };
+      const tasks = await servers.direct((queue) => queue.lease(request));
+      await servers.direct((queue) => queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) }));
+    });
+    await loop.sleep(random.exponential(50));
+    await servers.direct((queue) =>
+      queue.enqueue(
+        topic,
+        workers.map(() => ({ payload: 'wake up' })),
+      ),
+    );
+    if (await loop.within(WOKEN_MS, Promise.all(workers))) return;
+    this.violations.push(`liveness: a worker sleeps beside a ready task of ${topic}`);
+  }
+
+  /** Lets the server work with a clock that is a day ahead, and then restarts it with a correct clock. */
+  async #correctClock(): Promise<void> {
+    const { servers, loop } = this.#world;
+    const { process } = servers.running[0]!;
+    process.jump(DAY_MS);
+    // The server believes a jump after ten seconds.
+    for (let second = 0; second <= 11; second++) await loop.sleep(1_000).then(process.environment.now);
+    await this.#checkWakeUps();
+    process.exit('kill');
+    await servers.untilHealthy();
+    await this.#checkWakeUps();
+  }
+
   /** Leases and acks tasks until no more appear. */
-  async #drain(idleMs = DRAIN_IDLE_MS): Promise<void> {
+  async #drain(): Promise<void> {
     const { loop } = this.#world;
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = this.#client(name);
-      while (loop.now - lastAt < idleMs) {
+      while (loop.now - lastAt < DRAIN_IDLE_MS) {
         const answer = await client.lease({ max: 100, maxPerTopic: 100, waitMs: DRAIN_SETTLED_MS, worker: name });
         // A failed call does not show that the queue is empty, so it restarts the wait.
         if (answer.kind !== 'ok' || answer.value.length > 0) lastAt = loop.now;
@@ -191,15 +254,15 @@ export class Phases {
         await client.settle({ ack: answer.value.map(({ leaseId }) => ({ leaseId, result: { by: name } })) });
       }
     });
-    if (!(await this.#within(CALL_TIMEOUT_MS * 10, Promise.all(workers)))) {
+    if (!(await loop.within(CALL_TIMEOUT_MS * 10, Promise.all(workers)))) {
       this.violations.push('liveness: the queue could not be drained');
     }
   }
 
-  /** True if the tables have no unsettled task, and no failover is in progress. */
+  /** True if the tables have no unsettled task. */
   #isSettled(): boolean {
-    const { cluster, loop } = this.#world;
-    return loop.now - cluster.lastReplacedAt >= this.#deployment.takeOverMs && this.#deployment.isSettled();
+    const logs = this.#deployment.tables.page('checkpoint', null, Number.POSITIVE_INFINITY) as readonly CheckpointRow[];
+    return logs.every(({ tier, ready, delayed, leased }) => tier === DEAD_TIER || ready + delayed + leased === 0);
   }
 
   /** Reads the final state of all topics and tasks. The calls enter the history, where the checker verifies them. */
@@ -210,22 +273,14 @@ export class Phases {
       await inspector.drained(name, 0);
       await inspector.cursors(name);
       const listed = await inspector.list(name, null);
-      const seen = new Set(listed.kind === 'ok' ? listed.value.map(({ id }) => id) : []);
+      // Dead letters are looked up too, because operators act on them by their ids.
+      const seen = new Set(
+        listed.kind === 'ok' ? listed.value.flatMap(({ id, state }) => (state === 'dead' ? [] : id)) : [],
+      );
       for (const id of new Set(known.filter(({ topic }) => topic === name).map((task) => task.id))) {
         if (!seen.has(id)) await inspector.task(name, id);
       }
     }
     if (scenario.schedule !== null) await inspector.list(scenario.schedule.topic, null);
-  }
-
-  async #within(ms: number, promise: Promise<unknown>): Promise<boolean> {
-    let over = false;
-    await Promise.race([
-      promise.then(() => {
-        over = true;
-      }),
-      this.#world.loop.sleep(ms),
-    ]);
-    return over;
   }
 }

@@ -1,7 +1,13 @@
 /** A scenario is the configuration that a seed draws: topics, actors, load and fault rates. */
 import type { SettingsPatch } from '../../src/api/queue.ts';
+import type { Knobs } from '../../src/core/knobs.ts';
 import type { Random } from './random.ts';
 import { type FaultRates, NO_FAULTS } from './world/faults.ts';
+import type { KeyspaceFault } from './world/keyspace/nemesis.ts';
+import { drawKnobs } from './world/knobs.ts';
+
+export const STORES = ['sqlite', 'cassandra'] as const;
+export type StoreKind = (typeof STORES)[number];
 
 export const PROFILES = [
   'calm',
@@ -9,6 +15,8 @@ export const PROFILES = [
   'unavailable',
   'unknown',
   'crashes',
+  'restarts',
+  'links',
   'zombies',
   'pauses',
   'clocks',
@@ -19,7 +27,17 @@ export const PROFILES = [
 export type Profile = (typeof PROFILES)[number];
 
 export interface Scenario {
+  readonly store: StoreKind;
   readonly profile: Profile;
+  /** The number of servers at the start. */
+  readonly servers: number;
+  readonly shards: number;
+  readonly knobs: Partial<Knobs>;
+  /** The faults that the nemesis chooses from, and the mean interval between two of them. */
+  readonly keyspaceFaults: readonly KeyspaceFault[];
+  readonly keyspaceFaultEveryMs: number;
+  /** Faults go on for this long after the last enqueue. */
+  readonly afterLoadMs: number;
   /** The number of task ids in one segment of a log. */
   readonly segmentSize: number;
   readonly rates: FaultRates;
@@ -53,8 +71,6 @@ export interface Scenario {
   readonly jumpEveryMs: number;
   readonly drift: number;
   readonly aheadMs: number;
-  /** The store is locked by one process, as on SQLite. So a paused server is never replaced. */
-  readonly exclusive: boolean;
   /** Topics have limits, and operators change them. */
   readonly limits: boolean;
   readonly schedule: PlannedSchedule | null;
@@ -76,16 +92,36 @@ export interface PlannedSchedule {
 export const patchOf = ({ topics, schedule }: Scenario, topic: string): SettingsPatch =>
   topic === schedule?.topic ? schedule.patch : topics.find(({ name }) => name === topic)!.patch;
 
+/** The names of all topics that get tasks. */
+export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [
+  ...topics.map(({ name }) => name),
+  ...(schedule === null ? [] : [schedule.topic]),
+];
+
+/** The profiles that need several servers. */
+export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'links', 'zombies'];
+
+const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
+  unavailable: ['isolate', 'isolate', 'outage', 'no quorum'],
+  crashes: ['kill', 'power cut'],
+  restarts: ['stop', 'stop', 'join'],
+  links: ['link', 'partition', 'flap'],
+  clocks: ['database clock'],
+  hours: ['suspend', 'suspend', 'kill', 'stop'],
+};
+
 const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
   calm: 20,
   slow: 8,
   unavailable: 12,
   unknown: 16,
   crashes: 16,
+  restarts: 10,
+  links: 14,
   zombies: 8,
   pauses: 5,
   clocks: 4,
-  all: 12,
+  all: 20,
   hours: 4,
   // Only `--profile schedules` selects this profile. It has a schedule and all kinds of faults.
   schedules: 0,
@@ -99,21 +135,35 @@ const SEGMENT_SIZES = [4, 6, 8, 12, 16, 24, 32, 48];
 /** Most scenarios use few priorities, which makes their logs longer. */
 const PRIORITIES = [[5], [5, 9], [5, 9], [0, 5, 9], [0, 5, 9], [0, 5, 9], ALL_PRIORITIES];
 
-export function drawScenario(random: Random, only?: Profile): Scenario {
-  const drawn = random.weighted(PROFILE_WEIGHTS);
-  const profile = only ?? drawn;
+/** @param only fixes what the seed would otherwise draw */
+export function drawScenario(
+  random: Random,
+  only: { readonly store?: StoreKind; readonly profile?: Profile },
+): Scenario {
+  const drawn = random.pick(STORES);
+  const store =
+    only.store ?? (only.profile !== undefined && SHARED_PROFILES.includes(only.profile) ? 'cassandra' : drawn);
+  const isShared = store === 'cassandra';
+  const weights = Object.entries(PROFILE_WEIGHTS).filter(
+    ([name]) => isShared || !SHARED_PROFILES.includes(name as Profile),
+  );
+  const drawnProfile = random.weighted<Profile>(Object.fromEntries(weights));
+  const profile = only.profile ?? drawnProfile;
   const all = profile === 'all' || profile === 'schedules';
-  const has = (name: Profile): boolean => all || profile === name;
+  // Clock faults blunt the checks of times, so half of the runs with all faults have none.
+  const hasClocks = random.chance(0.5);
+  const has = (name: Profile): boolean => profile === name || (all && (name !== 'clocks' || hasClocks));
   const hours = profile === 'hours';
   const rate = (on: boolean, mean: number): number => (on ? random.between(mean / 3, mean * 2) : 0);
   const delayMs = random.pick([0.3, 1, 3]);
+  const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
   const rates: FaultRates = {
     ...NO_FAULTS,
     delayMs,
-    slow: rate(profile !== 'calm', 0.02),
+    slow: rate(profile === 'slow' || (profile !== 'calm' && random.chance(isShared ? 0.4 : 1)), 0.02),
     slowMs: random.pick([20, 200, 1500]),
-    unavailable: rate(has('unavailable'), 0.012),
-    outage: rate(has('unavailable'), 0.0004),
+    unavailable: rate(isFlaky, 0.012),
+    outage: rate(isFlaky, 0.0004),
     outageMs: 800,
     unknownBefore: rate(has('unknown'), 0.006),
     unknownAfter: rate(has('unknown'), 0.012),
@@ -124,10 +174,18 @@ export function drawScenario(random: Random, only?: Profile): Scenario {
     crashAfter: rate(has('crashes') || has('zombies') || hours, hours ? 0.0008 : 0.003),
   };
   const limits = random.chance(0.3);
-  const exclusive = hours || (!has('zombies') && random.chance(0.3));
   const names = random.pick([['a'], ['a', 'b'], ['a/x', 'a/y', 'b'], ['a/x', 'a/y', 'b/x', 'b/y', 'c']]);
   return {
+    store,
     profile,
+    servers: isShared ? random.pick([1, 2, 2, 2, 3, 3, 3, 4, 5]) : 1,
+    shards: isShared ? random.pick([2, 3, 5, 8]) : 1,
+    knobs: drawKnobs(random.fork()),
+    keyspaceFaults: PROFILES.filter((name) => isShared && (name === 'hours' ? hours : has(name))).flatMap(
+      (name) => KEYSPACE_FAULTS[name] ?? [],
+    ),
+    keyspaceFaultEveryMs: random.pick([1_500, 4_000]),
+    afterLoadMs: random.exponential(isShared && profile !== 'calm' ? 4_000 : 500),
     segmentSize: random.pick(SEGMENT_SIZES),
     rates,
     topics: names.map((name) => ({ name, patch: { ...drawSettings(random, limits), ...drawShares(random) } })),
@@ -135,22 +193,26 @@ export function drawScenario(random: Random, only?: Profile): Scenario {
     workers: random.int(2, 4),
     operators: random.int(0, 2),
     squatter: random.chance(0.2),
-    squatEveryMs: hours ? 2_000 : 300,
-    tasks: random.int(100, 300),
-    delayed: 0.14,
-    timeScale: hours ? random.pick([300, 1000, 4000]) : 1,
+    squatEveryMs: hours && !isShared ? 2_000 : 300,
+    tasks: isShared ? random.int(60, 200) : random.int(100, 300),
+    delayed: random.pick([0.14, 0.14, 0.5]),
+    // A failover takes seconds, so the load on several servers lasts longer. Their hours pass while all are frozen.
+    timeScale: isShared
+      ? random.pick(profile === 'calm' ? [1, 5] : [5, 15, 40])
+      : hours
+        ? random.pick([300, 1000, 4000])
+        : 1,
     disconnects: profile === 'calm' ? 0 : random.pick([0, 0, 0.03]),
     restartMs: random.pick([5, 100, 1500]),
     pauseEveryMs: has('zombies') || profile === 'pauses' ? random.between(1500, 6000) : 0,
     pauseMs: profile === 'pauses' ? random.pick([800, 5_000, 12_000]) : 800,
     jumpEveryMs: has('clocks') ? 4000 : 0,
-    // Servers on a shared store follow the store's clock, so their clock errors are smaller.
-    drift: has('clocks') ? random.pick(exclusive ? [0, 0.0005, -0.0005, 0.01] : [0, 0.0001, -0.0001]) : 0,
-    aheadMs: has('clocks') ? random.pick(exclusive ? [0, 300, 1500] : [0, 50, 200]) : 0,
-    exclusive,
+    drift: has('clocks') ? random.pick([0, 0.0005, -0.0005, 0.01]) : 0,
+    // Servers on Cassandra follow its clock, so their own may be far off.
+    aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([0, 300, 1500]) : 0,
     limits,
     saturated: random.chance(0.25),
-    schedule: random.chance(0.2) || profile === 'schedules' ? drawSchedule(random, hours) : null,
+    schedule: random.chance(0.25) || profile === 'schedules' ? drawSchedule(random, hours) : null,
     batchFactor: random.pick(BATCH_FACTORS),
     priorities: random.pick(PRIORITIES),
   };

@@ -1,27 +1,31 @@
 import { expect, test } from 'vitest';
-import { PROFILES } from './scenario.ts';
+import { PROFILES, SHARED_PROFILES, STORES } from './scenario.ts';
 import { simulate } from './simulate.ts';
 
-const SEEDS = 6;
+const RUNS = STORES.flatMap((store) =>
+  PROFILES.filter((profile) => store === 'cassandra' || !SHARED_PROFILES.includes(profile)).map((profile) => ({
+    store,
+    profile,
+  })),
+);
 
-test.each(PROFILES)('the promises hold: %s', { timeout: 120_000 }, async (profile) => {
-  for (let seed = 1; seed <= SEEDS; seed++) {
-    const { violations } = await simulate(seed, { profile });
-    expect(violations, `npm run sim -- --seed ${seed} --profile ${profile} --trace`).toEqual([]);
-  }
+// The suite `simulator` runs many more seeds, from a bundle that is several times faster.
+test.each(RUNS)('the promises hold: $store, $profile', { timeout: 120_000 }, async ({ store, profile }) => {
+  const { violations } = await simulate(1, { store, profile });
+  expect(violations, `npm run sim -- --seed 1 --store ${store} --profile ${profile} --trace`).toEqual([]);
 });
 
-test('a seed always gives the same run', async () => {
-  const [first, second] = [await simulate(4_711, { profile: 'all' }), await simulate(4_711, { profile: 'all' })];
-  expect(second.fingerprint).toBe(first.fingerprint);
-  expect(second.steps).toBe(first.steps);
-  expect((await simulate(4_712, { profile: 'all' })).fingerprint).not.toBe(first.fingerprint);
+test.each(STORES)('a seed always gives the same run: %s', { timeout: 120_000 }, async (store) => {
+  const run = async (seed: number) => (await simulate(seed, { store, profile: 'all' })).fingerprint;
+  const first = await run(4_711);
+  expect(await run(4_712)).not.toBe(first);
+  expect(await run(4_711)).toBe(first);
 });
 
 test('the trace shows calls, commits and crashes', async () => {
   const lines: string[] = [];
-  await simulate(1, { profile: 'crashes', trace: (line) => lines.push(line) });
-  for (const part of ['enqueue', 'lease', 'settle', 'commit', 'crashed']) {
+  await simulate(1, { store: 'sqlite', profile: 'crashes', trace: (line) => lines.push(line) });
+  for (const part of ['enqueue', 'lease', 'settle', 'commit', 'ends by kill']) {
     expect(
       lines.some((line) => line.includes(part)),
       part,

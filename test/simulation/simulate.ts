@@ -6,14 +6,18 @@ import type { AnyCall, History } from './history.ts';
 import { checkHistory } from './history-checks/check-history.ts';
 import { Phases } from './phases.ts';
 import { Random } from './random.ts';
-import { drawScenario, type Profile, type Scenario, withOrder } from './scenario.ts';
-import { Cluster } from './world/cluster.ts';
-import { Deployment } from './world/deployment.ts';
+import { drawScenario, type Profile, type Scenario, type StoreKind, withOrder } from './scenario.ts';
+import type { Deployment } from './world/deployment.ts';
 import { EventLoop } from './world/event-loop.ts';
 import { type FaultCounts, Faults, NO_FAULTS, type Trace } from './world/faults.ts';
-import { type ClockFault, EPOCH } from './world/server-process.ts';
+import { KeyspaceDeployment } from './world/keyspace/deployment.ts';
+import { setKnobs } from './world/knobs.ts';
+import { EPOCH } from './world/server-process.ts';
+import { Servers } from './world/servers.ts';
+import { SingleServerDeployment } from './world/single-server/deployment.ts';
 
 export interface SimulationOptions {
+  readonly store?: StoreKind;
   readonly profile?: Profile;
   /** Receives a line for each event. */
   readonly trace?: (line: string) => void;
@@ -34,31 +38,32 @@ export interface Report {
   readonly fingerprint: string;
 }
 
-const MAX_STEPS = 400_000;
+const MAX_STEPS = 1_000_000;
+/** The mean interval between two checks of the store. */
+const CHECK_EVERY_MS = 1_000;
 /** Two timer ticks: one to notice that a task is due, and one to move it into its log. */
 const DELAYED_LATE_MS = 2 * DUE_TICK_MS;
 
 export async function simulate(seed: number, options: SimulationOptions = {}): Promise<Report> {
   const random = new Random(seed);
-  const scenario = withOrder(drawScenario(random.fork(), options.profile), new Random(~seed));
+  const scenario = withOrder(drawScenario(random.fork(), options), new Random(~seed));
+  setKnobs(scenario.knobs);
+  return run(seed, scenario, random, options).finally(setKnobs);
+}
+
+async function run(seed: number, scenario: Scenario, random: Random, options: SimulationOptions): Promise<Report> {
   const loop = new EventLoop();
   const trace: Trace =
     options.trace === undefined ? () => {} : (line) => options.trace!(`${loop.now.toFixed(3).padStart(12)}  ${line()}`);
   trace(() => JSON.stringify(scenario));
   const calm = { ...NO_FAULTS, delayMs: scenario.rates.delayMs };
   const faults = new Faults(loop, random.fork(), calm);
-  const clock = (drawn: Random): ClockFault => ({
-    ahead: drawn.pick([-1, 0, 1]) * scenario.aheadMs,
-    drift: scenario.drift,
-    mayJump: scenario.jumpEveryMs > 0,
-  });
-  const { restartMs, exclusive } = scenario;
-  const clusterRandom = random.fork();
-  const clockErrorMs = scenario.jumpEveryMs === 0 ? 0 : exclusive ? 60_000 : 2_000;
-  const deployment = new Deployment(loop, faults, scenario, clockErrorMs, trace);
-  const cluster = new Cluster(loop, clusterRandom, faults, { restartMs, clock, boot: deployment.boot }, trace);
+  const context = { loop, faults, scenario, trace };
+  const deployment: Deployment =
+    scenario.store === 'sqlite' ? new SingleServerDeployment(context) : new KeyspaceDeployment(context);
+  const servers = new Servers(context, deployment, random.fork());
   let tokens = 0;
-  const world: World = { loop, cluster, scenario, quiet: false, lastDueAt: 0, enqueued: [], nextToken: () => ++tokens };
+  const world: World = { loop, servers, scenario, quiet: false, lastDueAt: 0, enqueued: [], nextToken: () => ++tokens };
   const phases = new Phases(world, random.fork(), faults, deployment);
   const rejections = watchRejections();
   let over = false;
@@ -67,7 +72,7 @@ export async function simulate(seed: number, options: SimulationOptions = {}): P
       over = true;
     },
     (error: unknown) => {
-      cluster.unexpectedErrors.push(`the phases failed: ${error instanceof Error ? error.stack : String(error)}`);
+      servers.violations.push(error instanceof Error ? error.stack!.replace(/^Error: /, '') : String(error));
       over = true;
     },
   );
@@ -75,26 +80,26 @@ export async function simulate(seed: number, options: SimulationOptions = {}): P
   const inTime = await loop
     .run(() => over, MAX_STEPS)
     .catch((error: Error) => {
-      cluster.unexpectedErrors.push(`a step failed: ${error.stack}`);
+      servers.violations.push(`a step failed: ${error.stack}`);
       return true;
     });
-  const violations = [...cluster.unexpectedErrors, ...rejections.end(), ...phases.violations];
+  const violations = [...servers.violations, ...rejections.end(), ...phases.violations];
   if (!inTime) violations.push(`liveness: not finished after ${MAX_STEPS} steps, at ${loop.now.toFixed(0)} ms`);
   else if (!over) violations.push('liveness: deadlock, an actor waits but no step is scheduled');
-  violations.push(...deployment.violations, ...found, ...(await deployment.auditTables()));
+  violations.push(...deployment.violations(servers.calls), ...found);
   const history: History = {
-    calls: cluster.calls,
+    calls: servers.calls,
     calm: scenario.profile === 'calm',
     delayedLateMs: DELAYED_LATE_MS,
     epoch: EPOCH,
     setup: phases.setup,
-    servers: 1,
-    clockErrorMs,
+    servers: servers.mostWanted,
+    clockErrorMs: deployment.clockErrorMs,
     quietFrom: phases.quietFrom,
     settings: settingsOf(scenario),
     schedule: scenario.schedule,
   };
-  if (over) violations.push(...checkHistory(history));
+  if (over && phases.quietFrom < loop.now) violations.push(...checkHistory(history));
   return {
     seed,
     scenario,
@@ -103,9 +108,9 @@ export async function simulate(seed: number, options: SimulationOptions = {}): P
     steps: loop.steps,
     storeCalls: faults.calls,
     faults: faults.counts,
-    restarts: cluster.restarts,
+    restarts: servers.restarts,
     lastedMs: loop.now,
-    fingerprint: fingerprintOf(cluster.calls, loop),
+    fingerprint: fingerprintOf(servers.calls, loop),
   };
 }
 
@@ -127,7 +132,7 @@ function watchStore(world: World, deployment: Deployment, random: Random, over: 
     scheduleCheck();
   };
   const scheduleCheck = (): void => {
-    loop.after(random.exponential(deployment.checkEveryMs * scenario.timeScale), () => {
+    loop.after(random.exponential(CHECK_EVERY_MS * scenario.timeScale), () => {
       check().catch((error: unknown) => found.push(`the audit failed: ${(error as Error).stack}`));
     });
   };

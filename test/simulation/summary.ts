@@ -13,7 +13,7 @@ export interface Broken {
 /** The totals of many simulations. */
 export class Summary {
   readonly #began = performance.now();
-  readonly #faults: Partial<FaultCounts> = {};
+  readonly #faults: FaultCounts = {};
   #seeds = 0;
   failed = 0;
   readonly broken: Broken[] = [];
@@ -30,19 +30,19 @@ export class Summary {
     this.#seeds++;
     if (violations.length > 0) {
       this.failed++;
-      this.broken.push({ seed, profile: scenario.profile, violations });
+      this.broken.push({ seed, profile: `${scenario.store}, ${scenario.profile}`, violations });
     }
     this.#calls += history.calls.length;
     this.#storeCalls += storeCalls;
     this.#steps += steps;
     this.#restarts += restarts;
     this.#virtualMs += lastedMs;
-    for (const [kind, count] of Object.entries(faults) as [keyof FaultCounts, number][]) {
+    for (const [kind, count] of Object.entries(faults)) {
       this.#faults[kind] = (this.#faults[kind] ?? 0) + count;
     }
     for (const { kind, answer } of history.calls) {
       if (answer?.kind !== 'ok') continue;
-      if (kind === 'enqueue')
+      if (kind === 'enqueue' || kind === 'enqueueMany')
         this.#tasks += (answer.value as readonly { deduplicated: boolean }[]).filter((one) => !one.deduplicated).length;
       if (kind === 'lease') this.#deliveries += (answer.value as readonly unknown[]).length;
       if (kind === 'settle')
@@ -63,7 +63,7 @@ export class Summary {
     this.#deliveries += numbers.deliveries;
     this.#settled += numbers.acknowledged;
     this.#virtualMs += numbers.virtualHours * 3_600_000;
-    for (const [kind, count] of Object.entries(numbers.faults) as [keyof FaultCounts, number][]) {
+    for (const [kind, count] of Object.entries(numbers.faults)) {
       this.#faults[kind] = (this.#faults[kind] ?? 0) + count;
     }
   }

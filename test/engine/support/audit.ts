@@ -21,9 +21,12 @@ export async function auditStore(store: MemoryStore): Promise<readonly string[]>
   const ids = (await store.scan('checkpoint', null, MANY)).reduce((sum, { nextId }) => sum + nextId, 0);
   if (rows.length < ids) return faults;
   const tasks = rows.filter(({ status }) => status === 'done');
-  for (const { prefix, done, generation } of await store.scan('prefixCount', null, MANY)) {
+  const counts = await store.scan('prefixCount', null, MANY);
+  for (const prefix of new Set(counts.map((row) => row.prefix))) {
+    const ofShards = counts.filter((row) => row.prefix === prefix);
+    const done = ofShards.reduce((sum, row) => sum + row.done, 0);
     const below = tasks.filter(({ topic }) => topic.startsWith(prefix.slice(0, -1)));
-    if (generation === 0 && below.length !== done)
+    if (ofShards.every(({ generation }) => generation === 0) && below.length !== done)
       faults.push(`${below.length} tasks of ${prefix} are done, and it says ${done}`);
   }
   return faults;
@@ -78,7 +81,9 @@ async function auditMessage(
 ): Promise<void> {
   const { topic, uid, messageId, taskId } = task;
   if (messageId === null && taskId === null) return;
-  const key = messageId === null ? `u${uid}` : `m${messageId}`;
+  const [byUid] = await store.read('message', [{ topic, key: `u${uid}` }]);
+  // A debounced task gives its message id to its successor, and is then found by its uid.
+  const key = messageId === null || (byUid !== null && messageId.startsWith('debounced')) ? `u${uid}` : `m${messageId}`;
   const [row] = (await store.read('message', [{ topic, key }])) as readonly (MessageRow | null)[];
   const isDead = 'tier' in task && task.tier === TIERS;
   // A newer task may have reused the message id of a dead letter.

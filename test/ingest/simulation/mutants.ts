@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { build } from 'esbuild';
-import { mutated } from '../../simulation/mutants/apply.ts';
-import type { Mutant } from '../../simulation/mutants/mutants.ts';
+import { mutate, readSources } from '../../simulation/mutants/apply.ts';
+import type { Mutant } from '../../simulation/mutants/mutant.ts';
 import type { Simulated } from './simulate.ts';
 
 const SQLITE = 'src/ingest/sqlite/index.ts';
@@ -136,7 +136,7 @@ const ROOT = resolve(import.meta.dirname, '../../..');
 
 /** Returns the first seed that catches the mutant and its violation, or null. */
 export async function caughtBy(mutant: Mutant): Promise<{ readonly seed: number; readonly violation: string } | null> {
-  const files = mutated(ROOT, mutant);
+  const files = mutate(readSources(ROOT), mutant);
   const outfile = resolve(ROOT, `node_modules/.cache/ebbmark/ingest-${mutant.name}.mjs`);
   await build({
     entryPoints: [resolve(import.meta.dirname, 'simulate.ts')],

@@ -1,15 +1,16 @@
 /** The base class of all actors. An actor is a simulated program that calls the queue: producer, worker or operator. */
-import type { LeaseRequest, Queue, SettingsPatch, SettleRequest, TaskInfo, TaskState } from '../../../src/api/queue.ts';
+import type { LeaseRequest, SettingsPatch, SettleRequest, TaskInfo, TaskState } from '../../../src/api/queue.ts';
 import type { Answer, CallKind, Calls } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
-import type { Cluster } from '../world/cluster.ts';
+import type { ServerQueue } from '../world/deployment.ts';
 import type { EventLoop } from '../world/event-loop.ts';
+import type { Servers } from '../world/servers.ts';
 
 /** The state that all actors share. */
 export interface World {
   readonly loop: EventLoop;
-  readonly cluster: Cluster;
+  readonly servers: Servers;
   readonly scenario: Scenario;
   /** True once faults have stopped. Each actor then finishes its current call and exits. */
   quiet: boolean;
@@ -46,13 +47,13 @@ export class Client {
   async call<K extends CallKind>(
     kind: K,
     args: Calls[K]['args'],
-    invoke: (queue: Queue, signal: AbortSignal | undefined) => Promise<Calls[K]['value']>,
+    invoke: (queue: ServerQueue, signal: AbortSignal | undefined) => Promise<Calls[K]['value']>,
   ): Promise<Answer<Calls[K]['value']>> {
     for (;;) {
       const { disconnects } = this.world.scenario;
       const disconnectAfterMs =
         !this.world.quiet && this.random.chance(disconnects) ? this.random.exponential(5) : undefined;
-      const answer = await this.world.cluster.call(this.name, kind, args, invoke, disconnectAfterMs);
+      const answer = await this.world.servers.call(this.name, kind, args, invoke, disconnectAfterMs);
       if (answer !== null) return answer;
       await this.sleep(this.random.exponential(20));
     }

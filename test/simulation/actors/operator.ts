@@ -20,6 +20,7 @@ export class Operator extends Client {
       list: 4,
       drained: 5,
       cancel: 12,
+      endAttempt: 5,
       reschedule: 10,
       task: 8,
       redrive: 6,
@@ -47,6 +48,9 @@ export class Operator extends Client {
       case 'cancel':
         if (known !== null) await this.call('cancel', known, (queue) => queue.cancel(known.topic, known.id));
         return;
+      case 'endAttempt':
+        if (known !== null) await this.call('endAttempt', known, (queue) => queue.endAttempt(known.topic, known.id));
+        return;
       case 'task':
         if (known !== null) await this.task(known.topic, known.id);
         return;
@@ -69,7 +73,8 @@ export class Operator extends Client {
             : random.chance(0.5)
               ? {}
               : { limit: 2 };
-        await this.call('redrive', { topic, request }, (queue) => queue.redrive(topic, request));
+        const target = 'ids' in request ? topic : this.#topicOrPrefix(topic);
+        await this.call('redrive', { topic: target, request }, (queue) => queue.redrive(target, request));
         return;
       }
       case 'pause':
@@ -80,11 +85,17 @@ export class Operator extends Client {
       case 'limits':
         await this.configure(topic, drawLimits(random));
         return;
-      case 'purge':
-        await this.call('purge', { topic }, async (queue) => {
-          await queue.purge(topic);
+      case 'purge': {
+        const target = this.#topicOrPrefix(topic);
+        await this.call('purge', { topic: target }, async (queue) => {
+          await queue.purge(target);
           return null;
         });
+      }
     }
+  }
+
+  #topicOrPrefix(topic: string): string {
+    return topic.includes('/') && this.random.chance(0.3) ? topic.replace(/[^/]+$/, '*') : topic;
   }
 }

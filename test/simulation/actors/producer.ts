@@ -3,19 +3,50 @@ import type { SentTask } from '../history.ts';
 import { Client } from './client.ts';
 
 /** Error codes after which the producer cannot know whether its tasks were stored. */
-const UNKNOWN_OUTCOME = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down']);
+const UNKNOWN_OUTCOME = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down', 'not-owner']);
+
+/** Texts that encoders have changed, or that straddle the chunks of large content. */
+const AWKWARD_TEXTS = [`\ufeff${'a,b;'.repeat(90)}`, `${'long '.repeat(60)}\ud83d`, '😀'.repeat(100), '\u0000'];
 
 /** An actor that enqueues tasks with random options, and retries calls that are idempotent. */
 export class Producer extends Client {
+  /** The sequence number of the next task that goes through `enqueueMany`. */
+  #sequence = 0;
+
   async run(tasks: number): Promise<void> {
     for (let sent = 0; sent < tasks && !this.world.quiet; ) {
       if (!this.world.scenario.saturated) await this.pause(60);
       const drawn = Number(this.random.weighted({ '1': 5, '2': 2, '5': 2, '20': 1 }));
       const count = Math.min(tasks - sent, drawn * this.world.scenario.batchFactor);
-      const topic = this.random.pick(this.world.scenario.topics).name;
-      const batch = Array.from({ length: count }, () => this.#draw(topic));
-      sent += batch.length;
-      await this.#send(topic, batch);
+      const pickTopic = (): string => this.random.pick(this.world.scenario.topics).name;
+      sent += count;
+      if (this.random.chance(0.3)) await this.#sendMany(Array.from({ length: count }, pickTopic));
+      else {
+        const topic = pickTopic();
+        await this.#send(
+          topic,
+          Array.from({ length: count }, () => this.#draw(topic)),
+        );
+      }
+    }
+  }
+
+  /** Enqueues one task into each of these topics with one call. Its sequence number makes each retry safe. */
+  async #sendMany(topics: readonly string[]): Promise<void> {
+    const tasks = topics.map((topic) => ({ topic, ...this.#draw(topic) }));
+    const producer = { id: this.name.replace(' ', '-'), sequence: this.#sequence };
+    this.#sequence += tasks.length;
+    const args = { batch: `${producer.id}/${producer.sequence}`, tasks };
+    const inputs = tasks.map(({ topic, input }) => ({ topic, ...input }));
+    for (let tries = 0; tries < 4; tries++) {
+      const answer = await this.call('enqueueMany', args, (queue) => queue.enqueueMany(inputs, { producer }));
+      for (const { input } of tasks) this.#noteDue(input);
+      if (answer.kind === 'ok') {
+        for (const [index, { id }] of answer.value.entries())
+          if (id !== null) this.world.enqueued.push({ topic: topics[index]!, id });
+        return;
+      }
+      await this.sleep(this.random.exponential(50));
     }
   }
 
@@ -53,14 +84,16 @@ export class Producer extends Client {
         ? random.pick([1, 9, 10, 99, 1000])
         : random.pick(this.world.scenario.priorities);
     const input: TaskInput = {
-      payload: { t: token },
+      payload: this.#payload(token),
       ...(priority === undefined ? {} : { priority }),
       ...(random.chance(0.35)
         ? {
             messageId: random.chance(0.5) ? `m${random.int(0, 12)}` : `u${token}`,
             onDuplicate: random.pick(['keep', 'keep', 'again', 'replace']),
           }
-        : {}),
+        : random.chance(0.1)
+          ? { messageId: `debounced${random.int(0, 2)}`, onDuplicate: 'debounce' as const }
+          : {}),
       ...(random.chance(this.world.scenario.delayed)
         ? { delayMs: random.pick([0, 10, 100, 400, 1600, 3000]) * this.#delayFactor() }
         : {}),
@@ -71,12 +104,18 @@ export class Producer extends Client {
     return { token, input };
   }
 
+  #payload(token: number): TaskInput['payload'] {
+    const kind = this.random.weighted({ small: 94, text: 4, bytes: 2 });
+    if (kind === 'bytes') return new TextEncoder().encode(JSON.stringify({ t: token }));
+    return kind === 'small' ? { t: token } : { t: token, text: this.random.pick(AWKWARD_TEXTS) };
+  }
+
   #noteDue({ delayMs }: TaskInput): void {
     if (delayMs !== undefined) this.world.lastDueAt = Math.max(this.world.lastDueAt, this.world.loop.now + delayMs);
   }
 
-  /** In the profile `hours`, half of the delays are scaled up so that they can outlast the retention. */
+  /** In a run of hours, half of the delays are scaled up so that they can outlast the retention. */
   #delayFactor(): number {
-    return this.world.scenario.timeScale > 1 && this.random.chance(0.5) ? 2_000 : 1;
+    return this.world.scenario.timeScale > 100 && this.random.chance(0.5) ? 2_000 : 1;
   }
 }

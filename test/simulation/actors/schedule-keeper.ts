@@ -32,7 +32,7 @@ export class ScheduleKeeper extends Client {
   /** Waits until all due firings have happened, then deletes the schedule. Runs after faults have stopped. */
   async delete(): Promise<void> {
     const { name } = this.#plan;
-    const due = this.world.cluster.clock;
+    const due = this.world.servers.clock;
     for (;;) {
       const answer = await this.call('schedule', { name }, (queue) => queue.schedule(name));
       if (answer.kind === 'ok' && answer.value.nextAt! > due) break;

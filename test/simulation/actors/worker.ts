@@ -65,6 +65,7 @@ export class Worker extends Client {
       extend: 6,
       progress: 4,
       release: 5,
+      snooze: 3,
       die: 7,
       contradict: 3,
     });
@@ -87,6 +88,8 @@ export class Worker extends Client {
         return this.#settleWithRetry({ nack: ids.map((one) => ({ ...one, dead: true, reason: 'hopeless' })) });
       case 'release':
         return this.#settleWithRetry({ release: ids });
+      case 'snooze':
+        return this.#settleWithRetry({ release: ids.map((one) => ({ ...one, delayMs: random.pick([30, 400]) })) });
       case 'extend':
         for (let times = random.int(1, 4); times > 0 && !this.world.quiet; times--) {
           const extended = await this.settle({ extend: ids.map((one) => ({ ...one, leaseMs })) });

@@ -1,6 +1,15 @@
 /** Rules for delays, attempt numbers, `drained`, and the counts of a topic. */
 import type { TaskState } from '../../../src/api/queue.ts';
-import { type Delivery, type Facts, inOrder, isOrderUnknown, mayBeRecalled, name, type TaskFacts } from './facts.ts';
+import {
+  type Delivery,
+  type Facts,
+  inOrder,
+  isOrderUnknown,
+  mayBeRecalled,
+  name,
+  replaces,
+  type TaskFacts,
+} from './facts.ts';
 
 const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']);
 
@@ -55,9 +64,7 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
   task.attempts.some(
     ({ messageId, topic }) =>
       messageId !== null &&
-      facts.attempts.some(
-        (other) => other.topic === topic && other.messageId === messageId && other.sent.input.onDuplicate === 'replace',
-      ),
+      facts.attempts.some((other) => other.topic === topic && other.messageId === messageId && replaces(other.sent)),
   );
 
 /** Each delivery raises the attempt number by one, unless the previous lease was released. */

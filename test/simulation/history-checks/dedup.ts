@@ -1,20 +1,25 @@
-/** Q6: a topic has at allowed one task for a message id, until the dedup window after its settlement has passed. */
+/** Q6: a topic has at most one task for a message id, until the dedup window after its settlement has passed. */
 import type { Call } from '../history.ts';
 import { type EnqueueAttempt, type Facts, name, type TaskFacts, tokenOf } from './facts.ts';
+import { certainlyLeasedAt } from './limits.ts';
 
 /** A lease call that outlasts its `waitMs` by this much has probably waited for another server. */
 const FORWARD_TIMEOUT_MS = 5_000;
 
 export function oneTaskPerMessageId(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  for (const tasks of byMessageId(facts).values()) {
+  for (const [key, tasks] of byMessageId(facts)) {
     for (const [index, task] of tasks.entries()) {
       for (const other of tasks.slice(index + 1)) {
-        violations.push(
-          ...bothAlive(facts, task, other),
-          ...tooEarly(facts, task, other),
-          ...tooEarly(facts, other, task),
-        );
+        // A debounced id has a second task while its first one runs.
+        if (key.includes('/debounced'))
+          violations.push(...bothRunning(facts, task, other), ...bothRunning(facts, other, task));
+        else
+          violations.push(
+            ...bothAlive(facts, task, other),
+            ...tooEarly(facts, task, other),
+            ...tooEarly(facts, other, task),
+          );
       }
     }
   }
@@ -50,6 +55,14 @@ function bothAlive(facts: Facts, a: TaskFacts, b: TaskFacts): readonly string[] 
   return [
     `Q6: ${a.id} and ${b.id} of ${a.topic} have the same message id, and were both unsettled at ${from.toFixed(0)}`,
   ];
+}
+
+/** Reports a task that was leased while a worker certainly had the other task. */
+function bothRunning(facts: Facts, first: TaskFacts, second: TaskFacts): readonly string[] {
+  const during = second.deliveries.find((delivery) =>
+    first.deliveries.some((held) => certainlyLeasedAt(facts, held, delivery)),
+  );
+  return during === undefined ? [] : [`Q6: ${name(during.call)} got ${second.id} while ${first.id} was running`];
 }
 
 /** The time from which the task certainly existed: its first acknowledgement or delivery. */
@@ -131,7 +144,8 @@ function wronglyDeduplicated(facts: Facts, attempt: EnqueueAttempt): string | nu
   );
   const settledAt = Math.min(Number.POSITIVE_INFINITY, ...acks.map(({ call }) => call.ended!.clock));
   const window = facts.settings(attempt.topic).dedupWindowMs;
-  const until =
-    attempt.sent.input.onDuplicate === 'again' ? settledAt : settledAt + (window ?? Number.POSITIVE_INFINITY);
+  const until = ['again', 'debounce'].includes(attempt.sent.input.onDuplicate!)
+    ? settledAt
+    : settledAt + (window ?? Number.POSITIVE_INFINITY);
   return attempt.call.began.clock > until + 1 ? `that task was settled, and its dedup window had passed` : null;
 }

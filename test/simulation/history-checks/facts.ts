@@ -3,6 +3,7 @@
 import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall, Call, CallKind, History, SentTask } from '../history.ts';
+import { perTopicCalls } from './per-topic-calls.ts';
 
 export type SettleKind = 'ack' | 'nack' | 'extend' | 'progress' | 'release';
 const ENDING: ReadonlySet<SettleKind> = new Set(['ack', 'nack', 'release']);
@@ -83,7 +84,7 @@ export class Facts {
 
   constructor(history: History) {
     this.history = history;
-    for (const call of history.calls) {
+    for (const call of perTopicCalls(history)) {
       const list = this.#byKind.get(call.kind);
       if (list === undefined) this.#byKind.set(call.kind, [call]);
       else list.push(call);
@@ -227,17 +228,27 @@ export function earliestExpiry(delivery: Delivery): number {
   return until;
 }
 
-/** True if the server may end the lease early: an ordered topic recalls a batch when an earlier task of it returns. */
-export const mayBeRecalled = (facts: Facts, { topic, call }: Delivery): boolean =>
-  facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1;
+/** True if an operator has tried to end an attempt of this task. */
+export const wasAborted = (facts: Facts, id: string): boolean =>
+  facts.calls('endAttempt').some(({ args }) => args.id === id);
+
+/** True if the server may end the lease early: for an operator, or because an earlier task of an ordered batch returns. */
+export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
+  (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
+
+/** True if an enqueue replaces the waiting task with its message id. */
+export const replaces = ({ input }: SentTask): boolean =>
+  input.onDuplicate === 'replace' || input.onDuplicate === 'debounce';
 
 /** Names a call in a violation message. */
 export const name = (call: { readonly kind: string; readonly n: number; readonly actor: string }): string =>
   `${call.kind} #${call.n} of ${call.actor}`;
 
 /** Extracts the producer's token from a payload. */
-export const tokenOf = (payload: unknown): number | null =>
-  typeof payload === 'object' && payload !== null && 't' in payload && typeof payload.t === 'number' ? payload.t : null;
+export function tokenOf(payload: unknown): number | null {
+  const value: unknown = payload instanceof Uint8Array ? JSON.parse(new TextDecoder().decode(payload)) : payload;
+  return typeof value === 'object' && value !== null && 't' in value && typeof value.t === 'number' ? value.t : null;
+}
 
 /** Sorts the deliveries of one task by server time, or by the arrival of their answers if clocks may differ. */
 export const inOrder = ({ history }: Facts, deliveries: readonly Delivery[]): readonly Delivery[] =>

@@ -93,14 +93,22 @@ function inFlight(facts: Facts, topic: string, deliveries: readonly Delivery[]):
   });
 }
 
-function certainlyLeasedAt(facts: Facts, held: Delivery, at: Delivery): boolean {
+/** True if the lease `held` was certainly valid when the delivery `at` was made. */
+export function certainlyLeasedAt(facts: Facts, held: Delivery, at: Delivery): boolean {
   if (held.call.ended!.at >= at.call.began.at || earliestExpiry(held) <= at.claimedAt) return false;
   if (!comparable(facts, held.call.server, at.call.server) || mayBeRecalled(facts, held)) return false;
   const task = facts.task(held.topic, held.task.id);
   const ended = held.settlements.some(
     ({ ending, ok, call }) => ending && ok !== false && call.began.at < at.call.ended!.at,
   );
-  return !ended && !task.cancels.some(({ began }) => began.at < at.call.ended!.at);
+  // A purge cancels leased tasks too.
+  const purges = facts
+    .calls('purge')
+    .filter(
+      ({ args, answer, ended }) =>
+        args.topic === held.topic && (answer?.kind !== 'ok' || ended!.at > held.call.began.at),
+    );
+  return !ended && ![...task.cancels, ...purges].some(({ began }) => began.at < at.call.ended!.at);
 }
 
 function intervals(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {

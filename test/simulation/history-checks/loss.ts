@@ -1,7 +1,8 @@
 /** Q1: each acknowledged task is delivered until it is settled, and each delivered task was enqueued. */
+import { isDeepStrictEqual } from 'node:util';
 import type { TaskInfo } from '../../../src/api/queue.ts';
 import type { AnyCall } from '../history.ts';
-import { type Delivery, type EnqueueAttempt, type Facts, name, type TaskFacts, tokenOf } from './facts.ts';
+import { type Delivery, type EnqueueAttempt, type Facts, name, replaces, type TaskFacts, tokenOf } from './facts.ts';
 
 const SETTLED = new Set(['done', 'dead', 'expired', 'cancelled']);
 
@@ -30,6 +31,7 @@ function mismatchOf(facts: Facts, delivery: Delivery): string | null {
     return `token ${token} was ${tries.map(({ outcome, id }) => `${outcome} ${id ?? ''}`).join(', ')}`;
   }
   const { input } = possible[0]!.sent;
+  if (!isDeepStrictEqual(task.payload, input.payload)) return 'another payload than was sent';
   if (JSON.stringify(task.metadata) !== JSON.stringify(input.metadata ?? {})) return 'other metadata than was sent';
   if (task.messageId !== possible[0]!.messageId) return `message id ${task.messageId}`;
   const known = facts.task(delivery.topic, task.id);
@@ -56,8 +58,7 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
       // The attempt replaced the payload, or an earlier attempt with an unknown outcome created the task.
       return (
         attempt.id === id &&
-        (attempt.sent.input.onDuplicate === 'replace' ||
-          facts.byToken.get(attempt.sent.token)!.some(({ outcome }) => outcome === 'doubtful'))
+        (replaces(attempt.sent) || facts.byToken.get(attempt.sent.token)!.some(({ outcome }) => outcome === 'doubtful'))
       );
   }
 }
@@ -97,6 +98,8 @@ export function nothingLost(facts: Facts): readonly string[] {
 
 /** A task may be missing only if it was cancelled, purged or expired, or if its retention after an ack has passed. */
 function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): string | null {
+  if (task.seen.some(({ info }) => info?.state === 'dead'))
+    return 'it is listed as a dead letter, but not found by its id';
   const { retentionMs } = facts.settings(task.topic);
   // If all answers were duplicates, an unanswered call created the task, possibly with its own time to live.
   const messageId = task.attempts.every(({ outcome }) => outcome === 'known') ? task.attempts[0]?.messageId : undefined;
@@ -141,12 +144,22 @@ function unexplainedState(facts: Facts, task: TaskFacts, info: TaskInfo, at: num
         ? null
         : `it is dead after ${info.attempt} of ${info.maxAttempts} attempts`;
     case 'expired':
-      return info.expiresAt !== null && info.settledAt! >= info.expiresAt ? null : 'it expired before its time';
+      return info.expiresAt !== null && info.settledAt! >= Math.max(info.expiresAt, earliestExpiry(facts, info))
+        ? null
+        : 'it expired before its time';
     default:
       return task.cancels.length > 0 || wasPurged(facts, task, info)
         ? null
         : 'it is cancelled without a cancel or a purge';
   }
+}
+
+/** The earliest end of a task's time to live, by the enqueue that gave the task its payload. */
+function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
+  const [first] = facts.byToken.get(tokenOf(payload) ?? -1) ?? [];
+  // A schedule's task has no producer.
+  if (first === undefined) return 0;
+  return first.call.began.clock + (first.sent.input.ttlMs ?? Number.POSITIVE_INFINITY) - facts.history.clockErrorMs;
 }
 
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>

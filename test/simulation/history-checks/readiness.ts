@@ -1,6 +1,6 @@
 /** Computes when each task was certainly ready. The rules in fairness.ts compare lease calls with these intervals. */
 import type { Delivery, Facts, TaskFacts } from './facts.ts';
-import { inOrder, latestExpiry } from './facts.ts';
+import { inOrder, latestExpiry, wasAborted } from './facts.ts';
 
 /** An interval of simulation time in which a task was certainly ready. */
 export interface ReadyInterval {
@@ -87,15 +87,16 @@ function readyAgain(
     return { from: expiry - facts.history.epoch + STALLED_BACK_MS + waitMs, why: 'its lease ran out' };
   }
   const at = first.call.ended!.at;
-  if (first.kind === 'release') return { from: at, why: 'it was released' };
+  const snoozeMs = first.delayMs ? first.delayMs + facts.history.delayedLateMs : 0;
+  if (first.kind === 'release') return { from: at + snoozeMs, why: 'it was released' };
   if (failed) return null;
   const delayMs = first.delayMs ?? backoff;
   return { from: at + delayMs + (delayMs > 0 ? facts.history.delayedLateMs : 0), why: 'it was given back' };
 }
 
-/** True if the task was cancelled or rescheduled, has a time to live, or shares its message id. */
+/** True if the task was cancelled, rescheduled or aborted, has a time to live, or shares its message id. */
 function isDisturbed(facts: Facts, task: TaskFacts): boolean {
-  if (task.cancels.length > 0 || task.reschedules.length > 0) return true;
+  if (task.cancels.length > 0 || task.reschedules.length > 0 || wasAborted(facts, task.id)) return true;
   return task.attempts.some(
     ({ sent, messageId }) =>
       sent.input.ttlMs !== undefined ||

@@ -1,50 +1,82 @@
-/** Applies a mutant's text edits to source files. */
-import { readFileSync, writeFileSync } from 'node:fs';
+/** Applies a mutant's edits to the source files. An edit finds its place in any file, also after an identifier was renamed. */
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Edit, Mutant } from './mutants.ts';
+import type { Edit, Mutant } from './mutant.ts';
 
-/** Finds all occurrences of a snippet, ignoring differences in white space. */
-function occurrences(text: string, find: string): readonly { readonly at: number; readonly length: number }[] {
-  const words = find.trim().split(/\s+/);
-  const pattern = words.map((word) => word.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')).join('\\s+');
-  return [...text.matchAll(new RegExp(pattern, 'g'))].map((match) => ({ at: match.index, length: match[0].length }));
+/** The text of each source file, by its path from the top of the repository. */
+export type Sources = ReadonlyMap<string, string>;
+
+interface Match {
+  readonly file: string;
+  readonly at: number;
+  readonly length: number;
+  /** The identifier of the snippet that the code now spells differently. */
+  readonly renamed?: { readonly from: string; readonly to: string };
 }
 
-/** Applies one edit. Throws unless the snippet occurs exactly once. */
-function edited(text: string, { file, find, replace }: Edit): string {
-  const found = occurrences(text, find);
-  if (found.length !== 1) throw new Error(`${file} has ${found.length} matches for: ${find}`);
-  const { at, length } = found[0]!;
-  return text.slice(0, at) + replace + text.slice(at + length);
+const TOKEN = /[A-Za-z_$][\w$]*|\d[\w.]*|\S/g;
+const IDENTIFIER = /^[A-Za-z_$]/;
+
+export function readSources(root: string): Sources {
+  const files = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' }).filter((file) =>
+    file.endsWith('.ts'),
+  );
+  return new Map(files.map((file) => [join('src', file), readFileSync(join(root, 'src', file), 'utf8')]));
 }
 
-/** Returns the mutated text of each file, by path. Writes nothing. */
-export function mutated(root: string, { name, edits }: Mutant): ReadonlyMap<string, string> {
-  const files = new Map<string, string>();
+/** Finds a sequence of tokens, ignoring white space. @param renamed this identifier may have any other name */
+function search(sources: Sources, tokens: readonly string[], renamed?: string): readonly Match[] {
+  const parts = tokens.map((token, index) => {
+    if (token !== renamed) return token.replace(/[.*+?^${}()|[\]\\]/g, '\\$&');
+    return index === tokens.indexOf(token) ? '\\b([A-Za-z_$][\\w$]*)\\b' : '\\1';
+  });
+  const pattern = new RegExp(parts.join('\\s*'), 'g');
+  return [...sources].flatMap(([file, text]) =>
+    [...text.matchAll(pattern)].map((match) => ({
+      ...{ file, at: match.index, length: match[0].length },
+      ...(renamed !== undefined && { renamed: { from: renamed, to: match[1]! } }),
+    })),
+  );
+}
+
+/** @throws unless the snippet occurs exactly once, either as it is or with one identifier renamed */
+function locate(all: Sources, { file, find }: Edit): Match {
+  const sources = file === undefined ? all : new Map([[file, all.get(file) ?? '']]);
+  const tokens = find.match(TOKEN)!;
+  let matches = search(sources, tokens);
+  if (matches.length === 0) {
+    const identifiers = new Set(tokens.filter((token) => IDENTIFIER.test(token)));
+    matches = [...identifiers].flatMap((name) => search(sources, tokens, name));
+  }
+  if (matches.length !== 1) throw new Error(`src has ${matches.length} matches for: ${find}`);
+  return matches[0]!;
+}
+
+/** Returns the files that a mutant changes, with their new text. */
+export function mutate(sources: Sources, { name, edits }: Mutant): Sources {
+  const changed = new Map<string, string>();
   for (const edit of edits) {
-    const text = files.get(edit.file) ?? readFileSync(join(root, edit.file), 'utf8');
     try {
-      files.set(edit.file, edited(text, edit));
+      const current = new Map([...sources, ...changed]);
+      const { file, at, length, renamed } = locate(current, edit);
+      const replacement = edit.replace.replace(TOKEN, (token) => (token === renamed?.from ? renamed.to : token));
+      changed.set(file, current.get(file)!.slice(0, at) + replacement + current.get(file)!.slice(at + length));
     } catch (error) {
       throw new Error(`${name}: ${(error as Error).message}`);
     }
   }
-  return files;
+  return changed;
 }
 
 /** Returns an error message for each mutant that no longer applies. */
 export function misfits(root: string, mutants: readonly Mutant[]): readonly string[] {
+  const sources = readSources(root);
   return mutants.flatMap((mutant) => {
     try {
-      mutated(root, mutant);
+      mutate(sources, mutant);
       return [];
     } catch (error) {
       return [(error as Error).message];
     }
   });
-}
-
-/** Writes a mutant into a copy of the tree. */
-export function apply(root: string, mutant: Mutant): void {
-  for (const [file, text] of mutated(root, mutant)) writeFileSync(join(root, file), text);
 }

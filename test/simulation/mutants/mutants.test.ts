@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { expect, test } from 'vitest';
-import { misfits } from './apply.ts';
+import { misfits, mutate } from './apply.ts';
+import { one } from './mutant.ts';
 import { MUTANTS } from './mutants.ts';
 
 test('each mutant still applies to the code', () => {
@@ -11,16 +12,17 @@ test('names are unique', () => {
   expect(new Set(MUTANTS.map(({ name }) => name)).size).toBe(MUTANTS.length);
 });
 
+const mutant = one('early', '', 'if (dueAt <= now) fire(dueAt);', 'if (dueAt <= now + 1) fire(dueAt);');
+
+test('a mutant follows its code into another file, and through a rename', () => {
+  const sources = new Map([['moved.ts', 'if (deadline <= now)\n  fire(deadline);']]);
+  expect([...mutate(sources, mutant)]).toEqual([['moved.ts', 'if (deadline <= now + 1) fire(deadline);']]);
+});
+
 test('a snippet with no match or several matches is reported', () => {
-  const root = resolve(import.meta.dirname, '../../..');
-  const mutant = (find: string) => ({
-    name: 'wrong',
-    note: '',
-    seeds: 1,
-    edits: [{ file: 'src/core/names.ts', find, replace: '' }],
-  });
-  expect(misfits(root, [mutant('no such words')])).toEqual([
-    'wrong: src/core/names.ts has 0 matches for: no such words',
-  ]);
-  expect(misfits(root, [mutant('return')])[0]).toMatch(/has \d+ matches for/);
+  const { find } = mutant.edits[0]!;
+  expect(() => mutate(new Map([['a.ts', 'if (dueAt < now) fire(dueAt);']]), mutant)).toThrow(
+    'early: src has 0 matches',
+  );
+  expect(() => mutate(new Map([['a.ts', find + find]]), mutant)).toThrow('early: src has 2 matches');
 });

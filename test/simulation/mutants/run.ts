@@ -1,13 +1,14 @@
 #!/usr/bin/env node
 /** Applies each mutant to a copy of the code, and checks that the simulator or a test catches it. */
 import { spawn } from 'node:child_process';
-import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { build } from 'esbuild';
-import { apply, misfits } from './apply.ts';
-import { MUTANTS, type Mutant } from './mutants.ts';
+import { misfits, mutate, readSources } from './apply.ts';
+import type { Mutant } from './mutant.ts';
+import { MUTANTS } from './mutants.ts';
 
 const HELP = `Puts one small bug at a time into a copy of the code, and checks that the simulator or a test catches it.
 
@@ -17,7 +18,7 @@ const HELP = `Puts one small bug at a time into a copy of the code, and checks t
   npm run sim:mutants -- --list              list the mutants
 
   --at-once N   mutants that run in parallel (default: 2)
-  --seconds N   the time limit for each mutant (default: 240)
+  --seconds N   the time limit for each mutant (default: 1200)
   --verbose     print each violation, not only the names of the rules
 
 Exits with 1 if a mutant survives, and with 2 if a mutant does not apply.`;
@@ -30,7 +31,7 @@ const { values: opt } = parseArgs({
   options: {
     only: { type: 'string' },
     seeds: { type: 'string' },
-    seconds: { type: 'string', default: '240' },
+    seconds: { type: 'string', default: '1200' },
     'at-once': { type: 'string', default: '2' },
     list: { type: 'boolean', default: false },
     verbose: { type: 'boolean', default: false },
@@ -96,7 +97,7 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
   try {
     for (const path of COPIED) cpSync(join(ROOT, path), join(scratch, path), { recursive: true });
     symlinkSync(join(ROOT, 'node_modules'), join(scratch, 'node_modules'));
-    apply(scratch, mutant);
+    for (const [file, text] of mutate(readSources(ROOT), mutant)) writeFileSync(join(scratch, file), text);
     if (mutant.test !== undefined) {
       const failedTest = await firstFailure(mutant.test, scratch, seconds);
       return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught: null, failure: null, failedTest };
@@ -112,7 +113,17 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
       packages: 'external',
       logLevel: 'warning',
     });
-    const args = [program, '--json', '--jobs', '1', '--seeds', String(seeds), ...profile];
+    const args = [
+      program,
+      '--json',
+      '--jobs',
+      '1',
+      '--store',
+      mutant.store ?? 'sqlite',
+      '--seeds',
+      String(seeds),
+      ...profile,
+    ];
     const { code, out, err } = await run(process.execPath, args, scratch, seconds);
     const caught = code === 1 ? ((JSON.parse(out) as { broken: readonly Broken[] }).broken[0] ?? null) : null;
     const failure =
@@ -130,7 +141,7 @@ const rulesOf = ({ violations }: Broken): string =>
 function row({ mutant, seeds, seconds, caught, failure, failedTest }: Verdict): string {
   const where = caught === null ? '–' : `${caught.seed} (${caught.profile})`;
   const by = caught === null ? (failedTest ?? failure ?? 'SURVIVED') : rulesOf(caught);
-  return `${mutant.name.padEnd(28)}${where.padEnd(20)}${String(mutant.test === undefined ? seeds : '–').padStart(6)}${seconds.toFixed(1).padStart(7)} s  ${by}`;
+  return `${mutant.name.padEnd(28)}${where.padEnd(30)}${String(mutant.test === undefined ? seeds : '–').padStart(6)}${seconds.toFixed(1).padStart(7)} s  ${by}`;
 }
 
 function whole(name: string, text: string): number {
@@ -162,7 +173,7 @@ async function main(): Promise<number> {
   if (faults.length > 0) throw new Error([...faults, 'test/simulation/mutants/README.md says what to do'].join('\n'));
   const seconds = whole('seconds', opt.seconds);
   const began = performance.now();
-  console.log(`${'mutant'.padEnd(28)}${'caught at seed'.padEnd(20)}${'within'.padStart(6)}${'took'.padStart(9)}  by`);
+  console.log(`${'mutant'.padEnd(28)}${'caught at seed'.padEnd(30)}${'within'.padStart(6)}${'took'.padStart(9)}  by`);
   const waiting = [...mutants];
   let survivors = 0;
   const work = async (): Promise<void> => {

@@ -9,13 +9,13 @@ const MAX_VIOLATIONS = 20;
 export class CommitChecker {
   readonly violations: string[] = [];
   /** The maximum difference between the clocks of two servers. */
-  readonly #clockErrorMs: number;
+  readonly #clockErrorMs: () => number;
   /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
   readonly #done = new Set<string>();
   readonly #order = new OrderChecker((text) => this.report(text));
 
-  constructor(clockErrorMs: number) {
+  constructor(clockErrorMs: () => number) {
     this.#clockErrorMs = clockErrorMs;
   }
 
@@ -34,7 +34,9 @@ export class CommitChecker {
     }
     for (const row of trimmed) {
       if (isLive(row)) this.report(`Q1: ${nameOf(row)} was deleted while ${row.status}`);
-      else if (row.keepUntil === null || row.keepUntil > now + this.#clockErrorMs)
+      // A clock that was far ahead has settled the task, so its retention counts from the correction.
+      else if (row.changedAt > now + this.#clockErrorMs()) continue;
+      else if (row.keepUntil === null || row.keepUntil > now + this.#clockErrorMs())
         this.report(`Q1: ${nameOf(row)} was deleted ${row.keepUntil! - now} ms before its retention was over`);
     }
   }

@@ -56,7 +56,8 @@ export class OrderChecker {
 
   #configure({ topic, settings }: TopicRow): void {
     const { ordered, stopAtDead } = JSON.parse(settings) as Partial<TopicSettings>;
-    if (ordered && !this.#topics.has(topic)) this.#topics.set(topic, new Map());
+    if (!ordered) this.#topics.delete(topic);
+    else if (!this.#topics.has(topic)) this.#topics.set(topic, new Map());
     if (stopAtDead) this.#stopsAtDead.add(topic);
     else this.#stopsAtDead.delete(topic);
   }

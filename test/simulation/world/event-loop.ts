@@ -2,6 +2,7 @@ import { VirtualTime } from '../../../src/testing/virtual-time.ts';
 
 /** The number of steps queued with `setImmediate` at a time. Node drains the microtask queue after each. */
 const STEPS_AT_ONCE = 64;
+const POLL_MS = 500;
 
 /**
  * An event loop in virtual time. It runs one step and all of its promise callbacks, then jumps to the next step. So the
@@ -10,6 +11,22 @@ const STEPS_AT_ONCE = 64;
 export class EventLoop extends VirtualTime {
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) => this.after(ms, resolve));
+  }
+
+  /** Whether the work ends within `ms`. */
+  within(ms: number, work: Promise<unknown>): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      const cancel = this.after(ms, () => resolve(false));
+      work.then(() => resolve(true), reject).finally(cancel);
+    });
+  }
+
+  /** Repeats a check until it finds no fault, or `ms` have passed. @returns the faults that it found last */
+  async until(ms: number, check: () => readonly string[] | Promise<readonly string[]>): Promise<readonly string[]> {
+    for (const deadline = this.now + ms; ; await this.sleep(POLL_MS)) {
+      const faults = await check();
+      if (faults.length === 0 || this.now >= deadline) return faults;
+    }
   }
 
   /** Runs until `done` returns true or no step is left. Returns false if it reached `maxSteps`. */

@@ -1,7 +1,10 @@
 /** Draws the faults of store calls from the seed: delays, refusals, unknown outcomes, outages and crashes. */
 
+import type { Change } from '../../../src/storage/store.ts';
+import type { TaskRow } from '../../../src/storage/tables.ts';
 import type { Random } from '../random.ts';
 import type { EventLoop } from './event-loop.ts';
+import type { ServerProcess } from './server-process.ts';
 
 /** The probability of each fault for one store call, and the store's latency. */
 export interface FaultRates {
@@ -41,17 +44,8 @@ export const NO_FAULTS: FaultRates = {
   outageMs: 0,
 };
 
-export type FaultKind =
-  | 'slow'
-  | 'unavailable'
-  | 'unknown'
-  | 'late'
-  | 'crash'
-  | 'pause'
-  | 'jump'
-  | 'outage'
-  | 'disconnect';
-export type FaultCounts = Record<FaultKind, number>;
+/** How often each kind of fault has occurred. */
+export type FaultCounts = Record<string, number>;
 
 type Fault =
   | 'none'
@@ -65,6 +59,13 @@ type Fault =
 /** Records a line for `--trace`. The argument is a function, so that untraced runs do not format lines. */
 export type Trace = (line: () => string) => void;
 
+/** Describes a changed row for `--trace`. */
+export function describeChange({ table, before, after }: Change): string {
+  const row = (after ?? before)! as Partial<TaskRow> & { readonly key?: string };
+  const what = [row.topic, row.tier, row.id ?? row.key ?? row.dueAt].filter((part) => part !== undefined).join('/');
+  return `${table} ${what} ${before === null ? 'new ' : ''}${after === null ? 'deleted' : (row.status ?? '')}`.trim();
+}
+
 const SLOWEST_MS = 6_000;
 
 export class Faults {
@@ -72,17 +73,7 @@ export class Faults {
   readonly random: Random;
   rates: FaultRates;
   calls = 0;
-  readonly counts: FaultCounts = {
-    slow: 0,
-    unavailable: 0,
-    unknown: 0,
-    late: 0,
-    crash: 0,
-    pause: 0,
-    jump: 0,
-    outage: 0,
-    disconnect: 0,
-  };
+  readonly counts: FaultCounts = {};
   #outageUntil = 0;
   /** The simulation time by which all commits that have arrived are answered. */
   inFlightUntil = 0;
@@ -95,6 +86,17 @@ export class Faults {
     this.rates = rates;
   }
 
+  count(kind: string): void {
+    this.counts[kind] = (this.counts[kind] ?? 0) + 1;
+  }
+
+  /** Kills a process after `ms`, in the middle of a store call. */
+  crash(process: ServerProcess, ms: number): void {
+    this.count('crash');
+    if (ms === 0) process.exit('kill');
+    else this.#loop.after(ms, () => process.exit('kill'));
+  }
+
   /**
    * Draws the fault of one store call.
    * @param isWrite only writes can have an unknown outcome
@@ -104,7 +106,7 @@ export class Faults {
     const { rates } = this;
     if (this.#loop.now < this.#outageUntil) return 'unavailable';
     if (rates.outage > 0 && random.chance(rates.outage)) {
-      this.counts.outage++;
+      this.count('outage');
       this.#outageUntil = this.#loop.now + random.exponential(rates.outageMs);
     }
     let at = random.next() / factor;
@@ -112,7 +114,7 @@ export class Faults {
       at -= probability;
       return at < 0;
     };
-    const mayCrash = this.counts.crash < rates.crashes;
+    const mayCrash = (this.counts.crash ?? 0) < rates.crashes;
     if (falls(rates.crashBefore)) return mayCrash ? 'crash-before' : 'none';
     if (falls(rates.crashAfter)) return mayCrash ? 'crash-after' : 'none';
     if (falls(rates.unavailable)) return 'unavailable';
@@ -126,7 +128,7 @@ export class Faults {
   /** Draws the one-way latency of a store call. */
   delay(random = this.random): number {
     if (this.rates.slow > 0 && random.chance(this.rates.slow)) {
-      this.counts.slow++;
+      this.count('slow');
       // A real driver times out, so the latency has an upper bound.
       return Math.min(SLOWEST_MS, random.exponential(this.rates.slowMs));
     }

@@ -1,7 +1,9 @@
 import { monotonicFactory } from 'ulid';
 import { type Environment, steadyClock } from '../../../src/api/environment.ts';
+import type { Runtime } from '../../../src/core/runtime.ts';
 import type { Random } from '../random.ts';
 import type { EventLoop } from './event-loop.ts';
+import { Troubles } from './troubles.ts';
 
 /** The wall-clock time at which each simulation starts. */
 export const EPOCH = 1_700_000_000_000;
@@ -15,27 +17,38 @@ export interface ClockFault {
   readonly mayJump: boolean;
 }
 
+/** How a process ends. After a power cut, its machine does not even reset its connections. */
+export type Exit = 'kill' | 'power cut' | 'stop';
+
 /**
  * A simulated operating system process, with its own clock, timers and randomness. A pause defers its callbacks, and a
  * crash drops them. Messages that it has already sent still arrive.
  */
 export class ServerProcess {
   readonly id: number;
-  readonly environment: Environment;
+  readonly environment: Environment & Runtime;
+  readonly troubles: Troubles;
   readonly #loop: EventLoop;
   readonly #clock: ClockFault;
   #jumped = 0;
   #alive = true;
   #pausedSteps: (() => void)[] | null = null;
-  readonly #onCrash: (() => void)[] = [];
+  readonly #onExit: ((how: Exit) => void)[] = [];
   readonly #onCut = new Set<() => void>();
   /** The number of calls in progress, including those whose client has disconnected. */
   calls = 0;
+  /** The number of timers that the production code has set, and that have neither fired nor been cancelled. */
+  timers = 0;
+  #pauses = 0;
+  #endPause = (): void => {};
 
   constructor(id: number, loop: EventLoop, random: Random, clock: ClockFault) {
     this.id = id;
     this.#loop = loop;
     this.#clock = clock;
+    this.troubles = new Troubles(loop);
+    // A turn of the event loop takes time, so calls that arrive meanwhile join its commit.
+    const turnMs = random.pick([0.01, 0.1, 0.5]);
     const wall = (): number => EPOCH + this.#monotonic() + clock.ahead + this.#jumped;
     const own = random.fork();
     const tokens = random.fork();
@@ -47,12 +60,13 @@ export class ServerProcess {
       random: () => own.next(),
       token: () => tokens.token(),
       ulid,
-      timer: (ms, call, options) => {
+      timer: (ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }) => {
         // A real timer checks the clock each second. Without jumps, those checks would only cost time.
         const limitMs = options?.mayBeEarly && clock.mayJump ? 1_000 : ms;
-        return this.after(Math.max(0, Math.min(ms, limitMs)) / (1 + clock.drift), call);
+        return this.#timer(Math.max(0, Math.min(ms, limitMs)) / (1 + clock.drift), call);
       },
-    } as Environment;
+      soon: (call) => void this.after(turnMs, call),
+    };
   }
 
   get alive(): boolean {
@@ -79,6 +93,32 @@ export class ServerProcess {
     };
   }
 
+  #timer(ms: number, call: () => void): () => void {
+    let isSet = true;
+    const end = (): void => {
+      if (isSet) this.timers--;
+      isSet = false;
+    };
+    this.timers++;
+    const cancel = this.after(ms, () => {
+      end();
+      call();
+    });
+    return () => {
+      end();
+      cancel();
+    };
+  }
+
+  /** Runs a call in this process, outside the history. @returns null if the process ends first */
+  ask<T>(call: () => Promise<T>): Promise<T | null> {
+    return new Promise((resolve, reject) => {
+      if (!this.#alive) resolve(null);
+      this.onExit(() => resolve(null));
+      this.receive(() => void call().then(resolve, reject));
+    });
+  }
+
   receive(run: () => void, cancelled: () => boolean = () => false): void {
     if (!this.#alive) return;
     if (this.#pausedSteps === null) run();
@@ -98,29 +138,31 @@ export class ServerProcess {
     this.#jumped += ms;
   }
 
-  jumpTo(ms: number): void {
-    this.#jumped = ms;
-  }
-
+  /** Freezes the process until `resume` has been called as often. */
   pause(): void {
-    this.#pausedSteps ??= [];
+    if (this.#pauses++ > 0) return;
+    this.#pausedSteps = [];
+    this.#endPause = this.troubles.add('process');
   }
 
   resume(): void {
-    const steps = this.#pausedSteps;
+    if (--this.#pauses > 0) return;
+    const steps = this.#pausedSteps!;
     this.#pausedSteps = null;
-    for (const run of steps ?? []) this.#loop.after(0, () => this.receive(run));
+    this.#endPause();
+    for (const run of steps) this.#loop.after(0, () => this.receive(run));
   }
 
-  crash(): void {
+  exit(how: Exit): void {
     if (!this.#alive) return;
     this.#alive = false;
+    this.troubles.add('process');
     this.cut();
-    for (const listener of this.#onCrash.splice(0)) listener();
+    for (const listener of this.#onExit.splice(0)) listener(how);
   }
 
-  onCrash(listener: () => void): void {
-    this.#onCrash.push(listener);
+  onExit(listener: (how: Exit) => void): void {
+    this.#onExit.push(listener);
   }
 
   /** Breaks all client connections. */

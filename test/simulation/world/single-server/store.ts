@@ -1,25 +1,24 @@
 /**
- * The simulated store keeps its tables in memory and injects faults. It applies a commit as soon as the server sends
+ * The simulated store stands for SQLite. It keeps its tables in memory and injects faults. It applies a commit as soon as the server sends
  * it, so later reads see it. It rolls back commits that are not durable when the server dies or a commit is refused.
  *
  * A commit is sent, arrives, becomes durable, and is answered. A refused commit takes all later commits with it.
  */
-import { afterTopic, type CheckpointWalk, wholeTopics } from '../../../src/storage/checkpoint-walk.ts';
-import { MemoryTables } from '../../../src/storage/memory.ts';
+import { afterTopic, type CheckpointWalk, wholeTopics } from '../../../../src/storage/checkpoint-walk.ts';
+import { MemoryTables } from '../../../../src/storage/memory.ts';
 import {
   type Change,
-  FencedError,
   type Listed,
   type Paged,
   type Store,
   StoreUnavailableError,
   type TrimmedRange,
-} from '../../../src/storage/store.ts';
-import type { KeyOf, MessageRow, Rows, Table, TaskRow } from '../../../src/storage/tables.ts';
-import type { CommitChecker } from '../store-checks/commit-checker.ts';
-import type { EventLoop } from './event-loop.ts';
-import type { Faults, Trace } from './faults.ts';
-import type { ServerProcess } from './server-process.ts';
+} from '../../../../src/storage/store.ts';
+import type { KeyOf, MessageRow, Rows, Table, TaskRow } from '../../../../src/storage/tables.ts';
+import type { CommitChecker } from '../../store-checks/commit-checker.ts';
+import type { EventLoop } from '../event-loop.ts';
+import { describeChange, type Faults, type Trace } from '../faults.ts';
+import type { ServerProcess } from '../server-process.ts';
 
 /** Multiplies the fault rates, because the engine makes few store calls. */
 const FAULT_FACTOR = 4;
@@ -41,7 +40,7 @@ interface Commit {
 export class Database {
   readonly tables = new MemoryTables();
   readonly checker: CommitChecker;
-  /** The store that opened the database last. All earlier stores are fenced. */
+  /** The store that opened the database last. The servers of all earlier stores are dead. */
   owner: SimulatedStore | null = null;
   /** Delays each page of the completion scanner. Without it, the long wait for the retention would take most of a run. */
   walkDelayMs = 0;
@@ -172,7 +171,8 @@ export class SimulatedStore implements Store {
       const fault = faults.draw(false, undefined, FAULT_FACTOR);
       const [requestMs, back] = [faults.delay(), faults.delay()];
       if (fault === 'crash-before' || fault === 'crash-after') {
-        this.#crashAfter(fault === 'crash-before' ? 0 : requestMs * 2, what);
+        this.#trace(() => `server ${process.id}: crashes at ${what}`);
+        faults.crash(process, fault === 'crash-before' ? 0 : requestMs * 2);
         if (!process.alive) return;
       }
       this.#reads++;
@@ -183,16 +183,11 @@ export class SimulatedStore implements Store {
         });
       };
       if (fault === 'unavailable') {
-        faults.counts.unavailable++;
+        faults.count('unavailable');
         answer(() => reject(new StoreUnavailableError('simulated')));
         return;
       }
       this.#loop.after(requestMs, () => {
-        // A fenced server must not read the new owner's rows, which would contradict its cache.
-        if (!this.#isOwner) {
-          answer(() => reject(new FencedError('simulated')));
-          return;
-        }
         const found = run();
         answer(() => resolve(found));
       });
@@ -215,11 +210,9 @@ export class SimulatedStore implements Store {
       const { isInstant } = this;
       faults.calls++;
       const fault = isInstant ? 'none' : faults.draw(true, undefined, FAULT_FACTOR);
-      if (fault === 'crash-before') this.#crashAfter(0, 'commit');
+      if (fault === 'crash-before') faults.crash(process, 0);
       if (!process.alive) return;
-      const commit: Commit = this.#isOwner
-        ? { ...this.#apply(changes, trimmed), isDurable: isInstant, resolve, reject }
-        : { changes: [], trimmed: [], isDurable: false, resolve, reject };
+      const commit: Commit = { ...this.#apply(changes, trimmed), isDurable: isInstant, resolve, reject };
       this.#trace(
         () =>
           `server ${process.id}: commit ${changes.map(describeChange).join(', ')} ${trimmed.length} trimmed — ${fault}`,
@@ -231,14 +224,14 @@ export class SimulatedStore implements Store {
       }
       this.#inFlight.push(commit);
       let requestMs = faults.delay();
-      if (fault === 'crash-after') this.#crashAfter(faults.random.between(0, requestMs * 2), 'a commit that was sent');
+      if (fault === 'crash-after') faults.crash(process, faults.random.between(0, requestMs * 2));
       // A real driver retries until it knows the outcome, so an unknown outcome only delays the answer.
       if (fault === 'unknown-after' || fault === 'unknown-later') {
-        faults.counts.unknown++;
+        faults.count('unknown');
         requestMs += Math.min(MAX_UNKNOWN_MS, faults.random.exponential(faults.rates.laterMs));
       }
       const isRefused = fault === 'unavailable' || fault === 'unknown-before';
-      if (isRefused) faults.counts.unavailable++;
+      if (isRefused) faults.count('unavailable');
       this.#arrivesAt = Math.max(this.#arrivesAt, this.#loop.now + requestMs);
       this.#loop.after(this.#arrivesAt - this.#loop.now, () => this.#arrive(isRefused));
     });
@@ -272,12 +265,11 @@ export class SimulatedStore implements Store {
 
   /** Rejects the first commit that is not durable, and all later ones. */
   #refuse(): void {
-    const isOwner = this.#isOwner;
-    if (isOwner) this.#rollBack();
+    this.#rollBack();
     this.#isRefusing = false;
     for (const { isDurable, resolve, reject } of this.#sent.splice(0)) {
       if (isDurable) resolve();
-      else reject(isOwner ? new StoreUnavailableError('simulated') : new FencedError('simulated'));
+      else reject(new StoreUnavailableError('simulated'));
     }
   }
 
@@ -325,23 +317,6 @@ export class SimulatedStore implements Store {
     const over = rows.filter(({ keepUntil }) => keepUntil !== null && keepUntil <= now);
     tables.apply(over.map((before) => ({ table: 'message', before, after: null })));
   }
-
-  #crashAfter(ms: number, what: string): void {
-    const process = this.#process;
-    this.#faults.counts.crash++;
-    const crash = (): void => {
-      if (process.alive) this.#trace(() => `server ${process.id}: crashes at ${what}`);
-      process.crash();
-    };
-    if (ms === 0) crash();
-    else this.#loop.after(ms, crash);
-  }
 }
 
 const MAX_UNKNOWN_MS = 10_000;
-
-const describeChange = ({ table, before, after }: Change): string => {
-  const row = (after ?? before)! as Partial<TaskRow> & { readonly key?: string };
-  const what = [row.topic, row.tier, row.id ?? row.key ?? row.dueAt].filter((part) => part !== undefined).join('/');
-  return `${table} ${what} ${before === null ? 'new ' : ''}${after === null ? 'deleted' : (row.status ?? '')}`.trim();
-};

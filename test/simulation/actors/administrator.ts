@@ -1,0 +1,99 @@
+import type { SettingsPatch } from '../../../src/api/queue.ts';
+import type { ServerQueue } from '../world/deployment.ts';
+import { Client } from './client.ts';
+
+/** Each server refuses a revoked key after this time. The documentation promises five seconds. */
+const REVOKED_MS = 5_000;
+/** Each server applies a prefix's new settings within this time after faults have ended. */
+const SETTINGS_MS = 15_000;
+/** A quota that no topic reaches. So the settings of a prefix change nothing that the history checker must know. */
+const HUGE_QUOTA = 1_000_000;
+
+/** An actor that works across topics: it manages API keys, sets prefixes, and reads what a dashboard reads. */
+export class Administrator extends Client {
+  readonly violations: string[] = [];
+  readonly #revoked: { readonly key: string; readonly at: number }[] = [];
+
+  async run(): Promise<void> {
+    while (!this.world.quiet) {
+      await this.pause(150);
+      const action = this.random.weighted({ read: 6, prefix: 1, revoke: this.#revoked.length === 0 ? 3 : 0.3, key: 3 });
+      if (action === 'read') await this.#read();
+      else if (action === 'prefix') await this.#setPrefix({ maxWaiting: HUGE_QUOTA + this.world.nextToken() });
+      else if (action === 'revoke') await this.#createAndRevoke();
+      else if (this.#revoked.length > 0) await this.#tryRevokedKey();
+    }
+  }
+
+  /** Checks that all topics get the last settings of their prefix, and that its counts are their sum. Runs at the end. */
+  async checkPrefix(): Promise<void> {
+    const { servers, loop, scenario } = this.world;
+    const maxWaiting = HUGE_QUOTA + this.world.nextToken();
+    await servers.direct((queue) => queue.configure('*', { maxWaiting }));
+    const faults = await loop.until(SETTINGS_MS, async () => {
+      const all = await servers.direct((queue) => queue.topic('*'));
+      const { topics } = await servers.direct((queue) => queue.topics());
+      const dead = topics.reduce((sum, { counts }) => sum + counts.dead, 0);
+      const faults =
+        all.counts.dead === dead ? [] : [`counts: * has ${all.counts.dead} dead letters, and its topics ${dead}`];
+      for (const { name } of scenario.topics) {
+        const { settings } = await servers.direct((queue) => queue.topic(name));
+        if (settings.maxWaiting !== maxWaiting) faults.push(`settings: ${name} lacks the new settings of its prefix`);
+      }
+      return faults;
+    });
+    this.violations.push(...faults);
+  }
+
+  #read() {
+    const topic = this.random.pick(this.world.scenario.topics).name;
+    const reads: Readonly<Record<string, (queue: ServerQueue) => Promise<unknown>>> = {
+      prefix: (queue) => queue.topic(this.random.pick(['*', 'a/*'])),
+      drained: (queue) => queue.drained('*', { timeoutMs: 200 }),
+      topics: (queue) => queue.topics({ limit: 2 }),
+      topTopics: (queue) => queue.topTopics(),
+      deadLetters: (queue) => queue.deadLetterSummary(),
+      workers: (queue) => queue.workers(),
+      servers: (queue) => queue.servers(),
+      schedules: (queue) => queue.schedules(),
+      why: (queue) => queue.why(topic),
+      newest: (queue) => queue.tasks(topic, { order: 'newest', limit: 5 }),
+      readiness: (queue) => queue.readiness(),
+    };
+    const what = this.random.pick(Object.keys(reads));
+    return this.#ask(what, async (queue) => void (await reads[what]!(queue)));
+  }
+
+  #setPrefix(patch: SettingsPatch) {
+    return this.#ask('configure *', async (queue) => void (await queue.configure('*', patch)));
+  }
+
+  async #createAndRevoke(): Promise<void> {
+    const made = await this.#ask('createKey', (queue) => queue.keys.createKey({ name: 'key', roles: ['produce'] }));
+    if (made === null) return;
+    // Several servers cache the key while it is valid.
+    for (let count = 0; count < 3; count++) await this.#ask('check', (queue) => queue.keys.check(made.key));
+    const revoked = await this.#ask('revokeKey', (queue) => queue.keys.revokeKey(made.id));
+    if (revoked !== null) this.#revoked.push({ key: made.key, at: this.world.loop.now });
+  }
+
+  /** A server that reaches its database must refuse a revoked key, even if it reaches no peer. */
+  async #tryRevokedKey(): Promise<void> {
+    const { servers, loop } = this.world;
+    const [{ key, at }, server] = [this.random.pick(this.#revoked), servers.pick(this.random)];
+    if (server === null || loop.now - at < REVOKED_MS) return;
+    const { process, queue } = server;
+    const askedAt = loop.now;
+    const row = await process.ask(() => queue.keys.check(key).catch(() => null));
+    if (row === null || process.troubles.during(askedAt - 3 * REVOKED_MS, loop.now, ['process', 'database'])) return;
+    this.violations.push(
+      `keys: server ${process.id} accepts a key that was revoked ${(askedAt - at).toFixed(0)} ms ago`,
+    );
+  }
+
+  /** Makes a call that the history checker ignores. @returns null if it failed */
+  async #ask<T>(what: string, invoke: (queue: ServerQueue) => Promise<T>): Promise<T | null> {
+    const answer = await this.call('other', { what }, invoke);
+    return answer.kind === 'ok' ? (answer.value as T) : null;
+  }
+}

@@ -1,0 +1,164 @@
+/** The mutants of `cluster/` and the Cassandra store. Most of them were real defects once. */
+import { type Mutant, one } from './mutant.ts';
+
+const onKeyspace: typeof one = (name, note, find, replace, more) =>
+  one(name, note, find, replace, { store: 'cassandra', seeds: 1_000, ...more });
+
+/** Where a mutant adds a periodic job. */
+const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
+
+export const KEYSPACE_MUTANTS: readonly Mutant[] = [
+  // ── the journal and the fence ─────────────────────────────────────────────────────────────────────────────────
+  onKeyspace(
+    'journal-not-read',
+    'a new owner reads the tables but not the journal',
+    'await writer.writeAll(writes);',
+    '',
+  ),
+  onKeyspace(
+    'owner-not-fenced',
+    "a new owner does not close the former owner's journal",
+    'await closeJournal(this.#keyspace, owner);',
+    '',
+  ),
+  onKeyspace(
+    'given-unwritten',
+    'a server gives a shard away before the tables have its rows',
+    'await this.#writeBehind.flush(() => !this.#buffer.has(isGiven));',
+    '',
+  ),
+  onKeyspace(
+    'time-out-is-refusal',
+    'a conditional write that timed out counts as not applied',
+    'isUnknown = true;',
+    'if (attempt === 1) { attempt = 0; break; }',
+    {
+      edits: [
+        {
+          find: "'failed to send a conditional write; will retry'); } }",
+          replace: "''); } } throw new StoreUnavailableError('timed out');",
+        },
+      ],
+    },
+  ),
+  onKeyspace(
+    'record-overwritten',
+    'the journal overwrites a record whose rows the tables lack',
+    'if (first <= overwritten) moved.add(partition);',
+    ';',
+  ),
+  onKeyspace(
+    'old-journal',
+    'a failover replays records that are older than the tombstones of their rows',
+    'record !== null && Number(number) >= needed',
+    'record !== null',
+    { edits: [{ find: 'taken.has(shardOfWrite(write, this.#keyspace.shards))', replace: 'true' }] },
+  ),
+  // ── reads and tables ──────────────────────────────────────────────────────────────────────────────────────────
+  onKeyspace(
+    'row-read-as-missing',
+    'a read returns null for a row that leaves the row buffer during the read',
+    'const row = stored.get(fullName(table, key));',
+    'const row = stored.get(fullName(table, key)) ?? (stored.size > 0 ? null : undefined);',
+  ),
+  onKeyspace(
+    'delayed-tombstones',
+    'a deleted row leaves no placeholder, so a read passes any number of tombstones',
+    ', placeholder(write.table, key, time + 1)]',
+    ']',
+  ),
+  onKeyspace(
+    'index-erased-while-loading',
+    'a periodic job deletes the index entries of topics that are not in memory, also during a load',
+    'run(() => refreshPrefixes(engine, log))',
+    `run(async () => {
+      await refreshPrefixes(engine, log);
+      for (let shard = 0; shard < store.shards; shard++) {
+        if (store.owns(shard)) await store.checkpoints.tidy(shard, (topic) => engine.state.topics.has(topic));
+      }
+    })`,
+    {
+      edits: [
+        {
+          find: 'unindexed(logs: readonly Key[]): Promise<readonly Key[]> {',
+          replace: `async tidy(shard, isResident) {
+            const { activeLogs, clock } = this.#keyspace;
+            for (const log of await activeLogs.page(shard, null, 100)) {
+              if (!isResident(log.topic)) await activeLogs.write({ cells: { ...log, isActive: 0 }, time: clock.now() * 1000 });
+            }
+          }
+          unindexed(logs: readonly Key[]): Promise<readonly Key[]> {`,
+        },
+      ],
+    },
+  ),
+  onKeyspace(
+    'index-stamped-by-clock',
+    'a periodic job deletes and rewrites the index, with timestamps from a clock that can stand still',
+    CLEAN_UP,
+    `${CLEAN_UP}
+    for (const shard of [...this.#owned.keys()]) {
+      const { activeLogs } = this.#keyspace;
+      const deletedAt = clock.now() * 1000;
+      const logs = await activeLogs.page(shard, null, 100);
+      const write = (isActive, time) => Promise.all(logs.map((log) => activeLogs.write({ cells: { ...log, isActive }, time })));
+      await write(1, clock.now() * 1000);
+      await write(0, deletedAt);
+    }`,
+  ),
+  // ── several servers ───────────────────────────────────────────────────────────────────────────────────────────
+  onKeyspace(
+    'schedule-dies',
+    'a schedule stops for good if its topic has no owner for half a minute',
+    'env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {}));',
+    `env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {})).catch((error) => {
+      if (error.code !== 'not-owner') throw error;
+    });
+    if (results === undefined) return;`,
+  ),
+  onKeyspace(
+    'replacement-hangs',
+    'a new server greets a silent peer without a time-out, in the loop that would presume the peer dead',
+    'if (!this.#isAnnounced) this.#jobs.join.trigger();',
+    'if (!this.#isAnnounced) await this.#join();',
+    { edits: [{ find: "'greet', [self], 2 * PEER_TIMEOUT_MS", replace: "'greet', [self], 1e12" }] },
+  ),
+  onKeyspace(
+    'leases-dropped',
+    'a lease call drops the tasks of healthy servers if a later server fails',
+    'round.errors.set(source.name, error); return [];',
+    'throw error;',
+    { edits: [{ find: 'await (round.answerBy === null', replace: 'await (true' }] },
+  ),
+  onKeyspace(
+    'payload-changed',
+    'a call to a peer loses a byte order mark, and half a surrogate pair',
+    'const strip = (value: unknown): unknown => {',
+    `const strip = (value: unknown): unknown => {
+      if (typeof value === 'string' && value.length > 200) return new TextDecoder().decode(new TextEncoder().encode(value));`,
+  ),
+  onKeyspace(
+    'cut-not-noticed',
+    'a server stays ready although it cannot reach a peer',
+    'link.isCut = true;',
+    'return;',
+  ),
+  onKeyspace(
+    'revoked-key-works',
+    'a server reads API keys only from the owner of shard 0, so a cut hides revocations',
+    'return found ?? fromTables()',
+    "return found ?? Promise.reject(new QueueError('store-unavailable'))",
+  ),
+  onKeyspace(
+    'schedule-row-evicted',
+    'a schedule never advances if the cache evicts its row during each firing',
+    'stored?.incarnation === row.incarnation && stored.version === row.version',
+    'stored === row',
+  ),
+  onKeyspace(
+    'large-task-never-dead',
+    'the lease reaper waits for its own write-ahead, so a large task stays leased after its last attempt',
+    'call !== this.#deciding &&',
+    '',
+  ),
+];

@@ -1,0 +1,127 @@
+/**
+ * The ledger holds the rows that the journals have made durable. It follows each record at the moment when the database
+ * applies it. So it knows what the wide tables must hold in the end, whichever server writes them.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { columnsOf, partitionName, rowName, SETTINGS_TIER, STORED } from '../../../src/storage/cassandra/layout.ts';
+import { fromRecord, shardOfWrite, type Write } from '../../../src/storage/cassandra/record.ts';
+import type { Cells, ConditionalMutation } from '../../../src/storage/cassandra/wide-column.ts';
+import { ACTIVE, JOURNAL, SHARD, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
+import { MemoryTables } from '../../../src/storage/memory.ts';
+import type { Change, TrimmedRange } from '../../../src/storage/store.ts';
+import { type CheckpointRow, expires, type Table, type TaskRow } from '../../../src/storage/tables.ts';
+import type { MemoryDatabase } from '../wide-column/memory-database.ts';
+import type { CommitChecker } from './commit-checker.ts';
+import { isLive } from './rows.ts';
+
+/** The shortest retention. After a longer stall of a journal, one record can both settle a task and delete it. */
+const RETENTION_MS = 300_000;
+const ALL = Number.POSITIVE_INFINITY;
+
+type RowWrite = Extract<Write, { readonly kind: 'row' | 'gone' }>;
+
+export class Ledger {
+  readonly tables = new MemoryTables();
+  readonly #checker: CommitChecker;
+  readonly #shards: number;
+  /** The owner of each shard, by the shard table. */
+  readonly #owners = new Map<number, string>();
+  /** The timestamp of the last write of each row. */
+  readonly #times = new Map<string, number>();
+  /** For each journal: when it was last written, and when it last stalled for longer than a retention. */
+  readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
+
+  constructor(checker: CommitChecker, shards: number) {
+    this.#checker = checker;
+    this.#shards = shards;
+  }
+
+  /** Follows a conditional write. @returns the rows that it has changed */
+  follow(mutations: readonly ConditionalMutation[], now: number): readonly Change[] {
+    const puts = mutations.flatMap((mutation) => (mutation.kind === 'put' ? [mutation.cells] : []));
+    const { table } = mutations[0]!;
+    if (table === SHARD) for (const { shard, owner } of puts) this.#owners.set(shard as number, owner as string);
+    if (table !== JOURNAL) return [];
+    const [{ server, revision }, body] = puts as [{ server: string; revision: number }, Cells?];
+    const { writtenAt, stalledAt } = this.#journals.get(server) ?? { writtenAt: now, stalledAt: 0 };
+    this.#journals.set(server, { writtenAt: now, stalledAt: now - writtenAt > RETENTION_MS / 2 ? now : stalledAt });
+    if (body === undefined) return [];
+    // A record also repeats older writes that the tables lack.
+    const writes = fromRecord(body.record as string).filter(({ time }) => time >= revision - 1);
+    const foreign = writes.find((write) => this.#owners.get(shardOfWrite(write, this.#shards)) !== server);
+    if (foreign !== undefined)
+      this.#checker.report(`Q2: a server wrote to another's shard: ${JSON.stringify(foreign)}`);
+    const rows = writes.filter((write): write is RowWrite => write.kind === 'row' || write.kind === 'gone');
+    // A record groups its rows by their columns. The order checker needs them in the order of their ids.
+    const changes = rows
+      .sort((a, b) => Number(a.cells.id ?? -1) - Number(b.cells.id ?? -1))
+      .flatMap((write) => this.#changeOf(write));
+    this.tables.apply(changes);
+    const trimmed = writes.flatMap((write) => (write.kind === 'trimmed' ? this.#trim(write.range) : []));
+    const hasStalled = now - this.#journals.get(server)!.stalledAt < RETENTION_MS / 5;
+    const unseen = trimmed.filter((row) => hasStalled && isLive(row));
+    const ended = unseen.map(
+      (before): Change => ({ table: 'task', before, after: { ...before, status: 'cancelled' } }),
+    );
+    this.#checker.committed(
+      [...ended, ...changes],
+      trimmed.filter((row) => !unseen.includes(row)),
+      now,
+    );
+    return changes;
+  }
+
+  /** Compares the wide tables with the ledger. They agree when no server has unwritten rows. */
+  differences(database: MemoryDatabase, now: number): readonly string[] {
+    const isKept = (table: Table, { keepUntil }: Cells): boolean =>
+      !expires(table) || keepUntil === null || (keepUntil as number) > now;
+    const faults = STORED.filter((table) => table !== 'scanner').flatMap((table) => {
+      const byName = (rows: readonly Cells[]) =>
+        new Map(rows.filter((row) => isKept(table, row)).map((row) => [nameOf(table, row), pick(table, row)]));
+      const expected = byName(this.tables.page(table, null, ALL, true) as unknown as readonly Cells[]);
+      const found = byName(database.rowsOf(wideTableOf(table)).filter((row) => isRowOf(table, row)));
+      return [...new Set([...expected.keys(), ...found.keys()])]
+        .filter((name) => !isDeepStrictEqual(expected.get(name), found.get(name)))
+        .map((name) => `${name} is ${JSON.stringify(found.get(name))}, not ${JSON.stringify(expected.get(name))}`);
+    });
+    const indexed = new Set(database.rowsOf(ACTIVE).map(({ topic, tier }) => `${topic}/${tier}`));
+    for (const { topic, tier } of this.tables.page('checkpoint', null, ALL) as readonly CheckpointRow[]) {
+      if (!indexed.has(`${topic}/${tier}`)) faults.push(`the index lacks the active log ${topic}/${tier}`);
+    }
+    return faults.slice(0, 3).map((fault) => `tables: ${fault}`);
+  }
+
+  #changeOf({ kind, table, cells, time }: RowWrite): readonly Change[] {
+    const name = nameOf(table, cells);
+    const before = this.tables.find(table, cells);
+    if (time <= (this.#times.get(name) ?? 0)) this.#checker.report(`Q1: a write of ${name} is not newer than the last`);
+    this.#times.set(name, time);
+    if (kind === 'gone') return before === null ? [] : [{ table, before, after: null } as Change];
+    // The database may have let the row expire, so the write has all columns that are not null.
+    const after = { ...pick(table, expires(table) ? {} : ((before ?? {}) as Cells)), ...cells };
+    if ((table === 'task' || table === 'checkpoint') && (after.version as number) <= (before?.version ?? 0)) {
+      this.#checker.report(`Q2: a server changed ${name} from an outdated copy`);
+    }
+    return [{ table, before, after } as unknown as Change];
+  }
+
+  #trim(range: TrimmedRange): readonly TaskRow[] {
+    const { topic, tier, from, to } = range;
+    const rows = this.tables.from('task', { topic, tier, id: from }, to - from) as readonly TaskRow[];
+    this.tables.trim(range);
+    return rows.filter(({ id }) => id < to);
+  }
+}
+
+const nameOf = (table: Table, key: Cells): string => `${rowName(table, key)} in ${partitionName(table, key)}`;
+
+/** The columns of a table, with null for each missing one. */
+function pick(table: Table, cells: Cells): Cells {
+  const row: Record<string, Cells[string]> = {};
+  for (const column in columnsOf(table)) row[column] = cells[column] ?? null;
+  return row;
+}
+
+/** Whether a wide row is a row of this table. Placeholders and the chunks of large content are not. */
+const isRowOf = (table: Table, { version, tier, part }: Cells): boolean =>
+  version !== 0 && !part && (tier === SETTINGS_TIER) === (table === 'topic');

@@ -1,0 +1,68 @@
+/**
+ * An unseen attempt is a lease that ran out although no worker received it. It costs the task an attempt. Only a fault
+ * between the owner and the worker may cause one. A fault of a third server, or of its database connection, may not.
+ */
+import type { Change } from '../../../src/storage/store.ts';
+import type { TaskRow } from '../../../src/storage/tables.ts';
+import type { AnyCall, Call } from '../history.ts';
+import { EPOCH, type ServerProcess } from '../world/server-process.ts';
+import { nameOf } from './rows.ts';
+
+interface Lease {
+  readonly row: TaskRow;
+  readonly owner: ServerProcess;
+  /** The simulation time at which the lease became durable. */
+  readonly durableAt: number;
+}
+
+/** A fault can delay a call by this much after the fault has ended, through back-offs and the queue of commits. */
+const AFTERMATH_MS = 2_000;
+const ULID_LENGTH = 26;
+
+export class UnseenAttempts {
+  readonly #open = new Map<string, Lease>();
+  readonly #lapsed: Lease[] = [];
+  readonly #servers = new Map<number, ServerProcess>();
+
+  /** @param now the simulation time */
+  committed(owner: ServerProcess, changes: readonly Change[], now: number): void {
+    this.#servers.set(owner.id, owner);
+    for (const { table, after: row } of changes) {
+      if (table !== 'task' || row === null) continue;
+      const lease = this.#open.get(nameOf(row));
+      if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
+      this.#open.delete(nameOf(row));
+      if (lease !== undefined && hasLapsed(lease.row, row)) this.#lapsed.push(lease);
+      if (row.status === 'leased') this.#open.set(nameOf(row), { row, owner, durableAt: now });
+    }
+  }
+
+  violations(calls: readonly AnyCall[]): readonly string[] {
+    const leaseCalls = calls.filter((call): call is Call<'lease'> => call.kind === 'lease');
+    const delivered = leaseCalls.flatMap(({ answer }) => (answer?.kind === 'ok' ? answer.value : []));
+    // A task's id begins with its uid, and a lease's token with its id.
+    const seen = new Set(delivered.map(({ id, leaseId }) => `${id.slice(0, ULID_LENGTH)} ${leaseId.split('.')[0]}`));
+    return this.#lapsed
+      .filter(({ row }) => !seen.has(`${row.uid} ${row.leaseId}`))
+      .filter((lease) => !this.#isExplained(lease, leaseCalls))
+      .map(({ row }) => `attempts: a lease of ${nameOf(row)} for ${row.worker} ran out, but no worker has received it`);
+  }
+
+  #isExplained({ row, owner, durableAt }: Lease, calls: readonly Call<'lease'>[]): boolean {
+    const [from, to] = [
+      row.leasedAt! - EPOCH - AFTERMATH_MS,
+      Math.max(durableAt, row.leaseUntil! - EPOCH) + AFTERMATH_MS,
+    ];
+    if (owner.troubles.during(from, to, ['process', 'database', 'link'])) return true;
+    // A call whose connection broke can still lease tasks until its wait is over.
+    return calls.some(({ args, began, answer, server }) => {
+      if (args.worker !== row.worker || began.at > to || began.at + (args.waitMs ?? 0) < from - AFTERMATH_MS)
+        return false;
+      return answer?.kind === 'lost' || this.#servers.get(server)?.troubles.during(from, to, ['process']);
+    });
+  }
+}
+
+/** Whether a lease has ended by running out. A release, a purge or a cancel costs the task nothing. */
+const hasLapsed = (leased: TaskRow, next: TaskRow): boolean =>
+  next.changedAt >= leased.leaseUntil! && next.status !== 'cancelled' && next.attempt >= leased.attempt;

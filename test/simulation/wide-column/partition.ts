@@ -1,0 +1,128 @@
+/** One partition of the database in memory: sorted rows, a timestamp for each cell, and tombstones. */
+import { compareText } from '../../../src/storage/cassandra/layout.ts';
+import type { Cells, Delete, Value } from '../../../src/storage/cassandra/wide-column.ts';
+
+export type Key = readonly Value[];
+
+export interface Cell {
+  /** Null: the cell is a tombstone. */
+  readonly value: Value;
+  /** The timestamp of the write, in microseconds. */
+  readonly time: number;
+  /** When the database got the write, in milliseconds. The grace period counts from then, also for an expired cell. */
+  readonly writtenAt: number;
+  readonly expiresAt: number;
+}
+
+export interface StoredRow {
+  readonly key: Key;
+  readonly cells: Map<string, Cell>;
+}
+
+/** Shadows all earlier cells of the rows whose keys begin with `prefix`, and lie in `range`. */
+export interface Tombstone extends Pick<Cell, 'time' | 'writtenAt'> {
+  readonly prefix: Key;
+  readonly range: Delete['range'];
+}
+
+export const isLive = ({ value, expiresAt }: Cell, now: number): boolean => value !== null && expiresAt > now;
+
+export const compareValues = (a: Value, b: Value): number =>
+  a === b ? 0 : typeof a === 'string' ? compareText(a, b as string) : Number(a) - Number(b);
+
+/** Compares two keys by as many columns as the shorter one has. */
+export function compareKeys(a: Key, b: Key): number {
+  for (let index = 0; index < a.length && index < b.length; index++) {
+    const order = compareValues(a[index]!, b[index]!);
+    if (order !== 0) return order;
+  }
+  return 0;
+}
+
+function covers({ prefix, range }: Tombstone, key: Key): boolean {
+  if (compareKeys(prefix, key) !== 0) return false;
+  return (
+    range === undefined || ((key[prefix.length] as number) >= range.from && (key[prefix.length] as number) < range.to)
+  );
+}
+
+/** Whether `a` replaces `b`, by the rules of Cassandra's `Cells.reconcile`. */
+function wins(a: Cell, b: Cell): boolean {
+  if (a.time !== b.time) return a.time > b.time;
+  if (a.value === null || b.value === null) return a.value === null;
+  if (a.expiresAt === b.expiresAt) return compareValues(a.value, b.value) > 0;
+  // A cell that expires beats one that does not. Otherwise the later expiry wins.
+  return Number.isFinite(a.expiresAt) && (a.expiresAt > b.expiresAt || !Number.isFinite(b.expiresAt));
+}
+
+export class Partition {
+  readonly key: Cells;
+  /** The hash of the key, from 0 up to 1. It orders the partitions of a table. */
+  readonly token: number;
+  rows: StoredRow[] = [];
+  tombstones: Tombstone[] = [];
+  /** The timestamp of the last conditional write. */
+  ballot = 0;
+
+  constructor(key: Cells, token: number) {
+    this.key = key;
+    this.token = token;
+  }
+
+  /** The index of the first row at or after a key. With `isInclusive` off, it skips all rows that begin with the key. */
+  indexOf(key: Key, isInclusive: boolean): number {
+    let [low, high] = [0, this.rows.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (compareKeys(this.rows[middle]!.key, key) < Number(!isInclusive)) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  find(key: Key): StoredRow | undefined {
+    const row = this.rows[this.indexOf(key, true)];
+    return row !== undefined && compareKeys(row.key, key) === 0 ? row : undefined;
+  }
+
+  put(key: Key, values: Cells, stamp: Omit<Cell, 'value'>): void {
+    // A deletion wins a tie.
+    if (this.tombstones.some((tombstone) => tombstone.time >= stamp.time && covers(tombstone, key))) return;
+    let row = this.find(key);
+    if (row === undefined) {
+      row = { key, cells: new Map() };
+      this.rows.splice(this.indexOf(key, true), 0, row);
+    }
+    const { time, writtenAt, expiresAt } = stamp;
+    for (const column in values) {
+      const [cell, known] = [{ value: values[column]!, time, writtenAt, expiresAt }, row.cells.get(column)];
+      if (known === undefined || wins(cell, known)) row.cells.set(column, cell);
+    }
+  }
+
+  delete(tombstone: Tombstone): void {
+    const { prefix, range, time } = tombstone;
+    // A read merges a tombstone with the older ones that it contains.
+    const contains = (other: Tombstone): boolean =>
+      other.time <= time &&
+      other.prefix.length === prefix.length &&
+      compareKeys(other.prefix, prefix) === 0 &&
+      (range === undefined ||
+        (other.range !== undefined && other.range.from >= range.from && other.range.to <= range.to));
+    this.tombstones = [...this.tombstones.filter((other) => !contains(other)), tombstone];
+    this.#dropCells((cell, { key }) => cell.time <= time && covers(tombstone, key));
+  }
+
+  /** Purges the tombstones and expired cells that were written before `purgeBefore`. */
+  compact(now: number, purgeBefore: number): void {
+    this.tombstones = this.tombstones.filter(({ writtenAt }) => writtenAt >= purgeBefore);
+    this.#dropCells((cell) => !isLive(cell, now) && cell.writtenAt < purgeBefore);
+  }
+
+  #dropCells(isDropped: (cell: Cell, row: StoredRow) => boolean): void {
+    for (const row of this.rows) {
+      for (const [column, cell] of row.cells) if (isDropped(cell, row)) row.cells.delete(column);
+    }
+    this.rows = this.rows.filter(({ cells }) => cells.size > 0);
+  }
+}

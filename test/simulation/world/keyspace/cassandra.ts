@@ -1,0 +1,83 @@
+/** The simulated Cassandra cluster: its data, the clocks of its nodes, its outages, and the writes that it applies late. */
+import type { ConditionalMutation, WideTable } from '../../../../src/storage/cassandra/wide-column.ts';
+import { StoreUnavailableError } from '../../../../src/storage/store.ts';
+import { type CASSANDRA_LIMITS, MemoryDatabase } from '../../wide-column/memory-database.ts';
+import type { EventLoop } from '../event-loop.ts';
+import type { Faults } from '../faults.ts';
+import { EPOCH, type ServerProcess } from '../server-process.ts';
+
+/** How requests fail during an outage: at once, or by a time-out. */
+export type Outage = 'refused' | 'silent';
+
+interface Options {
+  readonly limits: typeof CASSANDRA_LIMITS;
+  readonly hasClockFaults: boolean;
+  /** Runs after each conditional write that the database has applied. */
+  onApplied(writer: ServerProcess, mutations: readonly ConditionalMutation[]): void;
+}
+
+export class SimulatedCassandra {
+  readonly loop: EventLoop;
+  readonly faults: Faults;
+  readonly data: MemoryDatabase;
+  readonly hasClockFaults: boolean;
+  /** The error of each node's clock, in milliseconds. */
+  readonly clockErrors = [0, 0, 0];
+  /** The servers that cannot reach the database. The key null stands for all servers. */
+  readonly outages = new Map<ServerProcess | null, Outage>();
+  readonly #onApplied: Options['onApplied'];
+  /** Conditional writes that Paxos has accepted but not committed. The next serial request finishes them. */
+  readonly #proposals = new Map<() => void, WideTable>();
+
+  constructor(loop: EventLoop, faults: Faults, { limits, hasClockFaults, onApplied }: Options) {
+    this.loop = loop;
+    this.faults = faults;
+    this.data = new MemoryDatabase(() => this.now(), limits);
+    this.hasClockFaults = hasClockFaults;
+    this.#onApplied = onApplied;
+  }
+
+  /** The time by the first node's clock. */
+  now(): number {
+    return EPOCH + this.loop.now + this.clockErrors[0]!;
+  }
+
+  clocks(): readonly number[] {
+    return this.clockErrors.map((error) => EPOCH + this.loop.now + error);
+  }
+
+  outageFor(process: ServerProcess): Outage | null {
+    return this.outages.get(null) ?? this.outages.get(process) ?? null;
+  }
+
+  writeIf(writer: ServerProcess, mutations: readonly ConditionalMutation[]): boolean {
+    this.finishProposals(mutations[0]!.table);
+    const isApplied = this.data.writeIf(mutations);
+    if (isApplied) this.#onApplied(writer, mutations);
+    return isApplied;
+  }
+
+  finishProposals(table: WideTable): void {
+    for (const [finish, of] of this.#proposals) if (of === table) finish();
+  }
+
+  /** Executes a write whose sender gets no answer. @param conditionalOn the table of a conditional write */
+  executeLate(ms: number, run: () => unknown, conditionalOn?: WideTable): void {
+    const { faults } = this;
+    const execute = (): void => {
+      cancel();
+      this.#proposals.delete(execute);
+      faults.late--;
+      try {
+        run();
+      } catch (error) {
+        if (!(error instanceof StoreUnavailableError)) throw error;
+      }
+    };
+    faults.late++;
+    faults.count('late');
+    const cancel = this.loop.after(ms, execute);
+    // The other half is still in the network, so later requests overtake it.
+    if (conditionalOn !== undefined && faults.random.chance(0.5)) this.#proposals.set(execute, conditionalOn);
+  }
+}

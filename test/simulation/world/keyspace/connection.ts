@@ -1,0 +1,152 @@
+/** A server's connection to the simulated Cassandra. It implements the wide-column port, with latency and faults. */
+import type { Warn } from '../../../../src/core/throttled-warnings.ts';
+import type {
+  Cells,
+  ClockReading,
+  ConditionalMutation,
+  Mutation,
+  Outcome,
+  RangeQuery,
+  RowsQuery,
+  ScanQuery,
+  WideColumnDatabase,
+} from '../../../../src/storage/cassandra/wide-column.ts';
+import { StoreUnavailableError } from '../../../../src/storage/store.ts';
+import type { Pages } from '../../wide-column/memory-database.ts';
+import type { ServerProcess } from '../server-process.ts';
+import type { SimulatedCassandra } from './cassandra.ts';
+
+/** The driver's time-out for one request. */
+const REQUEST_MS = 6_000;
+/** A request that takes longer counts as a fault. */
+const SLOW_MS = 50;
+
+/** A request has timed out. The database may have executed it, or may execute it later. */
+class TimeoutError extends StoreUnavailableError {}
+
+export class SimulatedConnection implements WideColumnDatabase {
+  readonly name = 'simulated Cassandra';
+  readonly warn: Warn;
+  isClosed = false;
+  readonly #process: ServerProcess;
+  readonly #cassandra: SimulatedCassandra;
+
+  constructor(process: ServerProcess, cassandra: SimulatedCassandra, warn: Warn) {
+    this.#process = process;
+    this.#cassandra = cassandra;
+    this.warn = warn;
+  }
+
+  async read(query: RowsQuery): Promise<readonly Cells[]> {
+    if (query.serial) await this.#request(false, () => this.#cassandra.finishProposals(query.table));
+    return this.#readPages(this.#cassandra.data.read(query));
+  }
+
+  readRange(query: RangeQuery): Promise<readonly Cells[]> {
+    return this.#readPages(this.#cassandra.data.readRange(query));
+  }
+
+  scan(query: ScanQuery): Promise<readonly Cells[]> {
+    return this.#readPages(this.#cassandra.data.scan(query));
+  }
+
+  write(mutations: readonly Mutation[]): Promise<void> {
+    const { data, faults } = this.#cassandra;
+    return this.#request(true, (isAnswered) => {
+      // A batch that times out may reach only some of its partitions.
+      if (!data.write(mutations, () => isAnswered || faults.random.chance(0.7))) throw new TimeoutError('no quorum');
+    });
+  }
+
+  async writeIf(mutations: readonly ConditionalMutation[]): Promise<Outcome> {
+    try {
+      const run = (): boolean => this.#cassandra.writeIf(this.#process, mutations);
+      return { kind: (await this.#request(true, run, mutations)) ? 'applied' : 'refused' };
+    } catch (error) {
+      if (error instanceof TimeoutError) return { kind: 'unknown', error };
+      throw error;
+    }
+  }
+
+  async readClocks(): Promise<readonly ClockReading[]> {
+    const { monotonic } = this.#process.environment;
+    const sentAt = monotonic();
+    const { times, readAt } = await this.#request(false, () => ({
+      times: this.#cassandra.clocks(),
+      readAt: monotonic(),
+    }));
+    // Exact readings give all servers one clock, so that the checkers can compare their times without a tolerance.
+    const bounds = this.#cassandra.hasClockFaults
+      ? { sentAt, answeredAt: monotonic() }
+      : { sentAt: readAt, answeredAt: readAt };
+    return times.map((theirs) => ({ theirs, ...bounds }));
+  }
+
+  async close(): Promise<void> {
+    this.isClosed = true;
+  }
+
+  async #readPages(pages: Pages): Promise<readonly Cells[]> {
+    for (let rows: readonly Cells[] = []; ; ) {
+      const { value, done } = await this.#request(false, () => pages.next());
+      rows = rows.length === 0 ? value : [...rows, ...value];
+      if (done) return rows;
+    }
+  }
+
+  /**
+   * Sends one request.
+   * @param run executes it in the database. Its argument says whether the server will get the answer
+   * @param proposal the mutations of a conditional write
+   */
+  #request<T>(
+    isWrite: boolean,
+    run: (isAnswered: boolean) => T,
+    proposal?: readonly ConditionalMutation[],
+  ): Promise<T> {
+    const [process, cassandra] = [this.#process, this.#cassandra];
+    const { loop, faults } = cassandra;
+    return new Promise((resolve, reject) => {
+      if (this.isClosed) throw new StoreUnavailableError(`${this.name} is closed`);
+      if (!process.alive) return;
+      faults.calls++;
+      const outage = cassandra.outageFor(process);
+      const fault = outage === null ? faults.draw(isWrite) : outage === 'refused' ? 'unavailable' : this.#drawSilence();
+      const [thereMs, backMs] = [faults.delay(), faults.delay()];
+      if (fault === 'crash-before') return faults.crash(process, 0);
+      if (fault === 'crash-after') faults.crash(process, faults.random.between(0, 2 * thereMs));
+      const fail = (ms: number, error: Error): void => {
+        process.troubles.add('database', ms);
+        process.after(ms, () => reject(error));
+      };
+      if (fault === 'none' || fault === 'crash-after') {
+        if (thereMs + backMs > SLOW_MS) process.troubles.add('database', thereMs + backMs);
+        loop.after(thereMs, () => {
+          try {
+            const value = run(true);
+            process.after(backMs, () => resolve(value));
+          } catch (error) {
+            fail(backMs, error as Error);
+          }
+        });
+        return;
+      }
+      if (fault === 'unavailable') {
+        faults.count('unavailable');
+        return fail(backMs, new StoreUnavailableError('simulated'));
+      }
+      faults.count('unknown');
+      const timeoutMs =
+        outage === null ? Math.min(REQUEST_MS, faults.random.exponential(faults.rates.laterMs)) : REQUEST_MS;
+      fail(thereMs + timeoutMs, new TimeoutError('simulated time-out'));
+      if (!isWrite || fault === 'unknown-before') return;
+      const laterMs = fault === 'unknown-after' ? 0 : timeoutMs + faults.random.exponential(faults.rates.laterMs);
+      cassandra.executeLate(thereMs + laterMs, () => run(false), proposal?.[0]?.table);
+    });
+  }
+
+  /** Draws the fate of a request over a silent link: it is lost, its answer is lost, or it arrives late. */
+  #drawSilence() {
+    return this.#cassandra.faults.random.weighted({ 'unknown-before': 4, 'unknown-after': 1, 'unknown-later': 1 });
+  }
+}

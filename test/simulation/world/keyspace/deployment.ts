@@ -1,0 +1,170 @@
+/** One to five servers on a simulated Cassandra. They run the production code of `cluster/` and `storage/cassandra/`. */
+import type { QueueLogger } from '../../../../src/api/logger.ts';
+import { auditStore } from '../../../../src/audit/audit.ts';
+import { ClusterQueue } from '../../../../src/cluster/queue.ts';
+import { KNOBS } from '../../../../src/core/knobs.ts';
+import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
+import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
+import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
+import { MemoryStore } from '../../../../src/storage/memory.ts';
+import { auditStore as auditTables } from '../../../engine/support/audit.ts';
+import type { AnyCall } from '../../history.ts';
+import type { Random } from '../../random.ts';
+import { topicsOf } from '../../scenario.ts';
+import { CommitChecker } from '../../store-checks/commit-checker.ts';
+import { Ledger } from '../../store-checks/ledger.ts';
+import { UnseenAttempts } from '../../store-checks/unseen-attempts.ts';
+import { CASSANDRA_LIMITS } from '../../wide-column/memory-database.ts';
+import { type Deployment, type DeploymentContext, drawBudgets, leftovers, RETENTION_MS } from '../deployment.ts';
+import { describeChange } from '../faults.ts';
+import { EPOCH, type ServerProcess } from '../server-process.ts';
+import type { Servers } from '../servers.ts';
+import { SimulatedCassandra } from './cassandra.ts';
+import { SimulatedConnection } from './connection.ts';
+import { Nemesis } from './nemesis.ts';
+import { Network } from './network.ts';
+
+const DAY_MS = 86_400_000;
+/** A deleted row leaves a range tombstone, which counts twice. A live row has at most this many null cells. */
+const TOMBSTONES_PER_ROW = 12;
+/** The tables have all durable rows within this time, when no fault occurs. */
+const WRITTEN_MS = 15_000;
+/** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
+const IDLE_TIMERS = 40;
+
+export class KeyspaceDeployment implements Deployment {
+  readonly #context: DeploymentContext;
+  readonly #checker = new CommitChecker(() => this.clockErrorMs);
+  readonly #ledger: Ledger;
+  readonly #attempts = new UnseenAttempts();
+  readonly #cassandra: SimulatedCassandra;
+  readonly #network: Network;
+  readonly #nemesis: Nemesis;
+  /** The range of the errors that the servers' clocks have had. */
+  readonly #clockErrors = { least: 0, most: 0 };
+
+  constructor(context: DeploymentContext) {
+    const { loop, faults, scenario, trace } = context;
+    this.#context = context;
+    this.#ledger = new Ledger(this.#checker, scenario.shards);
+    // The limit shrinks with the pages, so that a small world can reach it.
+    const tombstones = TOMBSTONES_PER_ROW * Math.max(KNOBS.pageRows, KNOBS.scanRows);
+    this.#cassandra = new SimulatedCassandra(loop, faults, {
+      limits: { ...CASSANDRA_LIMITS, tombstones },
+      hasClockFaults: scenario.jumpEveryMs > 0,
+      onApplied: (writer, mutations) => {
+        const changes = this.#ledger.follow(mutations, EPOCH + loop.now);
+        if (changes.length > 0) trace(() => `server ${writer.id}: commit ${changes.map(describeChange).join(', ')}`);
+        this.#attempts.committed(writer, changes, loop.now);
+      },
+    });
+    this.#network = new Network(loop, faults.random.fork());
+    this.#nemesis = new Nemesis(context, this.#cassandra, this.#network);
+  }
+
+  get tables() {
+    return this.#ledger.tables;
+  }
+
+  get clockErrorMs(): number {
+    const { least, most } = this.#clockErrors;
+    return this.#cassandra.hasClockFaults ? most - least + 1 : 0;
+  }
+
+  async boot(process: ServerProcess, log: QueueLogger): Promise<ClusterQueue> {
+    const { faults, scenario } = this.#context;
+    const { random } = faults;
+    const env = { ...process.environment, ...drawBudgets(random, scenario) };
+    const context = { env, log, transport: this.#network.transportOf(process) };
+    const queue = await ClusterQueue.start(() => this.#open(process, log), context, random.pick([0, 5_000]));
+    // A replacement often gets the address of a server that has died.
+    const addresses = [1, 2, 3, process.id + 3].map((host) => `http://10.0.0.${host}`);
+    const address = random.pick(addresses.filter((one) => !this.#network.isInUse(one)));
+    this.#network.listen(address, process, queue.peers);
+    process.onExit((how) => this.#network.close(process, how === 'power cut'));
+    void queue.reachableAt(address);
+    return queue;
+  }
+
+  clockOf(): number {
+    return Math.floor(EPOCH + this.#context.loop.now);
+  }
+
+  injectFault(servers: Servers, random: Random): Promise<void> {
+    return this.#nemesis.inject(servers, random);
+  }
+
+  async check(): Promise<readonly string[]> {
+    return (await auditTables(new MemoryStore(this.tables, () => 0))).map((fault) => `tables: ${fault}`);
+  }
+
+  /** Compares the tables with the journals. Some runs also stop all servers, for `ebbmark audit`. */
+  async checkRecovery(servers: Servers, random: Random): Promise<readonly string[]> {
+    const { profile, servers: count } = this.#context.scenario;
+    if (profile === 'calm' || random.chance(0.7)) return this.#compareTables();
+    const violations = await this.#stopAndAudit(servers);
+    await servers.start(count);
+    return violations;
+  }
+
+  async checkEnd(servers: Servers, random: Random): Promise<readonly string[]> {
+    const { loop, scenario } = this.#context;
+    // Dead letters outlive the retention of other tasks.
+    for (const topic of topicsOf(scenario)) await servers.direct((queue) => queue.purge(topic));
+    const violations: string[] = [];
+    // Each pass lets one retention end. The weeks also let Cassandra purge its tombstones.
+    for (const ms of [3 * RETENTION_MS, 3 * RETENTION_MS, random.pick([1, 25]) * DAY_MS]) {
+      violations.push(...(await this.#compareTables()));
+      await servers.freezeAll(ms);
+      await loop.sleep(2_000);
+    }
+    this.#cassandra.data.compact();
+    // The next owner replays a journal that is weeks old.
+    if (random.chance(0.5)) servers.pick(random)?.process.exit('kill');
+    await servers.untilHealthy();
+    const queues = () => servers.running.map(({ queue }) => queue);
+    violations.push(...(await loop.until(WRITTEN_MS, () => leftovers(queues(), this.tables))));
+    for (const { process } of servers.running) {
+      if (process.timers > IDLE_TIMERS) violations.push(`memory: an idle server has ${process.timers} timers`);
+    }
+    return [...violations, ...(await this.#stopAndAudit(servers))];
+  }
+
+  violations(calls: readonly AnyCall[]): readonly string[] {
+    return [
+      ...this.#checker.violations,
+      ...this.#nemesis.violations,
+      ...this.#attempts.violations(calls),
+      ...this.#cassandra.data.warnings.slice(0, 1).map((warning) => `Cassandra: ${warning}`),
+    ];
+  }
+
+  /** Opens the keyspace for a process, and watches the error of its clock. */
+  async #open(process: ServerProcess, log: QueueLogger): Promise<Keyspace> {
+    const runtime = process.environment;
+    const database = new SimulatedConnection(process, this.#cassandra, throttledWarnings(log, runtime.monotonic));
+    const format = { shards: this.#context.scenario.shards, consistency: 'global', isNew: false };
+    const keyspace = await startKeyspace({ database, runtime, log }, format);
+    const [now, errors] = [keyspace.clock.now.bind(keyspace.clock), this.#clockErrors];
+    keyspace.clock.now = () => {
+      const time = now();
+      errors.least = Math.min(errors.least, time - this.clockOf());
+      errors.most = Math.max(errors.most, time - this.clockOf());
+      return time;
+    };
+    return keyspace;
+  }
+
+  #compareTables(): Promise<readonly string[]> {
+    const cassandra = this.#cassandra;
+    return this.#context.loop.until(WRITTEN_MS, () => this.#ledger.differences(cassandra.data, cassandra.now()));
+  }
+
+  async #stopAndAudit(servers: Servers): Promise<readonly string[]> {
+    await servers.stopAll();
+    const store = await takeKeyspace(await this.#open(servers.spawn(), { info() {}, warn() {}, error() {} }));
+    const { rules } = await auditStore(store).finally(() => store.close());
+    const found = rules.map(({ rule, examples: [first] }) => `audit: ${rule} in ${first?.topic}: ${first?.detail}`);
+    return [...found, ...(await this.#compareTables())];
+  }
+}

@@ -1,0 +1,155 @@
+/** The nemesis injects the faults that only several servers on a shared database can have. The name is Jepsen's. */
+import type { Random } from '../../random.ts';
+import type { DeploymentContext } from '../deployment.ts';
+import type { Running, Servers } from '../servers.ts';
+import type { SimulatedCassandra } from './cassandra.ts';
+import type { LinkFault, Network } from './network.ts';
+
+export type KeyspaceFault =
+  | 'kill'
+  | 'power cut'
+  | 'stop'
+  | 'join'
+  | 'isolate'
+  | 'outage'
+  | 'no quorum'
+  | 'link'
+  | 'partition'
+  | 'flap'
+  | 'database clock'
+  | 'suspend';
+
+/** The mean lengths of a fault. The longest outlasts each time-out of a server. */
+const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
+/** A server must notice a cut link within this time. */
+const NOTICED_MS = 20_000;
+const MAX_SERVERS = 5;
+
+export class Nemesis {
+  readonly violations: string[] = [];
+  readonly #context: DeploymentContext;
+  readonly #cassandra: SimulatedCassandra;
+  readonly #network: Network;
+  /** The kinds of faults that are active. A second fault of a kind would end the first one early. */
+  readonly #active = new Set<string>();
+
+  constructor(context: DeploymentContext, cassandra: SimulatedCassandra, network: Network) {
+    this.#context = context;
+    this.#cassandra = cassandra;
+    this.#network = network;
+  }
+
+  /** Injects one of the scenario's faults. Resolves when it has ended. */
+  async inject(servers: Servers, random: Random): Promise<void> {
+    const { faults, scenario, trace } = this.#context;
+    const [fault, target] = [random.pick(scenario.keyspaceFaults), servers.pick(random)];
+    const kind = fault === 'partition' || fault === 'flap' ? 'link' : fault;
+    if (target === null || this.#active.has(kind)) return;
+    const ms = random.pick(LENGTHS_MS) * random.between(0.5, 1.5);
+    trace(() => `fault: ${fault}, server ${target.process.id}, ${ms.toFixed(0)} ms`);
+    faults.count(fault);
+    this.#active.add(kind);
+    await this.#run(fault, { servers, random, target, ms });
+    this.#active.delete(kind);
+    trace(() => `fault ended: ${fault}`);
+  }
+
+  async #run(fault: KeyspaceFault, injection: Injection): Promise<void> {
+    const { servers, random, target, ms } = injection;
+    const { loop } = this.#context;
+    const { outages, data, clockErrors } = this.#cassandra;
+    const others = servers.running.filter((server) => server !== target);
+    switch (fault) {
+      case 'kill':
+      case 'power cut':
+        return target.process.exit(fault);
+      case 'stop':
+        return servers.stop(target, { isReplaced: others.length === 0 || random.chance(0.7) });
+      case 'join':
+        if (servers.wanted < MAX_SERVERS) servers.add();
+        return;
+      case 'isolate':
+      case 'outage': {
+        const victim = fault === 'isolate' ? target.process : null;
+        outages.set(victim, random.pick(['refused', 'silent'] as const));
+        await loop.sleep(ms);
+        return void outages.delete(victim);
+      }
+      case 'no quorum': {
+        const [from, width] = [random.next(), random.pick([0.05, 0.3])];
+        data.hasQuorum = (token) => (token - from + 1) % 1 >= width;
+        await loop.sleep(ms);
+        data.hasQuorum = () => true;
+        return;
+      }
+      case 'link':
+        return this.#breakLinks(
+          others.slice(0, 1).map((other) => [target, other]),
+          injection,
+        );
+      case 'partition': {
+        const [outgoing, incoming] = [
+          others.map((other): Link => [target, other]),
+          others.map((other): Link => [other, target]),
+        ];
+        return this.#breakLinks(random.pick([outgoing, incoming, [...outgoing, ...incoming]]), injection);
+      }
+      case 'flap':
+        for (const end = loop.now + ms; loop.now < end; await loop.sleep(random.exponential(500))) {
+          const links = others.map((other): Link => (random.chance(0.5) ? [target, other] : [other, target]));
+          await this.#breakLinks(links, { ...injection, ms: random.exponential(500) });
+        }
+        return;
+      case 'database clock': {
+        // One wrong node must have no effect. If all nodes jump, the servers follow.
+        const nodes = random.chance(0.5) ? [random.int(1, 2)] : [0, 1, 2];
+        const jumpMs = random.pick(nodes.length === 1 ? [-90_000, 90_000] : [-5_000, -1_500, -200, 200, 1_500, 5_000]);
+        for (const node of nodes) clockErrors[node] = jumpMs;
+        await loop.sleep(ms);
+        return void clockErrors.fill(0);
+      }
+      case 'suspend':
+        return servers.freezeAll(random.between(100_000, 700_000));
+    }
+  }
+
+  async #breakLinks(links: readonly Link[], { random, ms }: Injection): Promise<void> {
+    const { loop } = this.#context;
+    const fault = random.pick<LinkFault>(['slow', 'silent', 'refused']);
+    const wereReady = await Promise.all(
+      links.map(async (link) => (await Promise.all(link.map(isReady))).every(Boolean)),
+    );
+    const startedAt = loop.now;
+    for (const [from, to] of links) {
+      this.#network.setFault(from.process, to.process, fault);
+      for (const { process } of [from, to]) process.troubles.add('link', ms);
+    }
+    await loop.sleep(ms);
+    for (const [index, link] of links.entries()) {
+      const [from, to] = link;
+      const isOnlyFault = link.every(
+        ({ process }) => !process.troubles.during(startedAt, loop.now, ['process', 'database']),
+      );
+      const mustNotice = fault !== 'slow' && ms > NOTICED_MS && wereReady[index] && isOnlyFault;
+      if (mustNotice && (await isReady(from)) && (await isReady(to))) {
+        this.violations.push(
+          `readiness: servers ${from.process.id} and ${to.process.id} are ready, though their link is cut`,
+        );
+      }
+    }
+    for (const [from, to] of links) this.#network.setFault(from.process, to.process, null);
+  }
+}
+
+interface Injection {
+  readonly servers: Servers;
+  readonly random: Random;
+  readonly target: Running;
+  readonly ms: number;
+}
+
+/** The calls of the first server to the second. */
+type Link = readonly [Running, Running];
+
+const isReady = async ({ process, queue }: Running): Promise<boolean> =>
+  (await process.ask(() => queue.readiness()))?.ready ?? false;

@@ -1,0 +1,140 @@
+/** The simulated network between servers. It carries their RPCs over links that can be slow, silent or refusing. */
+import {
+  type PeerRequest,
+  type PeerResponse,
+  type PeerTransport,
+  PeerUnreachableError,
+} from '../../../../src/cluster/peer-client.ts';
+import { respond } from '../../../../src/cluster/peer-listener.ts';
+import type { PeerAnswers } from '../../../../src/core/wire.ts';
+import type { Random } from '../../random.ts';
+import type { EventLoop } from '../event-loop.ts';
+import type { ServerProcess } from '../server-process.ts';
+
+/** `silent` drops packets, as a firewall does. `refused` resets connections, and refuses new ones. */
+export type LinkFault = 'slow' | 'silent' | 'refused';
+
+const LATENCY_MS = 0.3;
+const SLOW_MS = 700;
+
+interface Listener {
+  readonly process: ServerProcess;
+  readonly answers: PeerAnswers;
+}
+
+/** One RPC that has not ended for its caller. */
+interface Exchange {
+  readonly from: ServerProcess;
+  readonly to: ServerProcess;
+  readonly peer: string;
+  /** Breaks the connection. */
+  reset(): void;
+}
+
+export class Network {
+  readonly #loop: EventLoop;
+  readonly #random: Random;
+  readonly #listeners = new Map<string, Listener>();
+  /** The addresses of dead machines. Nothing answers there, not even with a refusal. */
+  readonly #blackHoles = new Set<string>();
+  readonly #faults = new Map<string, LinkFault>();
+  readonly #exchanges = new Set<Exchange>();
+  /** The messages that TCP sends again when their link is mended. */
+  readonly #dropped: (() => void)[] = [];
+
+  constructor(loop: EventLoop, random: Random) {
+    this.#loop = loop;
+    this.#random = random;
+  }
+
+  listen(address: string, process: ServerProcess, answers: PeerAnswers): void {
+    this.#blackHoles.delete(address);
+    this.#listeners.set(address, { process, answers });
+  }
+
+  isInUse(address: string): boolean {
+    return this.#listeners.has(address);
+  }
+
+  /** Closes the listener of a process. @param isSilent its machine has died, so its connections get no reset */
+  close(process: ServerProcess, isSilent: boolean): void {
+    for (const [address, listener] of this.#listeners) {
+      if (listener.process !== process) continue;
+      this.#listeners.delete(address);
+      if (isSilent) this.#blackHoles.add(address);
+    }
+    if (!isSilent) this.#reset(({ from, to }) => to === process || (from === process && !process.alive));
+  }
+
+  /** Sets the fault of the calls from one server to another. Null mends the link. */
+  setFault(from: ServerProcess, to: ServerProcess, fault: LinkFault | null): void {
+    if (fault === null) this.#faults.delete(linkOf(from, to));
+    else this.#faults.set(linkOf(from, to), fault);
+    for (const retransmit of this.#dropped.splice(0)) retransmit();
+    if (fault === 'refused') this.#reset((exchange) => exchange.from === from && exchange.to === to);
+  }
+
+  transportOf(process: ServerProcess): PeerTransport {
+    return {
+      send: (request) => this.#send(process, request),
+      disconnect: (name) => this.#reset(({ from, peer }) => from === process && peer === name),
+      close: async () => this.#reset(({ from }) => from === process),
+    };
+  }
+
+  #reset(matches: (exchange: Exchange) => boolean): void {
+    for (const exchange of [...this.#exchanges].filter(matches)) exchange.reset();
+  }
+
+  #send(from: ServerProcess, { peer, method, body, signal }: PeerRequest): Promise<PeerResponse> {
+    return new Promise((resolve, reject) => {
+      const fail = (wasSent: boolean): void =>
+        void from.after(this.#latency(), () =>
+          reject(new PeerUnreachableError(`${peer.address} gave no answer`, wasSent)),
+        );
+      const listener = this.#listeners.get(peer.address);
+      if (listener === undefined) return this.#blackHoles.has(peer.address) ? undefined : fail(false);
+      const { process: to, answers } = listener;
+      if (this.#faults.get(linkOf(from, to)) === 'refused') return fail(false);
+      const closed = new AbortController();
+      const exchange: Exchange = {
+        ...{ from, to, peer: peer.name },
+        reset: () => {
+          if (!this.#exchanges.delete(exchange)) return;
+          this.#carry(exchange, to, () => closed.abort(CLOSED));
+          fail(true);
+        },
+      };
+      this.#exchanges.add(exchange);
+      signal.addEventListener('abort', exchange.reset);
+      this.#carry(exchange, to, async () => {
+        const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
+        const response = await to.serve(() => respond(answers, call));
+        if (closed.signal.aborted) return response.unsent();
+        if (to.alive) this.#carry(exchange, from, () => this.#exchanges.delete(exchange) && resolve(response));
+      });
+    });
+  }
+
+  /** Delivers one message of an exchange to one of its two ends, unless the link drops it. */
+  #carry(exchange: Exchange, receiver: ServerProcess, deliver: () => unknown): void {
+    const { from, to } = exchange;
+    const fault = this.#faults.get(linkOf(from, to));
+    if (fault === 'silent') {
+      // A firewall may also forget the connection, and then the message never arrives.
+      if (this.#random.chance(0.8)) this.#dropped.push(() => this.#carry(exchange, receiver, deliver));
+      return;
+    }
+    const ms = fault === 'slow' ? this.#random.exponential(SLOW_MS) : this.#latency();
+    if (fault === 'slow') for (const process of [from, to]) process.troubles.add('link', ms);
+    this.#loop.after(ms, () => receiver.receive(deliver));
+  }
+
+  #latency(): number {
+    return this.#random.exponential(LATENCY_MS);
+  }
+}
+
+const CLOSED = new Error('the caller has closed the connection');
+
+const linkOf = (from: ServerProcess, to: ServerProcess): string => `${from.id}>${to.id}`;

@@ -1,0 +1,52 @@
+/** Draws the knobs of `src/core/knobs.ts` for a seed. */
+import { KNOBS, type Knobs } from '../../../src/core/knobs.ts';
+import type { Random } from '../random.ts';
+
+/** The values that each knob can take besides its default. The compiler demands a row for each new knob. */
+const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
+  stepRows: [2, 5, 20],
+  readAheadTasks: [1, 3, 20],
+  frontTasks: [0, 5],
+  openRanges: [2, 4],
+  openRangeGap: [1, 3],
+  retriesInPlace: [1, 5],
+  timersPerTurn: [1, 2],
+  cancelledTimers: [0, 3],
+  evictionsPerTurn: [1, 2],
+  nameChunk: [2, 4],
+  scannerPageRows: [14, 30],
+  sharedPageRows: [1, 3],
+  segmentSize: [4, 8, 16, 48],
+  journalRecords: [2, 4, 16],
+  journalPageRecords: [1, 3],
+  recordBytes: [2_000, 20_000],
+  largeBytes: [9, 100],
+  largeInLargeRecordBytes: [9],
+  writeAheadBytes: [100],
+  chunkCharacters: [64, 256],
+  writeBehindMs: [20, 200, 3_000],
+  unwrittenBytes: [100_000],
+  batchRows: [1, 3, 10],
+  concurrentBatches: [4, 8],
+  pageRows: [2, 5],
+  scanRows: [3, 20],
+  readKeys: [1, 4],
+  readTopics: [1, 2],
+  leastReadRows: [2, 3],
+  journalCleanerMs: [2_000, 10_000],
+  peerPollMs: [300, 3_000],
+};
+
+const DEFAULTS = { ...KNOBS };
+
+/** Each seed shrinks a share of the knobs. So some runs have only defaults, and some have none. */
+export function drawKnobs(random: Random): Partial<Knobs> {
+  const share = random.pick([0, 0.3, 0.6, 1]);
+  const drawn = Object.entries(SMALL).filter(() => random.chance(share));
+  return Object.fromEntries(drawn.map(([name, values]) => [name, random.pick(values)]));
+}
+
+/** Sets these knobs, and all others to their defaults. */
+export function setKnobs(knobs: Partial<Knobs> = {}): void {
+  Object.assign(KNOBS, DEFAULTS, knobs);
+}

@@ -1,0 +1,281 @@
+/** Starts simulated servers, replaces those that end, and carries the clients' calls. It records each call in the history. */
+import type { QueueLogger } from '../../../src/api/logger.ts';
+import { PeerUnreachableError } from '../../../src/cluster/peer-client.ts';
+import { QueueError } from '../../../src/core/errors.ts';
+import { FencedError, StoreUnavailableError } from '../../../src/storage/store.ts';
+import type { Answer, AnyCall, Call, CallKind, Calls, Moment } from '../history.ts';
+import type { Random } from '../random.ts';
+import type { Deployment, DeploymentContext, ServerQueue } from './deployment.ts';
+import type { EventLoop } from './event-loop.ts';
+import type { Trace } from './faults.ts';
+import { EPOCH, ServerProcess } from './server-process.ts';
+
+/** When no fault occurs, all servers are ready, and have even shares, within this time. */
+const HEALTHY_MS = 60_000;
+/** When no fault occurs, a graceful stop takes at most this long. */
+const STOP_MS = 10_000;
+/** During faults, a supervisor kills a server that has not stopped within this time. */
+const KILL_MS = 30_000;
+/** A stopped server has no timer left after this time. */
+const EXIT_MS = 5_000;
+
+/** The calls that the server aborts when the client disconnects. */
+const ABORTABLE: ReadonlySet<CallKind> = new Set(['lease', 'drained']);
+
+export interface Running {
+  readonly process: ServerProcess;
+  readonly queue: ServerQueue;
+}
+
+export class Servers {
+  readonly calls: AnyCall[] = [];
+  /** Findings that no fault can excuse, such as internal errors. Each one fails the seed. */
+  readonly violations: string[] = [];
+  /** The servers that accept calls. */
+  running: readonly Running[] = [];
+  /** The number of servers that should run, and the highest such number so far. */
+  wanted = 0;
+  mostWanted = 0;
+  restarts = 0;
+  readonly #context: DeploymentContext;
+  readonly #deployment: Deployment;
+  readonly #loop: EventLoop;
+  readonly #random: Random;
+  readonly #trace: Trace;
+  readonly #all: ServerProcess[] = [];
+  /** The processes that get a replacement when they end. */
+  readonly #supervised = new Set<ServerProcess>();
+
+  constructor(context: DeploymentContext, deployment: Deployment, random: Random) {
+    this.#context = context;
+    this.#deployment = deployment;
+    this.#loop = context.loop;
+    this.#random = random;
+    this.#trace = context.trace;
+  }
+
+  /** Picks a running server, or returns null if none is running. */
+  pick(random: Random): Running | null {
+    return this.running.length === 0 ? null : random.pick(this.running);
+  }
+
+  /** True if no live server is processing a call. */
+  get idle(): boolean {
+    return this.#all.every(({ alive, calls }) => !alive || calls === 0);
+  }
+
+  /** Starts servers, and waits until they are healthy. */
+  async start(count: number): Promise<void> {
+    for (let index = 0; index < count; index++) this.add();
+    await this.untilHealthy();
+  }
+
+  /** Starts one more server. */
+  add(): void {
+    this.mostWanted = Math.max(this.mostWanted, ++this.wanted);
+    this.#boot();
+  }
+
+  /** Creates a process without a server. */
+  spawn(): ServerProcess {
+    const { aheadMs, drift, jumpEveryMs, store } = this.#context.scenario;
+    const sign = (): number => this.#random.pick([-1, 0, 1]);
+    const mayJump = jumpEveryMs > 0 && store === 'sqlite';
+    const clock = { ahead: sign() * aheadMs, drift: store === 'sqlite' ? drift : sign() * drift, mayJump };
+    this.#all.push(new ServerProcess(this.#all.length + 1, this.#loop, this.#random.fork(), clock));
+    return this.#all.at(-1)!;
+  }
+
+  /** Waits until all servers run, are ready, and own even shares. @throws if that takes too long */
+  async untilHealthy(): Promise<void> {
+    const [fault] = await this.#loop.until(HEALTHY_MS, async () => {
+      const { running } = this;
+      if (running.length < this.wanted) return ['a server has not started'];
+      const answers = await Promise.all(running.map(({ process, queue }) => process.ask(() => queue.readiness())));
+      const reasons = answers.flatMap((answer) => answer?.reasons ?? ['a server has ended']);
+      const shares = running.map(({ queue }) => queue.status().shards);
+      const owned = shares.map(({ owned }) => owned);
+      const isEven = Math.max(...owned) - Math.min(...owned) <= 1 && owned.reduce((a, b) => a + b) === shares[0]!.total;
+      return isEven ? reasons : [...reasons, `the servers own ${owned.join(', ')} shards`];
+    });
+    if (fault !== undefined) throw new Error(`liveness: the servers are not healthy after ${HEALTHY_MS} ms: ${fault}`);
+  }
+
+  /** Stops a server gracefully, during faults. */
+  async stop(server: Running, { isReplaced }: { readonly isReplaced: boolean }): Promise<void> {
+    const { process } = server;
+    if (isReplaced) this.replace(process);
+    else this.#retire(process);
+    process.troubles.add('process');
+    const hasStopped = await this.#loop.within(
+      KILL_MS,
+      process.ask(() => server.queue.stop()),
+    );
+    process.exit(hasStopped ? 'stop' : 'kill');
+  }
+
+  /** Stops all servers gracefully, and checks that each process could exit. */
+  async stopAll(): Promise<void> {
+    const stopping = this.running.map(async ({ process, queue }) => {
+      this.#retire(process);
+      if (!(await this.#loop.within(STOP_MS, queue.stop()))) this.violations.push('liveness: a server did not stop');
+      const timers = () => (process.timers === 0 ? [] : [`memory: a stopped server has ${process.timers} timers`]);
+      this.violations.push(...(await this.#loop.until(EXIT_MS, timers)));
+      process.exit('stop');
+    });
+    await Promise.all(stopping);
+  }
+
+  /** Freezes all servers. It costs no steps, so weeks can pass. */
+  async freezeAll(ms: number): Promise<void> {
+    const frozen = this.#all.filter(({ alive }) => alive);
+    for (const process of frozen) process.pause();
+    await this.#loop.sleep(ms);
+    for (const process of frozen) process.resume();
+  }
+
+  /** Takes a process out of service, and starts a replacement. The old process may keep running. */
+  replace(process: ServerProcess): void {
+    if (!this.#retire(process)) return;
+    this.wanted++;
+    this.restarts++;
+    this.#loop.after(this.#random.exponential(this.#context.scenario.restartMs), () => this.#boot());
+  }
+
+  /** Calls a server outside the history, after faults have ended. */
+  async direct<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {
+    const { process, queue } = this.pick(this.#random)!;
+    return (await process.ask(() => invoke(queue))) as T;
+  }
+
+  /** @returns false if the process was out of service already */
+  #retire(process: ServerProcess): boolean {
+    if (!this.#supervised.delete(process)) return false;
+    this.running = this.running.filter((server) => server.process !== process);
+    this.wanted--;
+    return true;
+  }
+
+  #boot(): void {
+    const process = this.spawn();
+    this.#supervised.add(process);
+    process.onExit((how) => {
+      this.#trace(() => `server ${process.id}: ends by ${how}`);
+      this.replace(process);
+    });
+    this.#trace(() => `server ${process.id}: starts`);
+    this.#deployment.boot(process, this.#logger(process)).then(
+      (queue) => {
+        // The process can crash in the same step in which it becomes ready.
+        if (!process.alive) return;
+        this.running = [...this.running, { process, queue }];
+        this.#trace(() => `server ${process.id}: started`);
+      },
+      (error: unknown) => {
+        if (!isExpected(error)) this.#unexpected(error);
+        process.exit('kill');
+      },
+    );
+  }
+
+  #logger(process: ServerProcess): QueueLogger {
+    const note = (fields: object, message: string): void => {
+      const error = 'err' in fields ? fields.err : undefined;
+      this.#trace(() => `server ${process.id}: ${message} ${error instanceof Error ? error.message : ''}`);
+      // A repair would hide the bug that made it necessary.
+      if ('repair' in fields) this.violations.push(`scanner: repaired ${JSON.stringify(fields)}`);
+      if ('damage' in fields) this.violations.push(`quarantine: ${JSON.stringify(fields)}`);
+      if (error !== undefined && !isExpected(error)) this.#unexpected(error);
+    };
+    return { info: note, warn: note, error: note };
+  }
+
+  #unexpected(error: unknown): void {
+    const cause = error instanceof QueueError ? (error.cause ?? error) : error;
+    const text = cause instanceof Error ? (cause.stack ?? cause.message) : String(cause);
+    this.#trace(() => `unexpected error: ${text}`);
+    this.violations.push(text);
+  }
+
+  /** Returns the error's code, and records the error if it is unexpected. */
+  #codeOf(error: unknown): string {
+    if (error instanceof QueueError) {
+      if (error.code === 'internal') this.#unexpected(error);
+      return error.code;
+    }
+    if (error instanceof StoreUnavailableError) return 'store-unavailable';
+    this.#unexpected(error);
+    return 'internal';
+  }
+
+  /**
+   * Calls a running server, or returns null if none is running. If the connection breaks, the answer is `lost`, and the
+   * server may still carry out the call.
+   *
+   * @param disconnectAfterMs the time after which the client disconnects
+   */
+  async call<K extends CallKind>(
+    actor: string,
+    kind: K,
+    args: Calls[K]['args'],
+    invoke: (queue: ServerQueue, signal: AbortSignal | undefined) => Promise<Calls[K]['value']>,
+    disconnectAfterMs = Number.POSITIVE_INFINITY,
+  ): Promise<Answer<Calls[K]['value']> | null> {
+    await this.#loop.sleep(this.#random.exponential(0.3));
+    const server = this.pick(this.#random);
+    if (server === null) return null;
+    const { process, queue } = server;
+    const now = (): Moment => ({ at: this.#loop.now, clock: this.#deployment.clockOf(process) });
+    const n = this.calls.length;
+    const call: Call<K> = { n, kind, actor, server: process.id, args, began: now(), ended: null, answer: null };
+    this.calls.push(call as AnyCall);
+    this.#trace(() => `${actor} #${n} ${kind} ${JSON.stringify(args)}`);
+    return new Promise((resolve) => {
+      // Create an AbortController only if needed: it costs more than the rest of most calls.
+      const controller =
+        ABORTABLE.has(kind) && disconnectAfterMs < Number.POSITIVE_INFINITY ? new AbortController() : null;
+      const end = (answer: Answer<Calls[K]['value']>): void => {
+        if (call.answer !== null) return;
+        unsubscribe();
+        call.answer = answer;
+        call.ended = now();
+        this.#trace(() => `${actor} #${n} ${kind} → ${JSON.stringify(answer)}`);
+        resolve(answer);
+      };
+      const lose = (): void => end({ kind: 'lost' });
+      const unsubscribe = process.onCut(lose);
+      if (disconnectAfterMs < Number.POSITIVE_INFINITY) {
+        this.#loop.after(disconnectAfterMs, () => {
+          if (call.answer !== null) return;
+          this.#context.faults.count('disconnect');
+          process.receive(() => controller?.abort());
+          lose();
+        });
+      }
+      const reply = (answer: Answer<Calls[K]['value']>): void => {
+        if (process.alive) this.#loop.after(this.#random.exponential(0.3), () => end(answer));
+      };
+      process.receive(() => {
+        process
+          .serve(() => invoke(queue, controller?.signal))
+          .then(
+            (value) => reply({ kind: 'ok', value }),
+            (error: unknown) => {
+              if (process.alive) reply({ kind: 'refused', code: this.#codeOf(error) });
+            },
+          );
+      });
+    });
+  }
+
+  /** The true wall-clock time. The clocks of servers may differ from it. */
+  get clock(): number {
+    return EPOCH + this.#loop.now;
+  }
+}
+
+/** Whether faults can cause this error. */
+const isExpected = (error: unknown): boolean =>
+  error instanceof QueueError
+    ? error.code !== 'internal'
+    : [StoreUnavailableError, FencedError, PeerUnreachableError].some((kind) => error instanceof kind);

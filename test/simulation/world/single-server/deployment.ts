@@ -1,0 +1,130 @@
+/** One server at a time on a store that it locks, as on SQLite. */
+import type { QueueLogger } from '../../../../src/api/logger.ts';
+import { EngineQueue } from '../../../../src/engine/queue.ts';
+import { MemoryStore } from '../../../../src/storage/memory.ts';
+import type { TopicRow } from '../../../../src/storage/tables.ts';
+import { auditStore } from '../../../engine/support/audit.ts';
+import type { Random } from '../../random.ts';
+import { type Scenario, topicsOf } from '../../scenario.ts';
+import { CommitChecker } from '../../store-checks/commit-checker.ts';
+import { compareWithRestart } from '../../store-checks/compare-with-restart.ts';
+import { type Deployment, type DeploymentContext, drawBudgets, leftovers, RETENTION_MS } from '../deployment.ts';
+import type { EventLoop } from '../event-loop.ts';
+import type { Faults, Trace } from '../faults.ts';
+import type { ServerProcess } from '../server-process.ts';
+import type { Servers } from '../servers.ts';
+import { Database, SimulatedStore } from './store.ts';
+
+interface Running {
+  readonly process: ServerProcess;
+  readonly queue: EngineQueue;
+  readonly store: SimulatedStore;
+}
+
+export class SingleServerDeployment implements Deployment {
+  readonly clockErrorMs: number;
+  readonly #loop: EventLoop;
+  readonly #faults: Faults;
+  readonly #trace: Trace;
+  readonly #scenario: Scenario;
+  readonly #checker: CommitChecker;
+  readonly #database: Database;
+  #running: Running | null = null;
+  /** The number of commits that are scheduled but not yet sent. */
+  #soon = 0;
+
+  constructor({ loop, faults, scenario, trace }: DeploymentContext) {
+    this.clockErrorMs = scenario.jumpEveryMs === 0 ? 0 : 60_000;
+    this.#loop = loop;
+    this.#faults = faults;
+    this.#trace = trace;
+    this.#scenario = scenario;
+    this.#checker = new CommitChecker(() => this.clockErrorMs);
+    this.#database = new Database(this.#checker);
+  }
+
+  get tables() {
+    return this.#database.tables;
+  }
+
+  async boot(process: ServerProcess, log: QueueLogger): Promise<EngineQueue> {
+    this.#running = null;
+    const store = new SimulatedStore(process, this.#database, {
+      loop: this.#loop,
+      faults: this.#faults,
+      trace: this.#trace,
+      segmentSize: this.#scenario.segmentSize,
+    });
+    const soon = (call: () => void): void => {
+      if (store.isInstant) {
+        queueMicrotask(call);
+        return;
+      }
+      this.#soon++;
+      // Delay the commit by up to a millisecond, so that calls which arrive meanwhile join it.
+      this.#loop.after(this.#faults.random.next(), () => {
+        this.#soon--;
+        process.receive(call);
+      });
+    };
+    const budgets = drawBudgets(this.#faults.random, this.#scenario);
+    const queue = await EngineQueue.start(store, { ...process.environment, ...budgets, soon }, log);
+    if (process.alive) this.#running = { process, queue, store };
+    return queue;
+  }
+
+  clockOf(process: ServerProcess): number {
+    return process.environment.now();
+  }
+
+  violations(): readonly string[] {
+    return this.#checker.violations;
+  }
+
+  async check(): Promise<readonly string[]> {
+    const faults = await auditStore(new MemoryStore(this.tables, () => 0));
+    return [...faults.map((fault) => `tables: ${fault}`), ...(await this.#compare())];
+  }
+
+  /** Compares memory with the tables. Skips the check while a commit or a read is in flight. */
+  async #compare(): Promise<readonly string[]> {
+    const running = this.#running;
+    if (running === null || this.#soon > 0 || !running.store.isIdle) return [];
+    const { process, queue, store } = running;
+    if (!process.alive || process.paused) return [];
+    // Skip the check during a purge, because a fresh server would finish the purge first.
+    const rows = this.#database.tables.page('topic', null, Number.POSITIVE_INFINITY) as readonly TopicRow[];
+    if (rows.some(({ purging }) => purging === 1)) return [];
+    const { segmentSize } = this.#scenario;
+    store.isInstant = true;
+    try {
+      return await compareWithRestart(queue, process, this.#database.copy(this.#topics), segmentSize, this.#topics);
+    } finally {
+      store.isInstant = false;
+    }
+  }
+
+  async checkEnd(servers: Servers, random: Random): Promise<readonly string[]> {
+    this.#database.walkDelayMs = RETENTION_MS / 10;
+    // Purge the dead letters, which outlive the retention.
+    for (const topic of this.#topics) await servers.direct((queue) => queue.purge(topic));
+    // Refuse some commits, to check that the engine retries its deletions.
+    const { rates } = this.#faults;
+    this.#faults.rates = { ...rates, unavailable: 0.05 };
+    await this.#loop.sleep(RETENTION_MS * 1.2);
+    this.#faults.rates = rates;
+    // Restarts must not delay the deletions, even if they come more often than the retention ends.
+    const isRestarting = random.chance(0.3);
+    for (let count = 0; count < 4; count++) {
+      if (isRestarting) servers.pick(random)?.process.exit('kill');
+      await this.#loop.sleep(RETENTION_MS * 0.625);
+    }
+    const violations = leftovers([this.#running!.queue], this.tables);
+    await servers.stopAll();
+    return violations;
+  }
+
+  get #topics(): readonly string[] {
+    return topicsOf(this.#scenario);
+  }
+}

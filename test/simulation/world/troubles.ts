@@ -1,0 +1,28 @@
+import type { EventLoop } from './event-loop.ts';
+
+/** What a fault has hit: the server's process, its connection to the database, or a link to a peer. */
+export type Trouble = 'process' | 'database' | 'link';
+
+/** The periods in which faults have hit one server. A checker asks whether a fault explains what it has seen. */
+export class Troubles {
+  readonly #loop: EventLoop;
+  readonly #periods: { readonly kind: Trouble; readonly from: number; to: number }[] = [];
+
+  constructor(loop: EventLoop) {
+    this.#loop = loop;
+  }
+
+  /** Records a fault that begins now. @returns a function that ends it now, for a fault of unknown length */
+  add(kind: Trouble, ms = Number.POSITIVE_INFINITY): () => void {
+    const period = { kind, from: this.#loop.now, to: this.#loop.now + ms };
+    this.#periods.push(period);
+    return () => {
+      period.to = this.#loop.now;
+    };
+  }
+
+  /** Whether a fault of one of these kinds was active between two simulation times. */
+  during(from: number, to: number, kinds: readonly Trouble[]): boolean {
+    return this.#periods.some((period) => period.from <= to && period.to >= from && kinds.includes(period.kind));
+  }
+}

@@ -1,0 +1,134 @@
+/** Sends the same random operations to a real node and to the simulator's database in memory. Both must answer alike. */
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
+import type { Keyspace } from '../../../src/storage/cassandra/keyspace.ts';
+import type { Cells, ConditionalMutation, Mutation } from '../../../src/storage/cassandra/wide-column.ts';
+import { ACTIVE, JOURNAL, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
+import { Random } from '../../simulation/random.ts';
+import { allOf, MemoryDatabase } from '../../simulation/wide-column/memory-database.ts';
+import { database, sharedKeyspace } from './support/keyspace.ts';
+
+const TASK = wideTableOf('task');
+const ROUNDS = 20;
+const OPERATIONS = 40;
+/** UTF-16 sorts the last two the other way round. */
+const TEXTS = ['', 'a', 'b', 'ab', '\uffee', '😀'];
+
+describe.skipIf(database === null)('the database in memory agrees with Cassandra', () => {
+  const address = sharedKeyspace();
+  const memory = new MemoryDatabase(Date.now);
+  let keyspace: Keyspace;
+  beforeAll(async () => {
+    keyspace = await openKeyspace({ address });
+  });
+  afterAll(() => keyspace.close());
+
+  async function write(mutations: readonly Mutation[]): Promise<void> {
+    memory.write(mutations);
+    await keyspace.database.write(mutations);
+  }
+
+  /** Few keys and few timestamps, so that writes collide and tie. */
+  function drawMutation(random: Random, topic: string): Mutation {
+    const [time, tier, id] = [random.int(1, 8), random.int(0, 1), random.int(0, 5)];
+    const log = { topic, segment: random.int(0, 1), tier };
+    const kind = random.weighted({ put: 12, row: 2, task: 2, range: 2, partition: 0.3 });
+    const part = random.pick(TEXTS);
+    if (kind === 'range') return { kind: 'delete', table: TASK, key: log, range: { from: id, to: id + 2 }, time };
+    if (kind !== 'put') {
+      const key = { row: { ...log, id, part }, task: { ...log, id }, partition: { topic, segment: 0 } }[kind];
+      return { kind: 'delete', table: TASK, key, time };
+    }
+    const values = {
+      version: random.pick([null, 0, 1, 300]),
+      ...(random.chance(0.5) && { payload: random.pick([null, ...TEXTS]) }),
+    };
+    const ttl = random.chance(0.4) && { ttlS: random.pick([0, 1_000, 5_000]) };
+    return { kind: 'put', table: TASK, cells: { ...log, id, part, ...values }, time, ...ttl };
+  }
+
+  it('on timestamps, ties, deletions, ranges and pages', async () => {
+    const random = new Random(1);
+    for (let round = 0; round < ROUNDS; round++) {
+      const topic = `t${round}`;
+      for (let count = 0; count < OPERATIONS; count++) {
+        await write(Array.from({ length: random.int(1, 3) }, () => drawMutation(random, topic)));
+        const key = { topic, segment: random.int(0, 1), tier: random.int(0, 1) };
+        const common = {
+          table: TASK,
+          pageRows: random.int(1, 9),
+          columns: ['tier', 'id', 'part', 'version', 'payload'],
+        };
+        const from = random.pick([null, [random.int(0, 5)], [random.int(0, 5), random.pick(TEXTS)]]);
+        const range = { ...common, key, from, isInclusive: random.chance(0.5), limit: random.int(1, 12) };
+        expect(allOf(memory.readRange(range)), JSON.stringify(range)).toEqual(await keyspace.database.readRange(range));
+        const rows = { ...common, key: { ...key, id: [random.int(3, 5), random.int(0, 2)] } };
+        expect(allOf(memory.read(rows)), JSON.stringify(rows)).toEqual(await keyspace.database.read(rows));
+      }
+    }
+  });
+
+  it('on conditional writes', async () => {
+    const random = new Random(2);
+    for (let count = 0; count < 200; count++) {
+      const server = `s${random.int(0, 9)}`;
+      const expected = {
+        revision: random.pick([null, 1, 2]),
+        ...(random.chance(0.3) && { open: random.pick([null, true]) }),
+      };
+      const header = { server, slot: -1, revision: random.pick([null, 1, 2]), open: random.pick([null, true, false]) };
+      const mutations: ConditionalMutation[] = [
+        { kind: 'put', table: JOURNAL, cells: header, expect: expected },
+        random.chance(0.8)
+          ? { kind: 'put', table: JOURNAL, cells: { server, slot: random.int(0, 3), record: random.pick(TEXTS) } }
+          : { kind: 'delete', table: JOURNAL, key: { server }, range: { from: 0, to: 3 } },
+      ];
+      expect(memory.writeIf(mutations) ? 'applied' : 'refused').toBe((await keyspace.database.writeIf(mutations)).kind);
+      const query = { table: JOURNAL, key: { server }, serial: true };
+      expect(allOf(memory.read(query))).toEqual(await keyspace.database.read(query));
+    }
+  });
+
+  it('on the rows that the slices of a scan hold together', async () => {
+    for (let shard = 0; shard < 20; shard++) {
+      await write([0, 1].map((tier) => ({ kind: 'put', table: ACTIVE, cells: { shard, topic: 't', tier }, time: 1 })));
+    }
+    const names = (rows: readonly Cells[]) => rows.map((row) => JSON.stringify(row)).sort();
+    const [real, modelled] = [[] as Cells[], [] as Cells[]];
+    for (let index = 0; index < 3; index++) {
+      for (const found of [real, modelled]) {
+        for (let after: Cells | null = null; ; ) {
+          const query = { table: ACTIVE, slice: { index, count: 3 }, after, limit: 4, pageRows: 3 };
+          const page: readonly Cells[] =
+            found === real ? await keyspace.database.scan(query) : allOf(memory.scan(query));
+          found.push(...page);
+          if (page.length < 4) break;
+          after = { shard: page.at(-1)!.shard! };
+        }
+      }
+    }
+    expect(real).toHaveLength(40);
+    expect(names(modelled)).toEqual(names(real));
+  });
+
+  it('on expiry: an expired cell still shadows an older write', async () => {
+    const key = { topic: 'expiring', segment: 0, tier: 0, id: 0, part: '' };
+    await write([{ kind: 'put', table: TASK, cells: { ...key, version: 2 }, time: 2, ttlS: 1 }]);
+    await write([{ kind: 'put', table: TASK, cells: { ...key, version: 1 }, time: 1, ttlS: 0 }]);
+    const both = async () => [
+      allOf(memory.read({ table: TASK, key })),
+      await keyspace.database.read({ table: TASK, key }),
+    ];
+    await vi.waitFor(async () => expect(await both()).toEqual([[], []]), { timeout: 20_000 });
+  });
+
+  it('on the size of a batch, which matters only if it spans partitions', async () => {
+    const put = (topic: string, id: number): Mutation => {
+      const cells = { topic, segment: 0, tier: 0, id, part: '', payload: 'x'.repeat(30_000) };
+      return { kind: 'put', table: TASK, cells, time: 1 };
+    };
+    await write([put('one', 0), put('one', 1)]);
+    expect(() => memory.write([put('one', 0), put('two', 0)])).toThrow('in 2 partitions');
+    await expect(keyspace.database.write([put('one', 0), put('two', 0)])).rejects.toThrow('Batch too large');
+  });
+});
