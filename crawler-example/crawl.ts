@@ -2,13 +2,19 @@
 /** The command line of the crawler. */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { Command, InvalidArgumentError } from 'commander';
-import { openQueue } from '../src/index.ts';
+import { pathToFileURL } from 'node:url';
+import { Command, InvalidArgumentError, Option } from 'commander';
+import { openQueue, serveDashboard } from '../src/index.ts';
 import { type CrawlOptions, crawl } from './crawler.ts';
 import { credentialsOf } from './credentials.ts';
 import { type FetchOptions, newGet } from './fetch.ts';
-import { Pages } from './pages.ts';
+import { readProgress, showProgress, summarise } from './progress.ts';
+import { type PageRow, Results } from './results.ts';
 import { normaliseUrl } from './url.ts';
+import type { PageHook } from './visit.ts';
+
+/** The exit code of a crawl that gave up pages. */
+const INCOMPLETE = 2;
 
 const atLeast = (min: number) => (text: string) => {
   if (/^\d{1,9}$/.test(text) && Number(text) >= min) return Number(text);
@@ -21,7 +27,19 @@ function addSeed(text: string, seeds: readonly string[] = []): readonly string[]
   return [...seeds, url];
 }
 
-type Flags = Omit<CrawlOptions, 'seeds' | 'log'> & FetchOptions & { data: string; store?: string; peerAddress: string };
+async function loadHook(path: string): Promise<PageHook> {
+  const { default: hook } = await import(pathToFileURL(path).href);
+  if (typeof hook === 'function') return hook;
+  throw new Error(`${path} must export a function; for example: export default (page) => console.log(page.url)`);
+}
+
+interface Flags extends Omit<CrawlOptions, 'seeds' | 'log' | 'onPage'>, FetchOptions {
+  readonly data: string;
+  readonly store?: string;
+  readonly peerAddress: string;
+  readonly onPage?: string;
+  readonly dashboard?: number;
+}
 
 async function main(seeds: readonly string[], flags: Flags): Promise<void> {
   if (!flags.contact) console.error('Add --contact me@example.org, so that owners of websites can reach you.');
@@ -30,19 +48,32 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => stop.abort());
 
   const { data, peerAddress, store = `sqlite:${join(data, 'queue.db')}` } = flags;
+  const onPage = flags.onPage === undefined ? undefined : await loadHook(flags.onPage);
   mkdirSync(data, { recursive: true });
-  const pages = new Pages(join(data, 'pages.db'));
+  const results = new Results(data);
   const queue = await openQueue({ store, peerAddress, cassandra: credentialsOf(process.env) });
+  const hideProgress = showProgress(queue, console.error);
   try {
-    const options = { ...flags, seeds, signal: stop.signal, log: console.log };
-    const isComplete = await crawl(queue, pages, newGet(flags), options);
-    const errors = seeds.map((url) => pages.find(url)?.error);
-    if (errors.every(Boolean)) throw new Error(`${seeds[0]}: ${errors[0]}`);
-    console.log(isComplete ? 'The crawl is complete.' : 'To continue, run the same command again.');
+    if (flags.dashboard !== undefined) {
+      console.error(`Dashboard: ${(await serveDashboard(queue, { port: flags.dashboard })).url}`);
+    }
+    await crawl(queue, results, newGet(flags), { ...flags, seeds, onPage, signal: stop.signal, log: console.log });
+    const progress = await readProgress(queue);
+    const faults = seeds.map((url) => faultOf(results.find(url)));
+    if (progress.waiting === 0 && faults.every(Boolean)) throw new Error(`${seeds[0]}: ${faults[0]}`);
+    console.log(summarise(progress));
+    if (progress.failed > 0) process.exitCode = INCOMPLETE;
   } finally {
+    hideProgress();
     await queue.stop();
-    pages.close();
+    results.close();
   }
+}
+
+/** Why a start page leads nowhere. */
+function faultOf(row: PageRow | undefined): string | null | undefined {
+  if (!row?.status) return row?.error;
+  return row.status >= 400 ? `status ${row.status}` : null;
 }
 
 await new Command('npm run crawl --')
@@ -51,13 +82,22 @@ await new Command('npm run crawl --')
   .option('--contact <address>', 'Your mail or web address. Each website sees it in the user agent.')
   .option('--max-pages <n>', 'Stop this run after so many fetches.', atLeast(1))
   .option('--max-depth <n>', 'Follow at most so many links from a start page.', atLeast(0))
+  .option('--max-bytes <n>', 'Keep at most so many bytes of a page.', atLeast(1), 50 * 1024 * 1024)
+  .option('--on-page <file>', 'A module whose default export gets each page.')
+  .option('--retry-failed', 'Try the pages again that earlier runs gave up.')
   .option('--any-host', 'Follow links to all hosts, and not only to those of the start pages.')
   .option('--allow-private', 'Also fetch from private and loopback addresses.')
   .option('--concurrency <n>', 'Most hosts to fetch from at the same time.', atLeast(1), 8)
   .option('--delay-ms <ms>', 'Pause between two fetches from a host. robots.txt can extend it.', atLeast(0), 1_000)
-  .option('--backoff-ms <ms>', 'Pause before the second attempt. It doubles each time.', atLeast(1), 1_000)
+  .option('--backoff-ms <ms>', 'Pause before the second attempt. It doubles, up to five minutes.', atLeast(1), 1_000)
+  .option('--max-attempts <n>', 'Attempts at a page whose host is down. 15 last half an hour.', atLeast(1), 15)
   .option('--lease-ms <ms>', 'Time after which the pages of a crashed crawler come back.', atLeast(500), 30_000)
-  .option('--data <dir>', 'Directory for queue.db and pages.db.', 'crawl-data')
+  .addOption(
+    new Option('--dashboard [port]', 'Serve the dashboard and the API of the queue on 127.0.0.1.')
+      .preset('8080')
+      .argParser(atLeast(0)),
+  )
+  .option('--data <dir>', 'Directory for queue.db, pages.db and pages.warc.gz.', 'crawl-data')
   .option('--store <address>', 'Keep the queue here, such as cassandra://HOST/KEYSPACE.')
   .option('--peer-address <host:port>', 'On Cassandra: where other crawlers reach this one.', '127.0.0.1:0')
   .action(main)

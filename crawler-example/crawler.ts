@@ -1,131 +1,137 @@
 /**
  * A crawl on an Ebbmark queue. Each host has a topic, and the topic's limits keep all crawlers polite together.
- * The URL is the message id, so the queue takes no page twice.
+ * The URL is the message id, so the queue takes no page twice. Pages that the crawler gives up are dead letters.
  */
 import { Client, QueueError, type Task, UnrecoverableError } from '../src/client/index.ts';
 import type { Queue } from '../src/index.ts';
-import type { FetchError, Get } from './fetch.ts';
-import { readPage } from './page.ts';
-import type { Pages } from './pages.ts';
-import { fetchRobots, parseRobots } from './robots.ts';
-import { isTrap } from './url.ts';
+import { type Get, PageError } from './fetch.ts';
+import type { Results } from './results.ts';
+import { fetchRobots, parseRobots, type RobotsRules } from './robots.ts';
+import { hostOf, type Link, Scope, type ScopeOptions } from './scope.ts';
+import { type PageHook, visit } from './visit.ts';
+import { warcRecord } from './warc.ts';
 
-export interface CrawlOptions {
-  /** Normalised URLs of the start pages. */
-  readonly seeds: readonly string[];
-  readonly anyHost?: boolean;
+export interface CrawlOptions extends ScopeOptions {
   readonly maxPages?: number;
-  readonly maxDepth?: number;
   readonly concurrency: number;
   readonly delayMs: number;
   readonly backoffMs: number;
+  /** The attempts at a page whose host is down. */
+  readonly maxAttempts: number;
   readonly leaseMs: number;
+  /** Whether the pages that earlier runs gave up get new attempts. */
+  readonly retryFailed?: boolean;
+  readonly onPage?: PageHook | undefined;
   /** Stops the crawl after the pages in progress. */
   readonly signal?: AbortSignal;
   readonly log: (line: string) => void;
 }
 
-/** The payload of a task. `depth` counts links from a start page, and `hops` counts redirects in a row. */
-type Link = { readonly url: string; readonly depth: number; readonly hops: number };
-
-const ALL_HOSTS = 'crawl/*';
+export const ALL_HOSTS = 'crawl/*';
 const MAX_HOPS = 10;
+/** The attempts at a page that fails while its host is up. */
+const PAGE_ATTEMPTS = 5;
+const MAX_BACKOFF_MS = 300_000;
+const SETTINGS = {
+  maxInFlight: 1,
+  maxBackoffMs: MAX_BACKOFF_MS,
+  dedupWindowMs: null,
+  deadRetentionMs: 365 * 86_400_000,
+};
 
-/** Starts or continues a crawl. @returns whether the crawl is complete */
-export async function crawl(queue: Queue, pages: Pages, get: Get, options: CrawlOptions): Promise<boolean> {
-  const { seeds, concurrency, delayMs, backoffMs, leaseMs, log, maxPages = Infinity, maxDepth = Infinity } = options;
-  await queue.configure(ALL_HOSTS, {
-    maxInFlight: 1,
-    cooldownMs: delayMs || null,
-    backoffMs,
-    maxAttempts: 5,
-    dedupWindowMs: null,
-  });
+/** Starts or continues a crawl. Ends when no page waits, at `maxPages`, or at the signal. */
+export async function crawl(queue: Queue, results: Results, get: Get, options: CrawlOptions): Promise<void> {
+  const { concurrency, delayMs, backoffMs, maxAttempts, leaseMs, log, maxPages = Infinity } = options;
+  await queue.configure(ALL_HOSTS, { ...SETTINGS, cooldownMs: delayMs || null, backoffMs, maxAttempts });
   const client = new Client(queue, { onError: (error) => log(String(error)) });
   const publisher = client.publisher();
   const subscriber = client.subscriber(ALL_HOSTS, { leaseMs, prefetch: 0 });
-  const seedHosts = new Set(seeds.map((url) => new URL(url).host));
+  const scope = new Scope(options);
   let fetches = 0;
   let fatal: unknown;
 
-  function add(link: Link, onDuplicate: 'keep' | 'again' = 'keep'): Promise<unknown> {
+  function add(link: Link): Promise<unknown> {
     const priority = Math.max(0, 9 - link.depth);
-    return publisher.publish(`crawl/${new URL(link.url).host}`, link, { messageId: link.url, priority, onDuplicate });
+    return publisher.publish(`crawl/${hostOf(link.url)}`, link, { messageId: link.url, priority });
   }
 
-  function follows({ url, depth, hops }: Link, from: string): boolean {
-    if (depth > maxDepth || hops > MAX_HOPS || isTrap(url)) return false;
-    const { host } = new URL(url);
-    // A start page may redirect to another host, such as www.example.org.
-    return options.anyHost || depth === 0 || seedHosts.has(host) || host === new URL(from).host;
-  }
-
-  async function slowDown(topic: string, cooldownMs: number): Promise<void> {
+  /** Applies the Crawl-delay of a host. The topic's own setting overrides that of the prefix. */
+  async function slowDown(topic: string, { crawlDelayMs }: RobotsRules): Promise<void> {
+    if (crawlDelayMs === null) return;
+    const cooldownMs = Math.max(delayMs, crawlDelayMs);
     const { settings } = await queue.topic(topic);
     if (cooldownMs > (settings.cooldownMs ?? 0)) await queue.configure(topic, { cooldownMs });
   }
 
-  async function visit(task: Task, { url, depth, hops }: Link): Promise<void> {
-    if (pages.find(url)?.error === null) return; // A crash came between the row and the acknowledgement.
-    const { origin } = new URL(url);
-    const known = pages.robots(origin);
-    const text = known ?? (await fetchRobots(get, origin, task.signal));
-    if (known === undefined) pages.saveRobots(origin, text);
+  async function readRobots(task: Task, link: Link, origin: string): Promise<void> {
+    const text = await fetchRobots(get, origin, task.signal);
     const robots = parseRobots(origin, text);
-    if (robots.crawlDelayMs !== null) await slowDown(task.topic, Math.max(delayMs, robots.crawlDelayMs));
-    if (!robots.allows(url)) return pages.save({ url, depth, error: 'forbidden by robots.txt' });
+    await slowDown(task.topic, robots);
+    await Promise.all(scope.sitemapsOf(link, robots.sitemaps).map(add));
+    results.saveRobots(origin, text);
     // The host needs its pause after robots.txt, too. A release counts no attempt.
-    if (known === undefined || subscriber.draining) return task.release();
-
-    if (++fetches >= maxPages) subscriber.startDraining();
-    const answer = await get(url, { signal: task.signal });
-    const { status, location, body } = answer;
-    const { links, title } = readPage(url, answer);
-    const next = links.map((link) => ({ url: link, depth: depth + 1, hops: 0 }));
-    // A redirect becomes a task, so that robots.txt and the pause of its host apply.
-    if (location !== null) next.push({ url: location, depth, hops: hops + 1 });
-    // First the links, then the row, then the acknowledgement. A crash in between repeats the task and loses nothing.
-    await Promise.all(next.filter((link) => follows(link, url)).map((link) => add(link)));
-    pages.save({ url, depth, status, title, bytes: body.length, error: status >= 400 ? `status ${status}` : null });
-    log(`${status} ${url}`);
+    await task.release();
   }
 
-  /** The queue tries the page again after a backoff. After five attempts, the page becomes a dead letter. */
-  async function fail(task: Task, { url, depth }: Link, error: Error & Partial<FetchError>): Promise<void> {
-    if (error instanceof QueueError || task.signal.aborted) throw error;
-    pages.save({ url, depth, error: error.message });
-    log(`failed to fetch ${url}: ${error.message}`);
-    if (error.remedy === 'pause-host') {
-      const pauseMs = error.retryAfterMs ?? backoffMs * 2 ** task.attempt;
+  async function crawlPage(task: Task, link: Link): Promise<void> {
+    const { url, depth } = link;
+    if (results.find(url)?.error === null) return; // A crash came between the row and the acknowledgement.
+    if (link.hops > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
+    const { origin } = new URL(url);
+    const text = results.robots(origin);
+    if (text === undefined) return readRobots(task, link, origin);
+    const robots = parseRobots(origin, text);
+    await slowDown(task.topic, robots);
+    if (!robots.allows(url)) return results.save({ url, depth, error: 'forbidden by robots.txt' });
+    if (subscriber.draining) return task.release();
+
+    if (++fetches >= maxPages) subscriber.startDraining();
+    const page = await visit(url, get, options.onPage, task.signal);
+    // First the links, then the page, then the acknowledgement. A crash in between repeats the task and loses nothing.
+    await Promise.all(scope.linksOf(link, page).map(add));
+    results.save({ ...page, depth, bytes: page.body.length }, warcRecord(url, page));
+    log(`${page.status} ${url}${page.error === null ? '' : ` is incomplete: ${page.error}`}`);
+    if (page.error !== null) await task.fail(new UnrecoverableError(page.error));
+  }
+
+  /** The queue tries the page again after a backoff, or makes it a dead letter. */
+  async function fail(task: Task, { url, depth }: Link, error: unknown): Promise<void> {
+    if (!(error instanceof PageError)) throw error;
+    const { message, remedy, retryAfterMs } = error;
+    results.save({ url, depth, error: message });
+    const isLast =
+      remedy === 'none' || task.attempt >= Math.min(maxAttempts, remedy === 'retry' ? PAGE_ATTEMPTS : Infinity);
+    log(`failed to crawl ${url}: ${message}; ${isLast ? 'giving up' : 'will retry'}`);
+    if (remedy === 'pause-host') {
+      const pauseMs = retryAfterMs ?? Math.min(backoffMs * 2 ** task.attempt, MAX_BACKOFF_MS);
       await queue.configure(task.topic, { blockedUntil: Date.now() + pauseMs });
     }
-    await task.fail(error.remedy === 'none' ? new UnrecoverableError(error.message) : error);
+    await task.fail(isLast ? new UnrecoverableError(message) : error);
   }
 
   async function work(task: Task): Promise<void> {
     const link = task.payload as Link;
     try {
-      await visit(task, link).catch((error) => fail(task, link, error));
+      await crawlPage(task, link).catch((error) => fail(task, link, error));
     } catch (error) {
       if (error instanceof QueueError || task.signal.aborted) throw error;
       // A full disk must stop the crawler before all pages become dead letters.
       fatal ??= error;
       subscriber.startDraining();
-      throw error;
+      await task.release();
     }
   }
 
   try {
-    await Promise.all(seeds.map((url) => add({ url, depth: 0, hops: 0 }, pages.find(url)?.error ? 'again' : 'keep')));
+    if (options.retryFailed || options.seeds.every((url) => results.find(url)?.error)) await queue.redrive(ALL_HOSTS);
+    await Promise.all(scope.seeds.map(add));
     subscriber.run(work, { concurrency }).catch((error) => (fatal ??= error));
     options.signal?.addEventListener('abort', () => subscriber.startDraining());
-    let isComplete = false;
-    while (!isComplete && !fatal && !subscriber.draining && !options.signal?.aborted) {
-      isComplete = await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 });
+    while (!fatal && !subscriber.draining && !options.signal?.aborted) {
+      if (await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 })) break;
     }
     await subscriber.drain();
     if (fatal) throw fatal;
-    return isComplete;
   } finally {
     client.close();
   }

@@ -8,10 +8,14 @@ import { normaliseUrl } from './url.ts';
 /** The name of the crawler in its user agent and in robots.txt. */
 export const PRODUCT = 'ebbmark-crawler';
 const MAX_RETRY_AFTER_MS = 3_600_000;
+/** Errors of a connection that an outage of the host or of the network causes. An unknown name is not among them. */
+const OUTAGE_CODE = /^(ECONN|E(HOST|NET)(UNREACH|DOWN)|ETIMEDOUT|EPIPE|EAI_AGAIN|UND_ERR_(SOCKET|CONNECT_TIMEOUT))/;
 
 export interface FetchOptions {
   readonly contact?: string;
   readonly allowPrivate?: boolean;
+  /** The limit of a body after decompression. Default: 5 MiB. */
+  readonly maxBytes?: number;
   /** For the whole fetch, so that a slow trickle ends, too. */
   readonly timeoutMs?: number;
 }
@@ -23,25 +27,36 @@ export interface Answer {
   readonly location: string | null;
   /** The first `maxBytes` after decompression. */
   readonly body: Buffer;
+  readonly isTruncated: boolean;
 }
 
-/** @throws FetchError, also for the statuses 408, 429 and 5xx */
+/** @throws PageError, also for the statuses 408, 429 and 5xx */
 export type Get = (url: string, options?: { maxBytes?: number; signal?: AbortSignal | undefined }) => Promise<Answer>;
 
-export class FetchError extends Error {
+/**
+ * What helps after a failure:
+ * - `none`: nothing that the crawler can do.
+ * - `retry`: a few more attempts. The fault is probably in this page.
+ * - `wait`: many attempts, because the host seems to be down.
+ * - `pause-host`: the same, and the host asks for a pause.
+ */
+type Remedy = 'none' | 'retry' | 'wait' | 'pause-host';
+
+/** A failure of one page. The crawl goes on. */
+export class PageError extends Error {
   constructor(
     message: string,
-    readonly remedy: 'retry' | 'pause-host' | 'none',
+    readonly remedy: Remedy,
     readonly retryAfterMs: number | null = null,
   ) {
     super(message);
   }
 }
 
-export function newGet({ contact, allowPrivate, timeoutMs = 60_000 }: FetchOptions): Get {
+export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: limit = 5 << 20 }: FetchOptions): Get {
   const dispatcher = new Agent({ connect: guardedConnector(allowPrivate) });
   const sent = { 'user-agent': `${PRODUCT}/0.1${contact ? ` (+${contact})` : ''}`, 'accept-encoding': 'gzip' };
-  return async (url, { maxBytes = 5 * 1024 * 1024, signal: lost } = {}) => {
+  return async (url, { maxBytes = limit, signal: lost } = {}) => {
     const timeout = AbortSignal.timeout(timeoutMs);
     const signal = AbortSignal.any(lost ? [timeout, lost] : [timeout]);
     try {
@@ -50,27 +65,40 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000 }: FetchOptio
       if (!isSuccess) await body.dump();
       if (status >= 500 || status === 429 || status === 408) {
         const waitMs = parseRetryAfter(String(headers['retry-after']), Date.now());
-        throw new FetchError(`status ${status}`, status === 429 || waitMs !== null ? 'pause-host' : 'retry', waitMs);
+        throw new PageError(
+          `status ${status}`,
+          status === 429 || waitMs !== null ? 'pause-host' : remedyOf(status),
+          waitMs,
+        );
       }
-      const location = !isSuccess && status < 400 && headers.location ? normaliseUrl(`${headers.location}`, url) : null;
+      const location =
+        !isSuccess && status < 400 && headers.location ? normaliseUrl(asUtf8(headers.location), url) : null;
       const encoding = String(headers['content-encoding'] || 'identity').toLowerCase();
-      return { status, headers, location, body: isSuccess ? await read(body, encoding, maxBytes) : Buffer.alloc(0) };
+      const bytes = isSuccess ? await read(body, encoding, maxBytes + 1) : Buffer.alloc(0);
+      return { status, headers, location, body: bytes.subarray(0, maxBytes), isTruncated: bytes.length > maxBytes };
     } catch (error) {
       lost?.throwIfAborted();
-      if (error instanceof FetchError) throw error;
-      if (error instanceof AddressRefused) throw new FetchError(error.message, 'none');
+      if (error instanceof PageError) throw error;
+      if (error instanceof AddressRefused) throw new PageError(error.message, 'none');
       const { code, message } = error as NodeJS.ErrnoException;
-      throw new FetchError(timeout.aborted ? 'timeout' : (code ?? message), 'retry');
+      if (timeout.aborted) throw new PageError('timeout', 'wait');
+      throw new PageError(code ?? message, OUTAGE_CODE.test(code ?? '') ? 'wait' : 'retry');
     }
   };
 }
+
+/** undici decodes headers as Latin-1. Browsers keep the bytes of a Location, which are usually UTF-8. */
+const asUtf8 = (header: string | string[]): string => Buffer.from(String(header), 'latin1').toString();
+
+/** 500 and 501 come from a server that runs. Proxies send the higher statuses while their server is down. */
+const remedyOf = (status: number): Remedy => (status === 500 || status === 501 ? 'retry' : 'wait');
 
 /** zlib waits until each chunk is read, so a compression bomb stops at the limit. */
 async function read(body: Readable, encoding: string, maxBytes: number): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let bytes = 0;
   for await (const chunk of encoding === 'gzip' ? pipeline(body, createGunzip(), () => {}) : body) {
-    if (encoding !== 'gzip' && encoding !== 'identity') throw new FetchError('unknown content-encoding', 'none');
+    if (encoding !== 'gzip' && encoding !== 'identity') throw new PageError('unknown content-encoding', 'none');
     chunks.push(chunk);
     bytes += chunk.length;
     if (bytes >= maxBytes) break;

@@ -1,7 +1,7 @@
 /** robots.txt according to RFC 9309. Crawl-delay is not in the RFC, but many hosts use it. */
 import robotsParserModule from 'robots-parser';
-import { FetchError, type Get, PRODUCT } from './fetch.ts';
-import { normaliseEscapes } from './url.ts';
+import { type Get, PageError, PRODUCT } from './fetch.ts';
+import { normaliseEscapes, normaliseUrl } from './url.ts';
 
 /** At least 500 KiB must be read (RFC 9309 §2.5). The rest is ignored. */
 const BYTES = 500 * 1024;
@@ -19,6 +19,8 @@ export interface RobotsRules {
   allows(url: string): boolean;
   /** The pause between two fetches. Null: the file has none. */
   readonly crawlDelayMs: number | null;
+  /** The normalised URLs of the sitemaps that the file names. */
+  readonly sitemaps: readonly string[];
 }
 
 /** The types of the package do not match its CommonJS export in Node. */
@@ -29,6 +31,7 @@ const robotsParser = robotsParserModule as unknown as (
 
 export function parseRobots(origin: string, text: string): RobotsRules {
   const lines: string[] = [];
+  const sitemaps: string[] = [];
   let wildcards = 0;
   for (const line of text.replace(/^\uFEFF/, '').split(/\r\n|\r|\n/)) {
     const match = /^\s*([a-z-]+)\s*:\s*([^#]*)/i.exec(line);
@@ -42,6 +45,7 @@ export function parseRobots(origin: string, text: string): RobotsRules {
       lines.push(`${key}: ${normaliseEscapes(value)}`);
       if (value.includes('*')) wildcards += value.length;
     } else if (key === 'crawl-delay') lines.push(`${key}: ${value}`);
+    else if (key === 'sitemap' && value !== '') sitemaps.push(value);
   }
   const parsed = robotsParser(`${origin}/robots.txt`, lines.join('\n'));
   const delay = parsed.getCrawlDelay(PRODUCT);
@@ -51,12 +55,13 @@ export function parseRobots(origin: string, text: string): RobotsRules {
       wildcards <= WILDCARD_CHARS &&
       (new URL(url).pathname === '/robots.txt' || parsed.isAllowed(url, PRODUCT) !== false),
     crawlDelayMs: delay === undefined || !(delay > 0) ? null : Math.min(Math.ceil(delay * 1000), CRAWL_DELAY_MS),
+    sitemaps: sitemaps.flatMap((url) => normaliseUrl(url, origin) ?? []),
   };
 }
 
 /**
  * Fetches the text of the file. Status 4xx means that there are no rules.
- * @throws FetchError if the file is unreachable. The host then gets a pause, because none of its pages is allowed.
+ * @throws PageError if the file is unreachable. Until it is back, no page of the host is allowed.
  */
 export async function fetchRobots(get: Get, origin: string, signal?: AbortSignal): Promise<string> {
   try {
@@ -66,7 +71,7 @@ export async function fetchRobots(get: Get, origin: string, signal?: AbortSignal
     }
     return answer.body.toString();
   } catch (error) {
-    if (!(error instanceof FetchError) || error.remedy === 'none') throw error;
-    throw new FetchError(`robots.txt: ${error.message}`, 'pause-host', error.retryAfterMs);
+    if (!(error instanceof PageError)) throw error;
+    throw new PageError(`robots.txt: ${error.message}`, error.remedy, error.retryAfterMs);
   }
 }

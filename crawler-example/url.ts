@@ -1,5 +1,5 @@
 /**
- * Normalises URLs. The result is the key of a page in the pages file, and its message id in the queue. So different spellings of one
+ * Normalises URLs. The result is the key of a page in the results, and its message id in the queue. So different spellings of one
  * address must have the same result, and different pages must not.
  *
  * This applies the rules of RFC 3986 §6.2. It also removes parts that never select a page: fragments, session ids, and marks of

@@ -21,6 +21,11 @@ it('returns a redirect without following it', async () => {
   expect(asked).toHaveLength(1);
 });
 
+it('follows a Location header with raw UTF-8, as browsers do', async () => {
+  const { origin } = await serve(({ socket }) => socket.end('HTTP/1.1 302 Found\r\nlocation: /日本\r\n\r\n'));
+  expect((await get(origin)).location).toBe(`${origin}/%E6%97%A5%E6%9C%AC`);
+});
+
 it.each([
   ['gzip', 'Z_DATA_ERROR'],
   ['gzip, gzip', 'unknown content-encoding'],
@@ -64,16 +69,16 @@ it.each(['/silent', '/slow', '/slow-gzip'])('gives up on %s', async (path) => {
     response.on('close', () => clearInterval(timer));
   });
   const impatient = newGet({ allowPrivate: true, timeoutMs: 300 });
-  await expect(impatient(origin + path)).rejects.toMatchObject({ message: 'timeout', remedy: 'retry' });
+  await expect(impatient(origin + path)).rejects.toMatchObject({ message: 'timeout', remedy: 'wait' });
 });
 
 it.each([
-  ['no answer', ''],
-  ['noise', 'this is not HTTP\r\n\r\n'],
-  ['huge headers', `HTTP/1.1 200 OK\r\nx: ${'y'.repeat(100_000)}\r\n\r\n`],
-])('fails on %s', async (_, text) => {
+  ['no answer', '', 'wait'],
+  ['noise', 'this is not HTTP\r\n\r\n', 'retry'],
+  ['huge headers', `HTTP/1.1 200 OK\r\nx: ${'y'.repeat(100_000)}\r\n\r\n`, 'retry'],
+])('fails on %s', async (_, text, remedy) => {
   const { origin } = await serve(({ socket }) => socket.end(text));
-  await expect(get(origin)).rejects.toMatchObject({ remedy: 'retry' });
+  await expect(get(origin)).rejects.toMatchObject({ remedy });
 });
 
 it('ends when the lease is lost', async () => {

@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
 import { newGet } from '../../crawler-example/fetch.ts';
-import { Pages } from '../../crawler-example/pages.ts';
 import { fetchRobots, parseRobots } from '../../crawler-example/robots.ts';
 import { send, serve } from './support/web.ts';
 
@@ -64,9 +63,14 @@ describe('fetchRobots', () => {
     expect(await fetchRobots(get, origin)).toBe('');
   });
 
-  it.each([500, 503, 429, 0])('%d means that nothing is allowed for now', async (status) => {
+  it.each([
+    [500, 'retry'],
+    [503, 'wait'],
+    [429, 'pause-host'],
+    [0, 'wait'],
+  ])('%d means that nothing is allowed for now', async (status, remedy) => {
     const { origin } = await serve((request, r) => (status === 0 ? request.socket.destroy() : send(r, { status })));
-    await expect(fetchRobots(get, origin)).rejects.toMatchObject({ remedy: 'pause-host' });
+    await expect(fetchRobots(get, origin)).rejects.toMatchObject({ remedy });
   });
 
   it('waits as long as it is asked to', async () => {
@@ -88,11 +92,4 @@ describe('fetchRobots', () => {
     const { origin } = await serve((_, r) => send(r, { body: '#'.repeat(600 * 1024) }));
     expect(await fetchRobots(get, origin)).toHaveLength(500 * 1024);
   });
-});
-
-it('a copy of robots.txt is kept for a day', () => {
-  const pages = new Pages(':memory:');
-  pages.saveRobots('http://a.org', 'rules');
-  const after = (hours: number) => pages.robots('http://a.org', Date.now() + hours * 3_600_000);
-  expect([after(23), after(25)]).toEqual(['rules', undefined]);
 });

@@ -24,7 +24,7 @@ function newCrawl() {
   /** @returns how many pages the site has served twice */
   const finish = async (): Promise<number> => {
     expect((await start()).stdout).toContain('The crawl is complete.');
-    const pages = readPages(dir).filter(({ status }) => status !== 301);
+    const pages = readPages(dir).filter(({ url, status }) => status !== 301 && url.endsWith('.html'));
     expect(pages.map(({ url, status }) => [url, status])).toEqual(expected.map((url) => [url, 200]));
     return site.served() - before - expected.length;
   };

@@ -1,20 +1,21 @@
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type CrawlOptions, crawl } from '../../crawler-example/crawler.ts';
 import { newGet } from '../../crawler-example/fetch.ts';
-import { Pages } from '../../crawler-example/pages.ts';
+import { Results } from '../../crawler-example/results.ts';
 import { openQueue } from '../../src/index.ts';
-import { readPages, startCrawler } from '../crawler/support/crawling.ts';
+import { readArchive, readPages, startCrawler } from '../crawler/support/crawling.ts';
 import { type Answer, links, send, serve, site } from '../crawler/support/web.ts';
 import { tempDir } from '../support/temp.ts';
 
-const QUICK = { concurrency: 8, delayMs: 0, backoffMs: 10, leaseMs: 30_000, log: () => {} };
+const QUICK = { concurrency: 8, delayMs: 0, backoffMs: 10, maxAttempts: 7, leaseMs: 30_000, log: () => {} };
 const moved = (location: string): Answer => ({ status: 302, headers: { location } });
 
 async function newCrawl(...args: Parameters<typeof serve>) {
   const web = await serve(...args);
   const dir = tempDir();
-  const pages = new Pages(join(dir, 'pages.db'));
+  const pages = new Results(dir);
   const queue = await openQueue({ store: 'sqlite::memory:' });
   onTestFinished(() => queue.stop().then(() => pages.close()));
   /** @returns the error or the status of each path */
@@ -23,22 +24,23 @@ async function newCrawl(...args: Parameters<typeof serve>) {
     return Object.fromEntries(readPages(dir).map((row) => [row.url.replace(web.origin, ''), row.error ?? row.status]));
   };
   const gaps = () => web.asked.slice(1).map(({ at }, before) => at - web.asked[before]!.at);
-  return { ...web, pages, queue, run, gaps };
+  return { ...web, dir, pages, queue, run, gaps };
 }
 
 describe('a crawl', () => {
   it('fetches each page once, also over two runs', async () => {
-    const { run, asked, pages, origin } = await newCrawl(
+    const { run, asked, pages, origin, dir } = await newCrawl(
       site({
         '/': links('/a', '/a#again', 'b?utm_source=x', '/missing', 'http://elsewhere.invalid/', '/x/x/x/x/x'),
         '/a': links('/', '/b'),
         '/b': links('/a'),
       }),
     );
-    expect(await run()).toEqual({ '/': 200, '/a': 200, '/b': 200, '/missing': 'status 404' });
+    expect(await run()).toEqual({ '/': 200, '/a': 200, '/b': 200, '/missing': 404 });
     expect(pages.find(`${origin}/b`)).toMatchObject({ title: 't', depth: 1 });
     await run();
     expect(asked.map(({ path }) => path)).toEqual(['/robots.txt', '/', '/a', '/b', '/missing']);
+    expect((await readArchive(dir)).map(({ url }) => url)).toEqual(asked.slice(1).map(({ path }) => origin + path));
   });
 
   it.each([
@@ -62,7 +64,7 @@ describe('a crawl', () => {
   it('fetches nothing while robots.txt is unreachable, and tries the start page again in the next run', async () => {
     let tries = 0;
     const { run, count } = await newCrawl(
-      site({ '/robots.txt': () => ({ status: ++tries < 8 ? 503 : 404 }), '/': links() }),
+      site({ '/robots.txt': () => ({ status: ++tries < 10 ? 503 : 404 }), '/': links() }),
     );
     expect(await run()).toEqual({ '/': 'robots.txt: status 503' });
     expect(count('/')).toBe(0);
@@ -92,7 +94,7 @@ describe('a crawl', () => {
 
   it('ends an endless chain of redirects', async () => {
     const { run } = await newCrawl(({ url }, r) => send(r, moved(`${url}x`)));
-    expect(Object.keys(await run())).toHaveLength(11);
+    expect(Object.values(await run())).toEqual([...Array(11).fill(302), 'more than 10 redirects in a row']);
   });
 
   it.each([
@@ -113,18 +115,47 @@ describe('a crawl', () => {
     expect(gaps()[2]).toBeGreaterThan(950);
   });
 
-  it('tries a page five times, and then makes it a dead letter', async () => {
-    let tries = 0;
+  it('tries a broken page five times, a page of a host that is down more often, and both again on request', async () => {
+    let status: number | null = null;
     const { run, count, queue } = await newCrawl(
       site({
-        '/': links('/shaky', '/down'),
-        '/shaky': () => ({ status: ++tries < 3 ? 500 : 200 }),
-        '/down': { status: 502 },
+        '/': links('/broken', '/down'),
+        '/broken': () => ({ status: status ?? 500 }),
+        '/down': () => ({ status: status ?? 502 }),
       }),
     );
-    expect(await run()).toEqual({ '/': 200, '/shaky': 200, '/down': 'status 502' });
-    expect(count('/down')).toBe(5);
-    expect((await queue.topic('crawl/*')).counts.dead).toBe(1);
+    const failed = { '/': 200, '/broken': 'status 500', '/down': 'status 502' };
+    expect(await run()).toEqual(failed);
+    expect([count('/broken'), count('/down'), (await queue.topic('crawl/*')).counts.dead]).toEqual([5, 7, 2]);
+    status = 200;
+    expect(await run()).toEqual(failed);
+    expect(await run({ retryFailed: true })).toEqual({ '/': 200, '/broken': 200, '/down': 200 });
+    expect((await queue.topic('crawl/*')).counts.dead).toBe(0);
+  });
+
+  it('reads the sitemaps of robots.txt, also from another host, but stays on its own host', async () => {
+    const sitemap = (root: string, ...urls: string[]): Answer => ({
+      body: `<${root}>${urls.map((url) => `<loc>${url}</loc>`).join('')}</${root}>`,
+    });
+    const cdn = await serve(site({ '/index.xml': () => sitemap('sitemapindex', `${web.origin}/pages.xml`, '/no') }));
+    const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({
+        '/robots.txt': { body: `Sitemap: ${cdn.origin}/index.xml` },
+        '/': links(),
+        '/pages.xml': sitemap('urlset', '/unlinked'),
+        '/unlinked': links('/too-deep'),
+      }),
+    );
+    const expected = { '/': 200, [`${cdn.origin}/index.xml`]: 200, '/pages.xml': 200, '/unlinked': 200 };
+    expect(await web.run({ maxDepth: 1 })).toEqual(expected);
+  });
+
+  it('stores a page only after its hook has succeeded', async () => {
+    const { run, count } = await newCrawl(site({ '/': links('/shaky', '/bad'), '/shaky': links(), '/bad': links() }));
+    const onPage = async ({ url }: { url: string }): Promise<void> => {
+      if (url.endsWith('/bad') || (url.endsWith('/shaky') && count('/shaky') < 2)) throw new Error('no room');
+    };
+    expect(await run({ onPage })).toEqual({ '/': 200, '/shaky': 200, '/bad': 'Error: no room' });
   });
 
   it('stops at the most pages, and at the greatest depth', async () => {
@@ -155,7 +186,45 @@ describe('the command', () => {
     const args = [origin, '--data', tempDir(), '--delay-ms', '0'];
     await expect(startCrawler(args)).rejects.toThrow('is loopback; to crawl it anyway, add --allow-private');
     expect(asked).toEqual([]);
-    expect((await startCrawler([...args, '--allow-private'])).stdout).toBe(`200 ${origin}/\nThe crawl is complete.\n`);
+    expect((await startCrawler([...args, '--allow-private'])).stdout).toBe(
+      `200 ${origin}/\n1 done, 0 waiting, 0 failed. The crawl is complete.\n`,
+    );
+  });
+
+  it('never calls a crawl complete that lacks a part of a page', async () => {
+    const { origin } = await serve(site({ '/': links('/large'), '/large': { body: 'x'.repeat(1_001) } }));
+    const args = [origin, '--data', tempDir(), '--delay-ms', '0', '--allow-private'];
+    const incomplete = { code: 2, stdout: expect.stringMatching(/1 failed. To try the failed .*errors.\n$/) };
+    await expect(startCrawler([...args, '--max-bytes', '1000'])).rejects.toMatchObject(incomplete);
+    expect((await startCrawler([...args, '--retry-failed'])).stdout).toContain(
+      '2 done, 0 waiting, 0 failed. The crawl',
+    );
+  });
+
+  it('calls a hook, and shows its progress, its dashboard and its cursors', async () => {
+    const { origin, port } = await serve(site({ '/': links() }));
+    const dir = tempDir();
+    // The hook holds the page until the test closes the crawler's input.
+    const hook = `export default ({ title }) => new Promise((end) => process.stdin.on('end', end).resume()).then(() => console.log(title))`;
+    writeFileSync(join(dir, 'hook.mjs'), hook);
+    const crawler = startCrawler([
+      origin,
+      '--data',
+      dir,
+      '--allow-private',
+      '--dashboard',
+      '0',
+      '--on-page',
+      join(dir, 'hook.mjs'),
+    ]);
+    let log = '';
+    crawler.child.stderr!.on('data', (text) => (log += text));
+    await vi.waitFor(() => expect(log).toContain('0 done, 1 waiting, 0 failed'), { timeout: 120_000 });
+    const url = /Dashboard: (\S+)/.exec(log)![1]!;
+    const paths = [url, `/v1/admin/topics/${encodeURIComponent(`crawl/127.0.0.1:${port}`)}/cursors`];
+    for (const path of paths) expect((await fetch(new URL(path, url))).status).toBe(200);
+    crawler.child.stdin!.end();
+    expect((await crawler).stdout).toMatch(/^t\n200 .*The crawl is complete/s);
   });
 
   it('names an invalid argument', async () => {

@@ -1,17 +1,18 @@
+import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
-import { readPage } from '../../crawler-example/page.ts';
+import { readLinks } from '../../crawler-example/links.ts';
 
 const URL_ = 'http://docs.test/a/page.html';
 const parse = (html: string | Buffer, headers = {}) =>
-  readPage(URL_, { body: Buffer.from(html as string), headers: { 'content-type': 'text/html', ...headers } });
+  readLinks(URL_, { body: Buffer.from(html as string), headers: { 'content-type': 'text/html', ...headers } });
 
-describe('readPage', () => {
+describe('readLinks', () => {
   it('collects links, each once, normalised, in order', () => {
     const { links } = parse(`
       <a href="b.html">b</a> <a href="b.html#part">b again</a> <A HREF='/c.html?utm_source=x'>c</A>
-      <link rel="stylesheet" href="no.css">
+      <link rel="preconnect" href="/no"><form action="no"></form>
       <a href="mailto:x@y.z"></a><a href="javascript:void 0"></a><a name="no"></a><a href="page.html#self"></a>
-      <script>document.write('<a href="no.html">')</script><!-- <a href="no.html"> --><style>a { b: url(no.html) }</style>
+      <script>document.write('<a href="no.html">')</script><!-- <a href="no.html"> -->
       <a href="i.html?a=1&amp;b=2">entities</a><noscript><a href="j.html"></a></noscript>`);
     expect(links.map((url) => url.replace('http://docs.test', ''))).toEqual([
       '/a/b.html',
@@ -20,6 +21,39 @@ describe('readPage', () => {
       '/a/i.html?a=1&b=2',
       '/a/j.html',
     ]);
+  });
+
+  it.each([
+    '<area href=x>',
+    '<frameset><frame src=x></frameset>',
+    '<iframe src=x></iframe>',
+    '<link rel=stylesheet href=x>',
+    '<script src=x></script>',
+    '<img src=" x ">',
+    '<picture><source srcset="x 2x,x 640w, x"></picture>',
+    '<video poster=x></video>',
+    '<object data=x></object>',
+    '<body background=x>',
+    '<p style="background: URL( x )">',
+    '<style>@import "x"; /* url(no) */ a { content: "url(no)" }</style>',
+    `<meta http-equiv=Refresh content="0; URL='x'">`,
+    '<meta http-equiv=refresh content="30"><meta http-equiv=refresh content="1,x">',
+  ])('follows %s', (html) => {
+    expect(parse(html).links).toEqual(['http://docs.test/a/x']);
+  });
+
+  it('follows style sheets and the Refresh header', () => {
+    const css = `@import url("1"); @import '2'; a { b: url(3), url(data:,x), url('') }`;
+    const { links } = parse(css, { 'content-type': 'text/css', refresh: '0;url=0' });
+    expect(links).toEqual(['0', '1', '2', '3'].map((name) => `http://docs.test/a/${name}`));
+  });
+
+  it.each(['urlset', 'sitemapindex'])('reads a sitemap with the root %s, also a compressed one', (root) => {
+    const entries = '<loc> /1?a&amp;b </loc><image:loc>/no</image:loc><loc><![CDATA[/2?a&amp]]></loc>';
+    const xml = Buffer.from(`<?xml version="1.0"?><${root} xmlns="x">${entries}</${root}>`);
+    const expected = { isSitemap: true, links: ['http://docs.test/1?a&b', 'http://docs.test/2?a&amp'] };
+    expect(parse(xml, { 'content-type': 'text/plain' })).toMatchObject(expected);
+    expect(readLinks('http://docs.test/map.xml.gz', { headers: {}, body: gzipSync(xml) })).toMatchObject(expected);
   });
 
   it('leaves out what rel=nofollow marks', () => {
@@ -47,7 +81,7 @@ describe('readPage', () => {
   it.each([{ 'x-robots-tag': ['noindex', 'ebbmark-crawler: nofollow'] }, { 'content-type': 'image/png' }])(
     'finds nothing with %j',
     (headers) => {
-      expect(parse('<title>t</title><a href="b"></a>', headers)).toEqual({ title: null, links: [] });
+      expect(parse('<title>t</title><a href="b"></a>', headers)).toMatchObject({ title: null, links: [] });
     },
   );
 
@@ -61,6 +95,7 @@ describe('readPage', () => {
       parse(bytes, { 'content-type': `text/html; charset=${charset}` }).title;
     const latin1 = Buffer.from('<title>\xe4</title>', 'latin1');
     expect(title(Buffer.from('<title>ä</title>'))).toBe('ä');
+    expect(title(Buffer.from('\uFEFF<title>ä</title>', 'utf16le'), 'utf-8')).toBe('ä');
     expect(title(latin1, 'iso-8859-1')).toBe('ä');
     expect(title(Buffer.concat([Buffer.from('<meta charset="windows-1252">'), latin1]))).toBe('ä');
     expect(title(Buffer.from('<title>ä</title>'), 'no-such-charset')).toBe('ä');
@@ -71,8 +106,17 @@ describe('readPage', () => {
       expect(parse(html).links).toEqual([]);
     }
     // Closing these 1.6 MB of nested tags would take the parser minutes.
-    expect(parse(`<a href="x">${'<b>'.repeat(500_000)}<a href="y">`).links).toEqual(['http://docs.test/a/x']);
-    const many = Array.from({ length: 20_000 }, (_, i) => `<a href="${i}"></a>`).join('');
-    expect(parse(many).links).toHaveLength(10_000);
+    expect(parse(`<a href="x">${'<b>'.repeat(500_000)}<a href="y">`)).toMatchObject({
+      links: ['http://docs.test/a/x'],
+      error: 'elements are nested more than 5000 deep',
+    });
+    const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
+    expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
+    // A regular expression that backtracks would never get through these.
+    for (const unit of ['/*', 'url(', 'url( ', '@import ', ' ', ',', 'x,', '1', '"', '<loc>', '<loc><![CDATA[']) {
+      const text = unit.repeat(100_000);
+      const html = `<img srcset='${text}' style='${text}'><meta http-equiv=refresh content='${text}'>`;
+      for (const body of [html, `<urlset>${text}`]) expect(parse(body).error).toBeNull();
+    }
   });
 });

@@ -1,0 +1,94 @@
+/** Finds the title and the links of an HTML page. Obeys `noindex` and `nofollow`, in the page and in X-Robots-Tag. */
+import { Parser } from 'htmlparser2';
+import { PRODUCT } from './fetch.ts';
+
+const TITLE_CHARS = 300;
+/** The parser's time grows with the square of the nesting. A page of open `<b>` could block the crawler for minutes. */
+const MAX_NESTING = 5_000;
+
+/** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
+const URL_ATTRIBUTES = ['src', 'poster', 'background'];
+const LINK_ELEMENTS = ['a', 'area', 'link'];
+/** `preconnect` and `dns-prefetch` name a host, not a page. */
+const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
+/** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */
+const SRCSET_CANDIDATE = /([^\s,](?:\S*[^\s,])?)[^,]*/g;
+const CSS_TOKEN =
+  /\/\*[\s\S]*?(?:\*\/|$)|(?:url\(|@import)\s*(?:"([^"\n]*)"?|'([^'\n]*)'?)|url\(\s*([^\s"'()]*)|"[^"\n]*"?|'[^'\n]*'?/gi;
+
+/** What a parser has found in a document. */
+export interface Parsed {
+  /** The links as the document spells them. */
+  readonly hrefs: readonly string[];
+  /** The base of relative links, if the document names one. */
+  readonly base?: string | undefined;
+  readonly title?: string | null;
+  /** Why the parser has stopped before the end. */
+  readonly error?: string | undefined;
+}
+
+export function parseHtml(html: string, robotsTag: string): Parsed {
+  const hrefs: string[][] = [];
+  let directives = robotsTag;
+  let base: string | undefined;
+  let error: string | undefined;
+  let title = '';
+  let styles = '';
+  let inside: 'title' | 'style' | null = null;
+  let nesting = 0;
+  const parser = new Parser({
+    onopentag(tag, attributes) {
+      if (++nesting > MAX_NESTING) {
+        error = `elements are nested more than ${MAX_NESTING} deep`;
+        parser.pause();
+      }
+      const { href, name = '', content } = attributes;
+      inside = tag === 'style' || (tag === 'title' && title === '') ? tag : null;
+      if (tag === 'base') base ??= href;
+      if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
+      const found = elementLinks(tag, attributes);
+      if (found.length > 0) hrefs.push(found);
+    },
+    ontext(text) {
+      if (inside === 'title') title += text;
+      if (inside === 'style') styles += text;
+    },
+    onclosetag() {
+      nesting--;
+      inside = null;
+    },
+  });
+  parser.end(html);
+
+  // `max-image-preview: none` forbids neither. A header that names another crawler counts for this one, too.
+  const words = directives.toLowerCase().replace(/preview:\s*none/g, '');
+  return {
+    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs.flat(), ...cssLinks(styles)],
+    title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
+    base,
+    error,
+  };
+}
+
+function elementLinks(tag: string, attributes: Readonly<Record<string, string>>): string[] {
+  const { rel = '', srcset = '', style = '', content = '', 'http-equiv': header = '' } = attributes;
+  if (NOT_FOLLOWED.test(rel)) return [];
+  const names = LINK_ELEMENTS.includes(tag) ? ['href'] : tag === 'object' ? ['data'] : URL_ATTRIBUTES;
+  return [
+    ...names.flatMap((name) => attributes[name] || []),
+    ...Array.from(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]!),
+    ...cssLinks(style),
+    ...(tag === 'meta' && header.toLowerCase() === 'refresh' ? refreshLinks(content) : []),
+  ];
+}
+
+/** The targets of `url()` and `@import`, outside of comments and strings. */
+export function cssLinks(css: string): string[] {
+  return Array.from(css.matchAll(CSS_TOKEN)).flatMap(([, double, single, bare]) => double || single || bare || []);
+}
+
+/** The target of a Refresh header, such as `5; url=next.html`, if it has one. */
+export function refreshLinks(value: string): string[] {
+  const target = /^\s*[\d.]+[\s;,]+(?:url\s*=\s*)?["']?([^"']*)/i.exec(value)?.[1];
+  return target ? [target] : [];
+}

@@ -1,0 +1,60 @@
+/** Finds the links of a response: in HTML, in a style sheet, or in a sitemap (sitemaps.org). */
+import { gunzipSync } from 'node:zlib';
+import { decodeXML } from 'entities';
+import type { Answer } from './fetch.ts';
+import { cssLinks, type Parsed, parseHtml, refreshLinks } from './html.ts';
+import { normaliseUrl } from './url.ts';
+
+/** The limits of a sitemap. More links on one page are noise or a trap. */
+const MAX_LINKS = 50_000;
+const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
+const SITEMAP_ROOT = /<(urlset|sitemapindex)[\s>]/;
+
+export interface PageLinks {
+  readonly title: string | null;
+  /** Normalised URLs, each once. */
+  readonly links: readonly string[];
+  readonly isSitemap: boolean;
+  /** Why links may be missing. Null: the whole document was read. */
+  readonly error: string | null;
+}
+
+/** @throws if a compressed sitemap is damaged or too large */
+export function readLinks(url: string, { headers, body }: Pick<Answer, 'headers' | 'body'>): PageLinks {
+  const type = String(headers['content-type']);
+  const isGzip = /\.xml\.gz$/.test(new URL(url).pathname) && body[0] === 0x1f && body[1] === 0x8b;
+  const bytes = isGzip ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
+  // Servers send sitemaps with all kinds of content types, so the root element decides.
+  const isSitemap = SITEMAP_ROOT.test(bytes.toString('latin1', 0, 1024));
+  let parsed: Parsed = { hrefs: [] };
+  if (isSitemap) parsed = { hrefs: sitemapLinks(bytes.toString()) };
+  else if (/^text\/css/i.test(type)) parsed = { hrefs: cssLinks(decode(bytes, type)) };
+  else if (/^(text\/html|application\/xhtml\+xml)/i.test(type)) {
+    parsed = parseHtml(decode(bytes, type), String(headers['x-robots-tag'] ?? ''));
+  }
+
+  const hrefs = [...new Set([...refreshLinks(String(headers.refresh)), ...parsed.hrefs])];
+  const base = normaliseUrl(parsed.base ?? url, url) ?? url;
+  return {
+    title: parsed.title ?? null,
+    links: [...new Set(hrefs.slice(0, MAX_LINKS).flatMap((href) => normaliseUrl(href, base) ?? []))],
+    isSitemap,
+    error: parsed.error ?? (hrefs.length > MAX_LINKS ? `more than ${MAX_LINKS} links` : null),
+  };
+}
+
+function sitemapLinks(xml: string): string[] {
+  const locations = xml.matchAll(/<loc>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))/g);
+  return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
+}
+
+/** A byte order mark, the header or the first 1,024 bytes name the encoding. The default is UTF-8. */
+function decode(body: Buffer, type: string): string {
+  const start = body.toString('latin1', 0, 1024);
+  const mark = { '\xff\xfe': 'utf-16le', '\xfe\xff': 'utf-16be', '\xef\xbb': 'utf-8' }[start.slice(0, 2)];
+  try {
+    return new TextDecoder(mark ?? /charset=["']?([\w-]+)/i.exec(`${type} ${start}`)?.[1]).decode(body);
+  } catch {
+    return body.toString();
+  }
+}

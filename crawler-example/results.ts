@@ -1,0 +1,92 @@
+/**
+ * The results of one crawler. `pages.warc.gz` has the responses. `pages.db` has a row for each URL, and the copies of
+ * robots.txt. The database also has the committed length of the archive, so a page is in both files or in neither.
+ */
+import { closeSync, fdatasyncSync, fstatSync, ftruncateSync, openSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import Database from 'better-sqlite3';
+
+export interface PageRow {
+  readonly url: string;
+  readonly depth: number;
+  readonly status?: number | null;
+  readonly title?: string | null;
+  readonly bytes?: number | null;
+  /** Why the last attempt failed. Null: it succeeded. */
+  readonly error: string | null;
+}
+
+/** RFC 9309 §2.4. */
+const ROBOTS_KEPT_MS = 24 * 3_600_000;
+
+export class Results {
+  readonly #db: Database.Database;
+  readonly #archivePath: string;
+  readonly #archive: number;
+
+  /** @throws if the archive is shorter than the database expects */
+  constructor(dir: string) {
+    this.#archivePath = join(dir, 'pages.warc.gz');
+    this.#archive = openSync(this.#archivePath, 'a');
+    // The queue never hands out an acknowledged task again, so a row must survive a power failure.
+    this.#db = new Database(join(dir, 'pages.db')).exec(`
+      PRAGMA journal_mode = WAL;
+      PRAGMA synchronous = FULL;
+      CREATE TABLE IF NOT EXISTS pages (
+        url TEXT PRIMARY KEY, depth INT, status INT, title TEXT, bytes INT, error TEXT, warcOffset INT);
+      CREATE TABLE IF NOT EXISTS robots (origin TEXT PRIMARY KEY, text TEXT, expiresAt INT);
+      CREATE TABLE IF NOT EXISTS archive AS SELECT ${fstatSync(this.#archive).size} AS bytes`);
+    this.#db.transaction(() => this.#rollBackArchive()).immediate();
+  }
+
+  find(url: string): PageRow | undefined {
+    return this.#db.prepare<string, PageRow>('SELECT * FROM pages WHERE url = ?').get(url);
+  }
+
+  /** Stores a row, and appends the page's record to the archive. Both are on disk when this returns. */
+  save({ url, depth, status, title, bytes, error }: PageRow, record?: Buffer): void {
+    const write = (): void => {
+      const offset = record && this.#append(record);
+      const replace = this.#db.prepare('REPLACE INTO pages VALUES (?, ?, ?, ?, ?, ?, ?)');
+      replace.run(url, depth, status, title, bytes, error, offset);
+    };
+    // The database's write lock also guards the archive against other processes.
+    this.#db.transaction(write).immediate();
+  }
+
+  robots(origin: string, now = Date.now()): string | undefined {
+    const select = this.#db.prepare('SELECT text FROM robots WHERE origin = ? AND expiresAt > ?');
+    return select.pluck().get(origin, now) as string | undefined;
+  }
+
+  saveRobots(origin: string, text: string): void {
+    this.#db.prepare('REPLACE INTO robots VALUES (?, ?, ?)').run(origin, text, Date.now() + ROBOTS_KEPT_MS);
+  }
+
+  close(): void {
+    if (this.#db.open) closeSync(this.#archive);
+    this.#db.close();
+  }
+
+  /** @returns the offset of the record */
+  #append(record: Buffer): number {
+    const offset = this.#rollBackArchive();
+    writeFileSync(this.#archive, record);
+    fdatasyncSync(this.#archive);
+    this.#db.prepare('UPDATE archive SET bytes = ?').run(offset + record.length);
+    return offset;
+  }
+
+  /** Removes a record whose transaction did not commit. @returns the length of the archive */
+  #rollBackArchive(): number {
+    const committed = this.#db.prepare('SELECT bytes FROM archive').pluck().get() as number;
+    const { size } = fstatSync(this.#archive);
+    if (size < committed) {
+      throw new Error(
+        `${this.#archivePath} has ${size} of its ${committed} bytes; restore it, or choose another --data`,
+      );
+    }
+    if (size > committed) ftruncateSync(this.#archive, committed);
+    return committed;
+  }
+}

@@ -1,0 +1,45 @@
+/** A visit fetches one page, finds its links, and calls the user's hook. */
+import { once } from 'node:events';
+import { type Answer, type Get, PageError } from './fetch.ts';
+import { type PageLinks, readLinks } from './links.ts';
+
+/** A response with its links. `error` says why it is incomplete. */
+export interface Page extends Answer, PageLinks {
+  readonly url: string;
+}
+
+/**
+ * Gets each page before the crawler stores it. After a crash, it can get a page again. If it throws, the crawler
+ * fetches the page again later.
+ * @param signal aborted after five minutes, or when the crawler loses the page's lease
+ */
+export type PageHook = (page: Page, signal: AbortSignal) => unknown;
+
+const HOOK_TIMEOUT_MS = 300_000;
+
+/** @throws PageError */
+export async function visit(url: string, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
+  const answer = await get(url, { signal: lost });
+  try {
+    const found = readLinks(url, answer);
+    const error = answer.isTruncated ? `larger than ${answer.body.length} bytes; raise --max-bytes` : found.error;
+    const page = { url, ...answer, ...found, error };
+    if (onPage) await callHook(onPage, page, lost);
+    return page;
+  } catch (error) {
+    lost.throwIfAborted();
+    throw new PageError(String(error), 'retry');
+  }
+}
+
+async function callHook(onPage: PageHook, page: Page, lost: AbortSignal): Promise<void> {
+  const timeout = new AbortController();
+  const timer = setTimeout(() => timeout.abort(new Error('the hook did not end within five minutes')), HOOK_TIMEOUT_MS);
+  const signal = AbortSignal.any([lost, timeout.signal]);
+  try {
+    await Promise.race([once(timeout.signal, 'abort'), onPage(page, signal)]);
+    signal.throwIfAborted();
+  } finally {
+    clearTimeout(timer);
+  }
+}
