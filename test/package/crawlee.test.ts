@@ -1,7 +1,7 @@
 /** The request manager for Crawlee, with the release that npm has, on a real server. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cp } from 'node:fs/promises';
+import { cp, readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -46,7 +46,9 @@ async function crawl(name: string, site: string, options: string): Promise<() =>
   const program = EXAMPLE.replace('https://books.toscrape.com/', site).replace('delayMs: 500', options);
   await project.write(
     `${name}.mjs`,
-    program.replace('async requestHandler', 'minConcurrency: 10, async requestHandler'),
+    program
+      .replace('async requestHandler', 'minConcurrency: 10, async requestHandler')
+      .replace('books.jsonl', `${name}.jsonl`),
   );
   return () => {
     const env = { ...process.env, EBBMARK_URL: server.url, CRAWLEE_PERSIST_STORAGE: 'false' };
@@ -71,7 +73,7 @@ test('two crawlers share a crawl and its pace', async () => {
   expect(Math.min(...pauses)).toBeGreaterThanOrEqual(200);
 });
 
-test('a killed crawler loses no request', async () => {
+test('a killed crawler loses no request and no result', async () => {
   const site = await startSite(10);
   const start = await crawl('kill', site.url, 'leaseMs: 2000');
   site.holds = true;
@@ -91,6 +93,8 @@ test('a killed crawler loses no request', async () => {
   expect(await once(second, 'exit')).toEqual([0, null]);
   const twice = Array.from({ length: 20 }, (_, at) => `/${Math.floor(at / 2)}`);
   expect(site.fetched.map(({ path }) => path).sort()).toEqual(['/', ...twice]);
+  const lines = (await readFile(join(project.path, 'kill.jsonl'), 'utf8')).trim().split('\n');
+  expect(new Set(lines.map((line) => new URL(JSON.parse(line).url).pathname))).toEqual(new Set(['/', ...twice]));
   expect(againMs).toBeLessThan(2_000 + 2_000);
 });
 
@@ -169,6 +173,30 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
     ...[true, 'http://a.example/c', 2, true, false, 'dab', true, 4],
     ...[[true, false], [{ url: 'http://a.example/f' }], 'a', true, false],
   ]);
+});
+
+test('each request is settled by its own lease, keeps its data, and a foreign task becomes a dead letter', async () => {
+  const server = await serverForTest();
+  await server.queue.enqueue('same/0.example', { payload: { hello: 1 } });
+  const program = await project.write(
+    'same.mjs',
+    `import assert from 'node:assert';
+     import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const queue = new EbbmarkRequestManager({ name: 'same', url: '${server.url}' });
+     const userData = { id: 2 ** 60, large: 1e21, half: '\\ud83d', nul: '\\0', constructor: { prototype: 1 } };
+     for (const host of 'ab') await queue.addRequest({ url: 'http://' + host + '.example/', uniqueKey: 'key', userData });
+     const requests = [await queue.fetchNextRequest(), await queue.fetchNextRequest()];
+     const [a, b] = requests.sort((one, other) => one.url.localeCompare(other.url));
+     assert.deepEqual({ ...a.userData }, userData);
+     a.url = 'http://mirror.example/';
+     await queue.markRequestHandled(a);
+     await queue.reclaimRequest(b);`,
+  );
+  await project.node(program);
+  const states = ['0', 'a', 'b'].map(
+    async (host) => (await server.queue.tasks(`same/${host}.example`)).tasks[0]?.state,
+  );
+  expect(await Promise.all(states)).toEqual(['dead', 'done', 'ready']);
 });
 
 test('requests that a full topic refuses are added when it has room', async () => {

@@ -12,7 +12,7 @@ type SettleRequest = Parameters<HttpQueue['settle']>[0];
  * waiting, where a `Subscriber` would long-poll. It extends all leases until they are settled.
  */
 export class Leases {
-  /** The tasks that the crawler works on, by the unique key of their request. */
+  /** The tasks that the crawler works on, by their id. Requests for different hosts can have the same unique key. */
   readonly active = new Map<string, LeasedTask>();
   readonly #queue: HttpQueue;
   readonly #prefix: string;
@@ -44,6 +44,11 @@ export class Leases {
   /** Removes the oldest prefetched task. The caller must add it to `active`. */
   take(): LeasedTask | undefined {
     return this.#prefetched.shift();
+  }
+
+  /** Forgets a settled task, unless the crawler has leased it again in the meantime. */
+  forget(task: LeasedTask): void {
+    if (this.active.get(task.id) === task) this.active.delete(task.id);
   }
 
   /** Settles one task. @returns false if the server rejected the settlement, for example because the lease had expired */

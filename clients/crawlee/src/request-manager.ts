@@ -98,9 +98,17 @@ export class EbbmarkRequestManager {
     const task = this.#leases.take();
     if (task === undefined) return null;
     this.#forefront.onLeased(task.topic, task.priority);
-    const request = fromPayload(task.payload);
+    let request: Request;
+    try {
+      request = fromPayload(task.payload);
+    } catch (error) {
+      const reason = `the payload is no request of Crawlee: ${error}`.slice(0, 1_000);
+      console.error(`failed to read a task of ${task.topic}, which becomes a dead letter: ${reason}`);
+      await this.#leases.settle({ nack: [{ leaseId: task.leaseId, dead: true, reason }] });
+      return this.fetchNextRequest();
+    }
     request.id = task.id;
-    this.#leases.active.set(request.uniqueKey, task);
+    this.#leases.active.set(task.id, task);
     return request as R;
   }
 
@@ -112,10 +120,10 @@ export class EbbmarkRequestManager {
 
   /** @returns null if this crawler does not have the request's lease */
   async markRequestHandled(request: Request): Promise<OperationInfo | null> {
-    const task = this.#leases.active.get(request.uniqueKey);
+    const task = this.#leases.active.get(request.id ?? '');
     if (task === undefined) return null;
     const isAcked = await this.#leases.settle({ ack: [{ leaseId: task.leaseId }] });
-    this.#leases.active.delete(request.uniqueKey);
+    this.#leases.forget(task);
     if (!isAcked) return null;
     this.#counts = { handled: this.#counts.handled + 1, pending: Math.max(0, this.#counts.pending - 1) };
     request.handledAt ??= new Date().toISOString();
@@ -124,7 +132,7 @@ export class EbbmarkRequestManager {
 
   /** Returns a request to the queue. @returns null if this crawler does not have the request's lease */
   async reclaimRequest(request: Request, { forefront = false }: AddOptions = {}): Promise<OperationInfo | null> {
-    const task = this.#leases.active.get(request.uniqueKey);
+    const task = this.#leases.active.get(request.id ?? '');
     if (task === undefined) return null;
     const { leaseId } = task;
     const priority = forefront ? this.#forefront.nextPriority(task.topic) : task.priority;
@@ -132,7 +140,7 @@ export class EbbmarkRequestManager {
     const isReturned =
       (await this.#leases.settle({ release: [{ leaseId, payload: toPayload(request), priority }] })) ||
       (await this.#leases.settle({ nack: [{ leaseId, delayMs: 0 }] }));
-    this.#leases.active.delete(request.uniqueKey);
+    this.#leases.forget(task);
     return isReturned ? infoOf(request, { requestId: task.id, wasAlreadyPresent: true, forefront }) : null;
   }
 

@@ -27,9 +27,18 @@ export function toRequest(source: Source): Request {
   return new Request(source as RequestOptions);
 }
 
-export const toPayload = (request: Request): TaskPayload => JSON.parse(JSON.stringify(request));
+/** The server refuses integers beyond 2^53, and keys that can pollute prototypes. */
+const MAY_BE_REFUSED = /\d{16}|"(__proto__|constructor)":/;
 
-export const fromPayload = (payload: unknown): Request => new Request(payload as RequestOptions);
+/** The request as an object, which people can read in the queue, or as its JSON text if the server might refuse that. */
+export function toPayload(request: Request): TaskPayload {
+  const text = JSON.stringify(request);
+  return MAY_BE_REFUSED.test(text) ? text : JSON.parse(text);
+}
+
+/** @throws if the payload is no request */
+export const fromPayload = (payload: unknown): Request =>
+  new Request(typeof payload === 'string' ? JSON.parse(payload) : payload);
 
 export function topicOf(queueName: string, url: string): string {
   const { hostname } = new URL(url);
