@@ -99,6 +99,8 @@ class Site:
         """Pages that were asked for while the site kept its answers back."""
         self.detours: list[tuple[int, str]] = []
         """Status and location of the next answers, which replace their pages."""
+        self.cookies: dict[str, str | None] = {}
+        """The Cookie header of the last request for each page. Any POST sets a cookie."""
         self.answers = threading.Event()
         self.answers.set()
         site = self
@@ -106,8 +108,16 @@ class Site:
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
+            def do_POST(self) -> None:
+                self.rfile.read(int(self.headers["content-length"]))
+                self.send_response(200)
+                self.send_header("set-cookie", "session=1")
+                self.send_header("content-length", "0")
+                self.end_headers()
+
             def do_GET(self) -> None:
                 asked_at = time.monotonic()
+                site.cookies[self.path] = self.headers["cookie"]
                 if site.detours:
                     status, location = site.detours.pop(0)
                     self.send_response(status)

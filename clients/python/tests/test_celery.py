@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from importlib import import_module
@@ -38,6 +38,10 @@ def hang(word):
     note(word)
     while os.path.exists("hang"):
         time.sleep(0.01)
+
+@app.task(bind=True)
+def header(self):
+    note(repr(self.request.headers["mine"]))
 
 @app.task
 def crash():
@@ -131,6 +135,55 @@ def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: p
     print(f"{count} tasks in hand: all again after {seconds:.1f} s, with a lease time of {lease_seconds} s")
     if is_long:  # The short form may run on a busy machine.
         assert seconds < lease_seconds + 2
+
+
+def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
+    path = f"/v1/topics/{topic.replace('/', '%2F')}/tasks"
+    publish(
+        "import datetime, celery",
+        f"app.conf.task_default_queue = '{topic}'",
+        "work.delay('model')",
+        "work.delay('revoked').revoke()",
+        "app.control.revoke([work.apply_async(['revoked'], countdown=0.1).id, 'unknown'])",
+        "work.apply_async(['expired'], countdown=0.2, expires=0.1)",
+        "work.apply_async(['expired'], expires=-1)",
+        "header.apply_async(headers={'mine': [2**60 + 1, 1.0, datetime.date.min]})",
+    )
+    model = next(task["payload"] for task in server.tasks(topic) if "model" in task["payload"]["body"])
+    foreign = [
+        {"hello": 1},
+        "text",
+        {**model, "body": "{"},
+        {**model, "body": "[1]"},
+        {**model, "headers": {"task": "tasks.work"}},
+        {**model, "headers": {**model["headers"], "compression": "application/x-gzip"}},
+    ]
+    server.call("POST", path, {"tasks": [{"payload": payload, "priority": 9} for payload in foreign]})
+    with working("tasks", topic, "--pool", "solo") as worker:
+        eventually(
+            lambda: worker.poll() or {task["state"] for task in server.tasks(topic)} <= {"done", "dead", "expired"}
+        )
+        assert worker.poll() is None
+    assert [word for _, _, word in notes()] == ["model", "[1152921504606846977, 1.0, datetime.date(1, 1, 1)]"]
+    dead = [task["reason"] for task in server.tasks(topic) if task["state"] == "dead"]
+    assert len(dead) == len(foreign) and all("no message of Celery" in reason for reason in dead)
+
+
+def test_calls_that_need_broadcasts_raise(server: Server) -> None:
+    kombu = import_module("kombu")
+    with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
+        calls: list[Callable[[], object]] = [
+            lambda: app.control.inspect().active(),
+            lambda: app.control.rate_limit("tasks.work", "1/s"),
+            lambda: app.control.revoke("id", terminate=True),
+            lambda: app.control.revoke("id", reply=True),
+            lambda: app.events.Receiver(app.connection()).capture(limit=1, wakeup=False, timeout=1),
+            lambda: kombu.Queue("all", kombu.Exchange("all", "fanout")).declare(channel=app.connection().channel()),
+            lambda: app.connection().Producer().publish(1, exchange="news", declare=[kombu.Exchange("news", "fanout")]),
+        ]
+        for call in calls:
+            with pytest.raises(NotImplementedError, match="Ebbmark"):
+                call()
 
 
 def connect(server: Server) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import subprocess
 import sys
@@ -10,11 +11,13 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from datetime import timedelta
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
-from crawlee import Request
+from crawlee import Request, RequestState
 from crawlee.storages import RequestQueue
 from support import PATIENCE, REPOSITORY, Server, Site, eventually, programs_of
 
@@ -103,6 +106,55 @@ def test_a_refused_request_is_reported_as_unprocessed(server: Server) -> None:
     asyncio.run(add())
 
 
+def test_requests_come_back_as_they_were(in_queue: Callable[..., None]) -> None:
+    async def use(queue: RequestQueue) -> None:
+        data: Any = {"id": 2**60 + 1, "price": 1.0, "20": {"3": [1e20]}}
+        given = Request.from_url(
+            "http://a.example/", method="POST", payload=b"\xff", user_data=data, label="detail", max_retries=7
+        )
+        given.crawl_depth, given.state = 2, RequestState.ERROR_HANDLER
+        await queue.add_request(given)
+        for _ in range(2):
+            request = await queue.fetch_next_request()
+            assert request is not None
+            assert repr({key: request.user_data[key] for key in data}) == repr(data)
+            assert (request.payload, request.label, request.max_retries) == (b"\xff", "detail", 7)
+            assert (request.crawl_depth, request.state) == (2, RequestState.ERROR_HANDLER)
+            await queue.reclaim_request(request)
+
+    in_queue(use)
+
+
+def test_each_request_is_settled_by_its_own_lease(server: Server) -> None:
+    async def main() -> None:
+        queue = await EbbmarkStorageClient().create_rq_client(name="same")
+        server.call("POST", "/v1/topics/same%2Fforeign/tasks", {"tasks": [{"payload": {"hello": 1}}]})
+        assert await queue.fetch_next_request() is None
+        await queue.add_batch_of_requests([Request.from_url(f"http://{host}/", unique_key="key") for host in "ab"])
+        requests = [await queue.fetch_next_request(), await queue.fetch_next_request()]
+        a, b = sorted(filter(None, requests), key=lambda request: request.url)
+        await queue.mark_request_as_handled(a)
+        await queue.reclaim_request(b.model_copy())
+
+    asyncio.run(main())
+    assert [server.tasks(f"same/{host}")[0]["state"] for host in ("foreign", "a", "b")] == ["dead", "done", "ready"]
+
+
+def test_a_page_is_acknowledged_after_the_links_that_crawlee_adds_in_the_background(
+    in_queue: Callable[..., None],
+) -> None:
+    async def use(queue: RequestQueue) -> None:
+        await queue.add_request("http://a.example/")
+        request = await queue.fetch_next_request()
+        assert request is not None
+        links = [f"http://a.example/{number}" for number in range(4)]
+        await queue.add_requests(links, batch_size=1, wait_time_between_batches=timedelta(seconds=0.1))
+        await queue.mark_request_as_handled(request)
+        assert await queue.get_total_count() == 5
+
+    in_queue(use)
+
+
 def test_requests_in_front(in_queue: Callable[..., None]) -> None:
     async def use(queue: RequestQueue) -> None:
         await queue.add_requests([f"http://a.example/{name}" for name in "abc"])
@@ -150,7 +202,7 @@ def site_of(links: dict[str, list[str]], name: str, options: str) -> Iterator[Si
 @contextmanager
 def crawling(folder: str) -> Iterator[subprocess.Popen[bytes]]:
     # Crawlee's files are in the working folder, and a second process would delete the first one's.
-    os.makedirs(folder)
+    os.makedirs(folder, exist_ok=True)
     with open(f"{folder}/log", "w") as log:
         crawler = subprocess.Popen([sys.executable, "../books.py"], cwd=folder, stdout=log, stderr=log)
     try:
@@ -170,10 +222,12 @@ def test_two_crawlers_share_a_crawl_and_its_pace(topic: str) -> None:
         assert min(next_[0] - last[1] for last, next_ in pairwise(fetched)) >= 0.2
 
 
-def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
+def test_a_killed_crawler_loses_no_request_and_no_result(topic: str, is_long: bool) -> None:
     lease_seconds = 5 if is_long else 2
     pages = [f"/{number}" for number in range(10)]
-    with site_of({"/": pages, **{page: [] for page in pages}}, topic, f"lease_time={lease_seconds}") as site:
+    with site_of(
+        {"/": pages, "/new": [], **{page: [] for page in pages}}, topic, f"lease_time={lease_seconds}"
+    ) as site:
         site.answers.clear()
         with crawling("one") as one:
             eventually(lambda: len(site.held) == 10)
@@ -185,6 +239,12 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
                 seconds = time.monotonic() - killed_at
                 site.answers.set()
                 assert other.wait(PATIENCE) == 0
+        # Crawlee empties a data set when it first writes to it, so the restarted crawler gets a new page.
+        Path("books.py").write_text(Path("books.py").read_text().replace(site.url, f"{site.url}new"))
+        with crawling("one") as restarted:
+            assert restarted.wait(PATIENCE) == 0
+        records = [json.loads(path.read_text()) for path in Path().glob("*/storage/datasets/default/0*.json")]
+        assert {record["title"] for record in records} == {"/", "/new", *pages}
         assert Counter(site.held) == dict.fromkeys(pages, 2)
     print(f"10 requests in flight: all again after {seconds:.1f} s, with a lease time of {lease_seconds} s")
     if is_long:  # The short form may run on a busy machine.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 import time
@@ -12,16 +13,16 @@ from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlparse
 
 import pytest
-from scrapy import FormRequest, Request, Spider
 from support import PATIENCE, REPOSITORY, Server, Site, eventually, programs_of
 
 from ebbmark import Client
-from ebbmark._frontier import Feed, Frontier
-from ebbmark.scrapy._requests import Form, NoJson
+from ebbmark._frontier import Frontier
+from ebbmark.scrapy._prefetcher import Prefetcher
 
-EXAMPLE = programs_of(REPOSITORY / "docs/scrapy.md")["quotes.py"]
+PROGRAMS = programs_of(REPOSITORY / "docs/scrapy.md")
 
 
 @pytest.fixture(autouse=True)
@@ -33,9 +34,11 @@ def folder(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> P
 
 @contextmanager
 def site_of(links: dict[str, list[str]]) -> Iterator[Site]:
-    """The web site that the example crawls."""
+    """The web site that the examples crawl."""
     site = Site(links)
-    Path("quotes.py").write_text(EXAMPLE.replace("https://quotes.toscrape.com/", site.url))
+    for name, text in PROGRAMS.items():
+        text = text.replace("https://quotes.toscrape.com/", site.url).replace("https://docs.example.org/", site.url)
+        Path(name).write_text(text.replace("docs.example.org", "127.0.0.1"))
     try:
         yield site
     finally:
@@ -43,8 +46,8 @@ def site_of(links: dict[str, list[str]]) -> Iterator[Site]:
 
 
 @contextmanager
-def crawling(crawl: str, *settings: str) -> Iterator[subprocess.Popen[str]]:
-    command = [sys.executable, "-m", "scrapy", "runspider", "quotes.py", "-s", f"EBBMARK_CRAWL={crawl}"]
+def crawling(crawl: str, *settings: str, run: str = "quotes.py") -> Iterator[subprocess.Popen[str]]:
+    command = [sys.executable, "-m", "scrapy", "runspider", *run.split(), "-s", f"EBBMARK_CRAWL={crawl}"]
     command += [part for setting in settings for part in ("-s", setting)]
     crawler = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
     try:
@@ -134,7 +137,7 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
 def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, server: Server, topic: str) -> None:
     frontier = Frontier(client, topic)
     server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}] * 100})
-    feed = Feed(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None, frontier.core.engine.submit)
+    feed = Prefetcher(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None, frontier.core.engine.submit)
     link: Future[Any] = Future()
     feed.add(link, print)
     for _ in range(65):
@@ -148,10 +151,10 @@ def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, 
 def test_a_crawl_ends_without_a_pause(
     client: Client, server: Server, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ebbmark._frontier._PAUSE_SECONDS", 2 * PATIENCE)
+    monkeypatch.setattr("ebbmark.scrapy._prefetcher._PAUSE_SECONDS", 2 * PATIENCE)
     frontier = Frontier(client, topic)
     server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}]})
-    feed = Feed(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None, frontier.core.engine.submit)
+    feed = Prefetcher(frontier, client.subscriber(f"{topic}/*"), 1, lambda: None, frontier.core.engine.submit)
     feed.watch()
     held = eventually(feed.take)
     assert not feed.is_over
@@ -159,51 +162,96 @@ def test_a_crawl_ends_without_a_pause(
     eventually(lambda: feed.is_over)
 
 
-class Shop(Spider):
-    name = "shop"
-
-    def parse_item(self, response: object) -> None: ...
+def urls_in(feed: str) -> list[str]:
+    return sorted(urlparse(json.loads(line)["url"]).path for line in Path(feed).read_text().splitlines())
 
 
-def test_requests_come_back_as_they_were() -> None:
-    spider = Shop()
-    form = Form(spider)
-    plain = Request(
-        "http://example.org/ü?q=1",
-        callback=spider.parse_item,
-        headers={"Referer": "http://example.org/", "X-Bytes": b"\xff\x00"},
-        body=b"\x00\xff",
-        method="PUT",
-        cookies={"session": "1"},
-        meta={"depth": 2, "pair": (1, b"2"), "$own": [None, {3: 4.5}]},
-        cb_kwargs={"page": 1},
-        priority=-7,
-        flags=["cached"],
-    )
-    for request in (plain, FormRequest("http://example.org/", formdata={"a": "b"}, errback=spider.parse_item)):
-        copy = form.read(form.write(request))
-        assert type(copy) is type(request)
-        assert copy.to_dict(spider=spider) == request.to_dict(spider=spider)
+def change(program: str, old: str, new: str) -> None:
+    text = Path(program).read_text()
+    assert old in text
+    Path(program).write_text(text.replace(old, new))
+
+
+def test_a_killed_crawl_spider_keeps_its_requests_and_its_feed(server: Server, topic: str) -> None:
+    settings = ("EBBMARK_LEASE_TIME=2", "DOWNLOAD_DELAY=0")
+    with site_of({"/": ["/1", "/2"], "/1": [], "/2": []}) as site:
+        site.answers.clear()
+        with crawling(topic, *settings, run="manual.py -o items.jsonl"):
+            eventually(lambda: site.held and "done" in [task["state"] for task in server.tasks(f"{topic}/127.0.0.1")])
+        site.answers.set()
+        assert urls_in("items.jsonl") == ["/"]
+        with crawling(topic, *settings, run="manual.py -O items.jsonl") as crawler:
+            assert "append with -o, not -O" in crawler.communicate(timeout=PATIENCE)[1]
+        with open("items.jsonl", "a") as feed:
+            feed.write('{"url": "torn')
+        with crawling(topic, *settings, run="manual.py -o items.jsonl -o items.json") as crawler:
+            log = log_of(crawler)
+        assert urls_in("items.jsonl") == ["/", "/1", "/2"]
+        assert log.count("is complete only after a clean stop") == 1
+
+
+FAILING = """
+        if response.url.endswith("/callback"):
+            raise KeyError("in the callback")
+
+class Pipeline:
+    def process_item(self, item):
+        if item["url"].endswith("/pipeline"):
+            raise OSError("in the pipeline")
+        return item
+"""
+
+
+def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server, topic: str) -> None:
+    server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks", {"tasks": [{"payload": 1}]})
+    with site_of({"/": ["/callback", "/pipeline", "/good"], "/callback": [], "/pipeline": [], "/good": []}):
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + FAILING)
+        with crawling(topic, "DOWNLOAD_DELAY=0", 'ITEM_PIPELINES={"quotes.Pipeline": 1}') as crawler:
+            assert "3 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
+    tasks = server.tasks(f"{topic}/127.0.0.1")
+    assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 3}
+    assert {"KeyError: 'in the callback'", "OSError: in the pipeline"} < {task["reason"] for task in tasks}
 
 
 @pytest.mark.parametrize(
-    "request_",
-    [Request("http://a/", callback=print), Request("http://a/", meta={"when": object()})],
+    ("options", "feed", "reason"),
+    [
+        (", meta=dict(a=object())", "", "request_refused"),
+        (", meta=dict(a='x' * 1_100_000)", "", "request_refused"),
+        ("", "-o /dev/full:jsonlines", "feed_failed"),
+    ],
 )
-def test_requests_that_json_cannot_hold(request_: Request) -> None:
-    with pytest.raises(NoJson):
-        Form(Shop()).write(request_)
+def test_a_request_or_item_that_cannot_be_kept_stops_the_crawler_and_keeps_the_page(
+    server: Server, topic: str, options: str, feed: str, reason: str
+) -> None:
+    with site_of({"/": ["/1"], "/1": []}):
+        change("quotes.py", "a[href^='/']\"", f"a[href^='/']\"{options}")
+        with crawling(topic, "DOWNLOAD_DELAY=0", run=f"quotes.py {feed}") as crawler:
+            log = crawler.communicate(timeout=PATIENCE)[1]
+    assert "the crawler stops" in log and f"'finish_reason': '{reason}'" in log
+    assert {task["state"] for task in server.tasks(f"{topic}/127.0.0.1")} <= {"ready", "delayed"}
 
 
-@pytest.mark.parametrize("value", ["object()", "'x' * 1_100_000"])
-def test_requests_that_the_server_cannot_hold_stay_in_memory(topic: str, value: str) -> None:
-    pages = ["/1", "/2"]
-    with site_of({"/": pages, "/1": [], "/2": []}) as site:
-        Path("quotes.py").write_text(
-            Path("quotes.py").read_text().replace("a[href^='/']\"", f"a[href^='/']\", meta=dict(a={value})")
-        )
-        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
-            log = log_of(crawler)
-        assert "stays in memory" in log
-        assert "'scheduler/unserializable': 2" in log
-        assert sorted(path for path, _, _ in site.fetched) == ["/", *pages]
+JARS = """
+    async def start(self):
+        for user in ("ada", "bob", "bob"):
+            yield scrapy.Request(self.start_urls[0], meta={"cookiejar": user}, dont_filter=True)
+        yield scrapy.Request(self.start_urls[0] + "1")
+"""
+
+
+def test_start_requests_are_not_duplicates_of_each_other_and_have_the_session(topic: str) -> None:
+    with site_of({"/": [], "/1": []}) as site:
+        Path("members.py").write_text(Path("members.py").read_text() + JARS)
+        for _ in range(2):
+            with crawling(topic, "DOWNLOAD_DELAY=0", run="members.py") as crawler:
+                log_of(crawler)
+        assert Counter(path for path, _, _ in site.fetched) == {"/": 3, "/1": 1}
+        assert site.cookies == {"/": None, "/1": "session=1"}
+
+
+def test_the_shell_works_without_the_queue() -> None:
+    with site_of({"/": []}) as site:
+        settings = ["-s", "SCHEDULER=ebbmark.scrapy.Scheduler", "-s", "EBBMARK_URL=http://127.0.0.1:1"]
+        command = [sys.executable, "-m", "scrapy", "shell", "--nolog", *settings, site.url, "-c", "response.status"]
+        assert subprocess.check_output(command, text=True, timeout=PATIENCE) == "200\n"

@@ -5,25 +5,18 @@ A topic's limits hold for all workers together. So they keep the crawlers polite
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
-import math
-from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from ._batcher import answer_to_come
-from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, invalid
-from ._json import encode_fields
-from ._leasing import Lease, Leasing
-from ._log import log
-from ._publishing import OnDuplicate, publish, refusal_of
+from ._errors import invalid
+from ._publishing import OnDuplicate, publish
 
 if TYPE_CHECKING:
     from . import _wire as wire
-    from ._base import BaseClient, BaseSubscriber
+    from ._base import BaseClient
 
 PATIENCE = 7 * 86_400.0
 """Seconds. A crawl goes on when its server is back, and until then it has nothing else to do."""
@@ -32,11 +25,7 @@ Limits = Mapping[str, int | None]
 """Settings of a topic, by their names in the API."""
 
 _LONGEST_NAME = 255
-_WAIT_SECONDS = 20.0
-_PAUSE_SECONDS = 0.1
 _PURGE_SECONDS = 600.0
-_MOST_DONE = 64
-"""A feed stops leasing while so many finished requests wait for the server to store their links."""
 
 
 def limits_for(delay: float, most: int | None) -> Limits:
@@ -123,197 +112,3 @@ class Frontier:
     async def purge(self) -> None:
         """Cancels all requests that wait, and forgets all pages, so that the crawl can begin anew."""
         await self.core.ask("DELETE", f"{self._all}?forget=true", waits=_PURGE_SECONDS)
-
-
-class Feed:
-    """Leases requests ahead for a crawler that must never wait, and settles those that the crawler has done.
-
-    A request is settled once all that the crawler added before is on disk. So the links of a page are not lost with the
-    crawler.
-    """
-
-    def __init__(
-        self,
-        frontier: Frontier,
-        subscriber: BaseSubscriber,
-        ahead: int,
-        wake: Callable[[], None],
-        submit: Callable[..., None],
-    ) -> None:
-        """Wake: called on the engine's thread when the crawler may have something to do.
-
-        submit: passes a call to the engine's thread, as `Engine.submit` does.
-        """
-        self.is_drained = False
-        """Whether the server has no requests left."""
-        self.error: BaseException | None = None
-        """Why no further request will arrive."""
-        self.duplicates = 0
-        """Requests that the server knew already."""
-        self._frontier = frontier
-        self._core = frontier.core
-        self._subscriber = subscriber  # Keeps its leases.
-        self._leasing: Leasing = subscriber._use()
-        self._ahead = ahead
-        self._wake = wake
-        self._submit = submit
-        self._arrived: deque[Lease] = deque()
-        self._turns: dict[str, deque[Lease]] = {}
-        """What has arrived, by topic. The crawler's thread alone uses this."""
-        self._takers: set[Future[Lease]] = set()
-        self._wanted = 0
-        """Requests that the crawler has room for, and that have no taker yet."""
-        self._is_taking = False
-        self._offered = 0
-        """Requests that the crawler has added."""
-        self._added = 0
-        """Those of them that have reached the engine's thread."""
-        self._adding: dict[int, Future[wire.Enqueued]] = {}
-        """Publishes on their way, by their number, the oldest first."""
-        self._done: deque[tuple[int, Lease]] = deque()
-        """What the crawler has done, and how many requests it had added by then."""
-        self._is_watching = False
-        self._changes = 0
-
-    # ── called by the crawler, on its own thread ────────────────────────────────────────────────────────────────────
-
-    @property
-    def is_over(self) -> bool:
-        """Whether no crawler has anything left to do."""
-        return self._added == self._offered and self.is_drained
-
-    def add(self, answer: Future[wire.Enqueued], refused: Callable[[BaseException], None]) -> None:
-        """Takes note of a request that `Frontier.add` publishes.
-
-        refused: gets the error, on the engine's thread, if the server does not take the request.
-        """
-        self._offered += 1
-        self._submit(self._add, answer, refused)
-
-    def take(self) -> Lease | None:
-        """A request to work on, if one has arrived. The hosts take turns."""
-        if not self._is_taking:
-            self._is_taking = True
-            self._submit(self._take, self._ahead)
-        while self._arrived:
-            lease = self._arrived.popleft()
-            self._turns.setdefault(lease.task["topic"], deque()).append(lease)
-        if not self._turns:
-            return None
-        topic = next(iter(self._turns))
-        waiting = self._turns.pop(topic)
-        lease = waiting.popleft()
-        if waiting:
-            self._turns[topic] = waiting
-        self._submit(self._take, 1)
-        return lease
-
-    def done(self, lease: Lease) -> None:
-        self._submit(self._finish, lease)
-
-    def give_up(self, lease: Lease, reason: str) -> None:
-        """No further attempt would help: the request goes to the dead letters."""
-        fields = encode_fields(reason=reason[:1000], dead=True)
-        self._submit(self._leasing.settle, lease, "nack", fields, _to_report())
-
-    def watch(self) -> None:
-        """Finds out when the crawl is over, and wakes the crawler then."""
-        if not self._is_watching:
-            self._is_watching = True
-            self._submit(lambda: self._core.engine.start(self._watch()))
-
-    # ── on the engine's thread ──────────────────────────────────────────────────────────────────────────────────────
-
-    async def end(self) -> None:
-        """Settles what is done, and gives back the rest."""
-        self._wanted = 0
-        for taker in list(self._takers):
-            taker.cancel()
-        self._leasing.leave()
-        done = {lease for _, lease in self._done}
-        for lease in [lease for lease in self._leasing.leases if not lease.is_settled and lease not in done]:
-            self._leasing.release(lease)
-        while self._adding:
-            await asyncio.wait([asyncio.wrap_future(answer) for answer in self._adding.values()])
-        await self._core.drain()
-
-    def _take(self, count: int) -> None:
-        self._wanted += count
-        while self._wanted > 0 and len(self._done) < _MOST_DONE:
-            self._wanted -= 1
-            taker: Future[Lease] = Future()
-            self._takers.add(taker)
-            taker.add_done_callback(self._took)
-            self._leasing.take(taker)
-
-    def _took(self, taker: Future[Lease]) -> None:
-        self._takers.discard(taker)
-        if taker.cancelled():
-            return
-        error = taker.exception()
-        if error is None:
-            self._changes += 1
-            self.is_drained = False
-            self._arrived.append(taker.result())
-        elif not isinstance(error, (ClientClosedError, ClientDrainingError)):
-            self.error = error
-        self._wake()
-
-    def _add(self, answer: Future[wire.Enqueued], refused: Callable[[BaseException], None]) -> None:
-        self._changes += 1
-        self.is_drained = False
-        self._added += 1
-        number = self._added
-        self._adding[number] = answer
-
-        def added(_: object) -> None:
-            error = answer.exception() or refusal_of(answer.result())
-            if not isinstance(error, ClientClosedError):
-                del self._adding[number]
-            if error is not None:
-                refused(error)
-            elif answer.result()["deduplicated"]:
-                self.duplicates += 1
-            self._settle()
-
-        answer.add_done_callback(added)
-
-    def _finish(self, lease: Lease) -> None:
-        self._done.append((self._added, lease))
-        self._settle()
-
-    def _settle(self) -> None:
-        oldest = next(iter(self._adding), math.inf)
-        while self._done and self._done[0][0] < oldest:
-            self._leasing.settle(self._done.popleft()[1], "ack", b"", _to_report())
-        self._take(0)
-
-    async def _watch(self) -> None:
-        try:
-            while True:
-                # What is on its way now may reach the server after the question.
-                changes, is_quiet = self._changes, not self._adding
-                is_drained = await self._frontier.is_drained(_WAIT_SECONDS)
-                if is_drained and is_quiet and changes == self._changes:
-                    break
-                # Most crawls end with an answer to an old question. The feed then asks again at once.
-                if not is_drained or self._adding:
-                    await asyncio.sleep(_PAUSE_SECONDS)
-            self.is_drained = True
-        except EbbmarkError as error:
-            if not isinstance(error, ClientClosedError):
-                log.warning("failed to find out whether the crawl is over: %s", error)
-        finally:
-            self._is_watching = False
-        self._wake()
-
-
-def _to_report() -> Future[None]:
-    answer: Future[None] = answer_to_come()
-
-    def report(_: object) -> None:
-        if error := answer.exception():
-            log.warning("failed to settle a request: %s; another crawler may work on it again", error)
-
-    answer.add_done_callback(report)
-    return answer

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import Future
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 from crawlee import Request
@@ -25,8 +25,10 @@ from .._errors import LeaseLostError, QueueError
 from .._json import encode_content, encode_fields
 from .._log import log
 from .._publishing import refusal_of
+from .._tagged_json import TaggedJson, reason_of
 
 if TYPE_CHECKING:
+    from .. import _wire as wire
     from .._async_client import AsyncSubscriber
     from .._frontier import Frontier
     from .._leasing import Lease
@@ -37,6 +39,15 @@ _BACK = 1
 """The priority of requests at the end of the queue. Those in front have a higher one."""
 _FRONT = 9
 _LONGEST_KEY = 1500
+_BACKGROUND_ADD = "request_queue_process_remaining_batches_task"
+"""Crawlee adds the first 1,000 requests of a call at once, and the others in a task with this name."""
+_JSON = TaggedJson()
+
+
+class _InProgress(NamedTuple):
+    lease: Lease
+    earlier_adds: set[asyncio.Task[Any]]
+    """Background adds that began before the request was fetched, and so have none of its links."""
 
 
 class EbbmarkRequestQueueClient(RequestQueueClient):
@@ -46,8 +57,8 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         self._leasing = subscriber._use()
         self._name = name
         self._opened_at = datetime.now(timezone.utc)
-        self._in_progress: dict[str, Lease] = {}
-        """By unique key."""
+        self._in_progress: dict[tuple[str, str], _InProgress] = {}
+        """By unique key and URL. Requests for different hosts can have the same unique key."""
         self._fronts: dict[str, int] = {}
         """The highest priority that waits, by topic, if something was put in front there."""
 
@@ -58,24 +69,19 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
     ) -> AddRequestsResponse:
         hosts = [_host_of(request.url) for request in requests]
         priorities = {host: self._next_front(host) if forefront else _BACK for host in set(hosts)}
-        futures = [
-            self._frontier.add(
-                host,
-                request,
-                message_id=_id_of(request.unique_key),
-                priority=priorities[host],
-                # In front goes also what waits already.
-                on_duplicate="replace" if forefront else None,
-            )
-            for host, request in zip(hosts, requests, strict=True)
-        ]
-        answers = await asyncio.gather(*map(awaited, futures), return_exceptions=True)
+        answers = await asyncio.gather(
+            *(
+                self._add(request, host, priorities[host], forefront)
+                for host, request in zip(hosts, requests, strict=True)
+            ),
+            return_exceptions=True,
+        )
 
         response = AddRequestsResponse(processed_requests=[], unprocessed_requests=[])
         for request, answer in zip(requests, answers, strict=True):
             error = answer if isinstance(answer, BaseException) else refusal_of(answer)
-            if isinstance(error, QueueError):
-                log.warning("failed to add %s: %s", request.url, error)
+            if isinstance(error, (QueueError, TypeError, ValueError)):
+                log.error("failed to add %s: %s", request.url, error)
                 response.unprocessed_requests.append(
                     UnprocessedRequest(unique_key=request.unique_key, url=request.url, method=request.method)
                 )
@@ -86,6 +92,17 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
                     _processed(request, answer["deduplicated"], answer.get("settled", False))
                 )
         return response
+
+    async def _add(self, request: Request, host: str, priority: int, forefront: bool) -> wire.Enqueued:
+        answer = self._frontier.add(
+            host,
+            _payload_of(request),
+            message_id=_id_of(request.unique_key),
+            priority=priority,
+            # `replace` also moves a request that already waits to the front.
+            on_duplicate="replace" if forefront else None,
+        )
+        return await awaited(answer)
 
     def _next_front(self, host: str) -> int:
         """Each batch in front goes above the last one, as long as there are priorities."""
@@ -104,30 +121,39 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             self._fronts[task["topic"]] = task["priority"]
         if self._fronts.get(task["topic"]) == _BACK:
             del self._fronts[task["topic"]]
-        request = _request_of(task)
-        self._in_progress[request.unique_key] = lease
+        try:
+            request = _request_of(task)
+        except Exception as error:
+            log.error("failed to read a request of %s, which becomes a dead letter: %s", task["topic"], error)
+            await self._settle(lease, "nack", encode_fields(dead=True, reason=reason_of(error)))
+            return None
+        self._in_progress[request.unique_key, request.url] = _InProgress(lease, _background_adds())
         return request
 
     async def mark_request_as_handled(self, request: Request) -> ProcessedRequest | None:
-        lease = self._in_progress.pop(request.unique_key, None)
+        entry = self._in_progress.get((request.unique_key, request.url))
+        if entry is not None and (adds := _background_adds() - entry.earlier_adds):
+            # A crash after the acknowledgement would lose the links that are still on their way.
+            await asyncio.wait(adds)
+        lease = self._take(request)
         if lease is None or not await self._settle(lease, "ack"):
             return None
         request.handled_at = request.handled_at or datetime.now(timezone.utc)
         return _processed(request, True, True)
 
     async def reclaim_request(self, request: Request, *, forefront: bool = False) -> ProcessedRequest | None:
-        lease = self._in_progress.pop(request.unique_key, None)
+        lease = self._take(request)
         if lease is None:
             return None
         priority = self._next_front(_host_of(request.url)) if forefront else lease.task["priority"]
         try:
             # Crawlee counts its attempts in the request.
-            changed = encode_content("payload", request) + b',"priority":%d,' % priority
+            changed = encode_content("payload", _payload_of(request)) + b',"priority":%d,' % priority
             was_held = await self._settle(lease, "release", changed)
-        except QueueError as error:
+        except (QueueError, TypeError, ValueError) as error:
             # Without that count, the request might come back for ever. So the queue counts.
             log.warning("failed to save what Crawlee knows of %s: %s", request.url, error)
-            was_held = await self._settle(lease, "nack", encode_fields(delayMs=0, reason=str(error)[:1000]))
+            was_held = await self._settle(lease, "nack", encode_fields(delayMs=0, reason=reason_of(error)))
         return _processed(request, True, False) if was_held else None
 
     async def is_empty(self) -> bool:
@@ -136,6 +162,10 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
     async def is_finished(self) -> bool:
         """Also false while other crawlers work on requests of this queue: they may find further pages."""
         return not self._in_progress and await self._run(self._frontier.is_drained())
+
+    def _take(self, request: Request) -> Lease | None:
+        entry = self._in_progress.pop((request.unique_key, request.url), None)
+        return None if entry is None else entry.lease
 
     def _most(self) -> int:
         """As many requests ahead as the crawler works on, so that other crawlers have something to do, too."""
@@ -161,8 +191,9 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
     async def get_request(self, unique_key: str) -> Request | None:
         """Finds a request with a key of its own only while this process works on it: other keys hold the address."""
-        if lease := self._in_progress.get(unique_key):
-            return _request_of(lease.task)
+        for (key, _), entry in self._in_progress.items():
+            if key == unique_key:
+                return _request_of(entry.lease.task)
         path = self._frontier.path_of(_host_of(unique_key[max(0, unique_key.find("http")) :]))
         page = await self._run(
             self._leasing.core.ask("GET", f"{path}/tasks?messageId={quote(_id_of(unique_key), safe='')}")
@@ -210,8 +241,17 @@ def _id_of(unique_key: str) -> str:
     return unique_key if len(unique_key.encode()) <= _LONGEST_KEY else hashlib.sha256(unique_key.encode()).hexdigest()
 
 
+def _background_adds() -> set[asyncio.Task[Any]]:
+    return {task for task in asyncio.all_tasks() if task.get_name() == _BACKGROUND_ADD}
+
+
+def _payload_of(request: Request) -> Any:
+    # Crawlee's own serializer fails on a body that is not UTF-8.
+    return _JSON.pack({**request.model_dump(exclude={"payload"}), "payload": request.payload})
+
+
 def _request_of(task: Mapping[str, Any]) -> Request:
-    request = Request.model_validate(task.get("payload"))
+    request = Request.model_validate(_JSON.unpack(task.get("payload")))
     if task.get("state") == "done":
         request.handled_at = datetime.fromtimestamp(task["settledAt"] / 1000, timezone.utc)
     return request

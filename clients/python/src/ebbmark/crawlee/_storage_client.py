@@ -37,6 +37,7 @@ class EbbmarkStorageClient(StorageClient):
         self._limits = limits_for(delay, concurrency)
         self._lease_time = lease_time
         self._others = others or FileSystemStorageClient()
+        self._has_named_queue = False
 
     def get_storage_client_cache_key(self, configuration: Configuration) -> Hashable:
         return id(self), self._others.get_storage_client_cache_key(configuration)
@@ -49,6 +50,10 @@ class EbbmarkStorageClient(StorageClient):
         alias: str | None = None,
         configuration: Configuration | None = None,
     ) -> DatasetClient:
+        if self._has_named_queue:
+            # The queue goes on after a restart, so Crawlee must not delete the results of its handled requests.
+            configuration = configuration or Configuration.get_global_configuration()
+            configuration = configuration.model_copy(update={"purge_on_start": False})
         return await self._others.create_dataset_client(id=id, name=name, alias=alias, configuration=configuration)
 
     async def create_kvs_client(
@@ -69,6 +74,7 @@ class EbbmarkStorageClient(StorageClient):
         alias: str | None = None,
         configuration: Configuration | None = None,
     ) -> EbbmarkRequestQueueClient:
+        self._has_named_queue |= name is not None
         queue = id or name or alias or "default"
         frontier = Frontier(self._client, queue)
         await awaited(frontier.core.engine.start(frontier.set_limits(self._limits)))

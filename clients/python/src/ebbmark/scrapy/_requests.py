@@ -1,32 +1,32 @@
-"""Writes Scrapy's requests as JSON, and reads them back exactly as they were.
-
-JSON, not pickle: a program that can publish to the queue must not be able to run code in the spiders.
-"""
+"""Writes Scrapy's requests as tagged JSON, and reads them back as they were."""
 
 from __future__ import annotations
 
+import dataclasses
+import sys
 from collections.abc import Callable
-from typing import Any, cast
+from enum import Enum
+from functools import reduce
+from typing import Any
 
-from scrapy import Request, Spider
+from scrapy import Item, Request, Spider
 from scrapy.utils.request import request_from_dict
 
+from .._tagged_json import TaggedJson
+
 _PLAIN = Request("data:,")
-_SAME = (str, bool, int, float, type(None))
 
 
-class NoJson(Exception):
-    """A request has a value that JSON cannot give back as it was."""
+class RequestCodec(TaggedJson):
+    """Adds the classes that Scrapy takes as items, enums and named tuples. It never imports a module for a payload."""
 
-
-class Form:
     def __init__(self, spider: Spider) -> None:
         self._spider = spider
         self._names: dict[object, str] = {}
-        """Of callbacks. Scrapy would look through all methods of the spider each time."""
+        """The names of callbacks. Scrapy would look through all methods of the spider each time."""
 
-    def write(self, request: Request) -> dict[str, Any]:
-        """Raises NoJson."""
+    def write(self, request: Request) -> Any:
+        """Raises TypeError for a value that is not supported, and ValueError for a callback that is no method."""
         values: dict[str, Any] = {}
         is_plain = type(request) is Request
         for name in request.attributes:
@@ -39,52 +39,85 @@ class Form:
         if "headers" in values:
             values["headers"] = dict(request.headers)
         if not is_plain:
-            values["_class"] = f"{type(request).__module__}.{type(request).__qualname__}"
-        return {name: _pack(value) for name, value in values.items()}
+            values["_class"] = _path_of(type(request))
+        return self.pack(values)
 
-    def read(self, values: Any) -> Request:
+    def read(self, payload: Any) -> Request:
         """Raises ValueError or another error if the spider has no such callback, or the payload is no request."""
-        return request_from_dict({name: _unpack(value) for name, value in values.items()}, spider=self._spider)
+        values = self.unpack(payload)
+        if "_class" in values:
+            values["_class"] = _class_at(values["_class"])
+            if not issubclass(values["_class"], Request):
+                raise ValueError(f"{values['_class']} is no request")
+        return request_from_dict(values, spider=self._spider)
+
+    def split_object(self, value: Any) -> list[Any] | None:
+        kind: Any = value.__class__
+        state: Any
+        if issubclass(kind, Enum):
+            state = value.value
+        elif issubclass(kind, Item):
+            state = dict(value)
+        elif _is_named_tuple(kind):
+            state = list(value)
+        elif _is_model(kind):
+            state = [dict(value), value.model_fields_set]
+        elif (names := _field_names(kind)) is not None:
+            state = {name: getattr(value, name) for name in names if hasattr(value, name)}
+            state.update(getattr(value, "__dict__", {}))
+        else:
+            return None
+        return [_path_of(kind), state]
+
+    def join_object(self, parts: list[Any]) -> Any:
+        path, state = parts
+        kind: Any = _class_at(path)
+        if _is_named_tuple(kind):
+            return kind._make(state)
+        if _is_model(kind):
+            return kind.model_construct(state[1], **state[0])
+        if _field_names(kind) is not None and not issubclass(kind, Enum):
+            # A constructor would convert or validate the fields a second time.
+            value: Any = object.__new__(kind)  # pyright: ignore[reportUnknownVariableType]
+            for name, field in state.items():
+                object.__setattr__(value, name, field)
+            return value
+        if issubclass(kind, (Enum, Item)):
+            return kind(state)
+        raise ValueError(f"{path} is no item class")
 
     def _name_of(self, request: Request, name: str, method: Callable[..., Any]) -> str:
         function = getattr(method, "__func__", method)
         if function not in self._names:
-            try:
-                self._names[function] = request.to_dict(spider=self._spider)[name]
-            except ValueError as error:
-                raise NoJson(str(error)) from None
+            self._names[function] = request.to_dict(spider=self._spider)[name]
         return self._names[function]
 
 
-def _pack(value: Any) -> Any:
-    kind = value.__class__
-    if kind in _SAME:
-        return value
-    if kind is bytes:
-        return {"$bytes": value.decode("latin-1")}
-    if kind is list:
-        return [_pack(item) for item in value]
-    if kind is tuple:
-        return {"$tuple": [_pack(item) for item in value]}
-    if kind is dict:
-        items = cast("dict[Any, Any]", value)
-        if all(type(key) is str and not key.startswith("$") for key in items):
-            return {key: _pack(item) for key, item in items.items()}
-        # Headers have bytes for keys, and people may count by numbers.
-        return {"$items": [[_pack(key), _pack(item)] for key, item in items.items()]}
-    raise NoJson(f"{kind.__name__} {value!r:.80} has no JSON text")
+def _is_named_tuple(kind: Any) -> bool:
+    return hasattr(kind, "_fields") and issubclass(kind, tuple)
 
 
-def _unpack(value: Any) -> Any:
-    if isinstance(value, list):
-        return [_unpack(item) for item in value]  # pyright: ignore[reportUnknownVariableType]
-    if not isinstance(value, dict):
-        return value
-    items = cast("dict[str, Any]", value)
-    if "$bytes" in items:
-        return items["$bytes"].encode("latin-1")
-    if "$tuple" in items:
-        return tuple(_unpack(item) for item in items["$tuple"])
-    if "$items" in items:
-        return {_unpack(key): _unpack(item) for key, item in items["$items"]}
-    return {key: _unpack(item) for key, item in items.items()}
+def _is_model(kind: Any) -> bool:
+    return hasattr(kind, "__pydantic_fields__") and hasattr(kind, "model_construct")
+
+
+def _field_names(kind: Any) -> list[str] | None:
+    """The fields of a dataclass, or of a class of attrs."""
+    fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else getattr(kind, "__attrs_attrs__", None)
+    return None if fields is None else [field.name for field in fields]
+
+
+def _path_of(kind: type) -> str:
+    if "<locals>" in kind.__qualname__:
+        raise TypeError(f"the class {kind.__qualname__} is defined in a function; define it at the top of a module")
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+def _class_at(path: str) -> type:
+    module, _, name = path.partition(":")
+    if module not in sys.modules:
+        raise ValueError(f"the module of {path} is not loaded; import it at the top of the spider's module")
+    found: Any = reduce(getattr, name.split("."), sys.modules[module])
+    if not isinstance(found, type):
+        raise ValueError(f"{path} is no class")
+    return found

@@ -1,0 +1,58 @@
+"""Decides which requests are the same. The server filters by message id, and a cache saves most of those calls."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections import OrderedDict
+from typing import TYPE_CHECKING
+
+from scrapy.utils.request import RequestFingerprinter
+
+if TYPE_CHECKING:
+    from scrapy import Request
+    from scrapy.utils.request import RequestFingerprinterProtocol
+
+_CACHED_KEYS = 50_000
+_STARTED = "_ebbmark_started"
+"""Marks a start request that the engine has got. Its retries and redirects copy its `meta`, but are no duplicates."""
+
+
+class Duplicates:
+    def __init__(self, fingerprinter: RequestFingerprinterProtocol) -> None:
+        self._fingerprinter = fingerprinter
+        self._has_plain_fingerprints = type(fingerprinter) is RequestFingerprinter
+        self._counts: OrderedDict[str, int] = OrderedDict()
+        """How often each of the latest keys has come."""
+
+    def is_known(self, request: Request) -> bool:
+        """Whether this crawler has had the request recently."""
+        if request.dont_filter:
+            return False
+        # Most links are duplicates, and their fingerprints took 7% of a crawl.
+        is_link = request.method == "GET" and not request.body and "verbatim_url" not in request.meta
+        key = request.url.partition("#")[0] if is_link and self._has_plain_fingerprints else self._fingerprint(request)
+        return self._count(key) > 1
+
+    def message_id(self, request: Request, payload: object) -> str | None:
+        if not request.dont_filter:
+            return self._fingerprint(request)
+        if not request.meta.get("is_start_request") or _STARTED in request.meta:
+            return None
+        # Each crawler begins with the same requests, also after a restart. But the start requests of one crawler are
+        # never duplicates of each other: they may differ only in their cookie jars, or not at all.
+        key = f"start:{hashlib.sha256(json.dumps(payload).encode()).hexdigest()}"
+        return f"{key}:{self._count(key)}"
+
+    def mark_started(self, request: Request) -> None:
+        if request.meta.get("is_start_request"):
+            request.meta[_STARTED] = True
+
+    def _fingerprint(self, request: Request) -> str:
+        return self._fingerprinter.fingerprint(request).hex()
+
+    def _count(self, key: str) -> int:
+        count = self._counts[key] = self._counts.get(key, 0) + 1
+        if len(self._counts) > _CACHED_KEYS:
+            self._counts.popitem(last=False)
+        return count
