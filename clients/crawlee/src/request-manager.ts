@@ -211,23 +211,21 @@ export class EbbmarkRequestManager {
 
   async #add(requests: readonly Request[], forefront: boolean): Promise<OperationInfo[]> {
     await this.#configure();
-    const byTopic = new Map<string, Request[]>();
-    for (const request of requests) {
+    const priorities = new Map<string, number>();
+    const toTask = (request: Request) => {
       const topic = topicOf(this.name, request.url);
-      byTopic.set(topic, [...(byTopic.get(topic) ?? []), request]);
-    }
-    const infos = new Map<Request, OperationInfo>();
-    const enqueue = async ([topic, group]: [string, Request[]]): Promise<void> => {
-      const priority = forefront ? this.#forefront.nextPriority(topic) : NORMAL_PRIORITY;
+      const priority = priorities.get(topic) ?? (forefront ? this.#forefront.nextPriority(topic) : NORMAL_PRIORITY);
+      priorities.set(topic, priority);
       // `replace` also moves a request that is already waiting to the front.
       const onDuplicate = forefront ? 'replace' : 'keep';
+      return { topic, payload: toPayload(request), messageId: messageIdOf(request), priority, onDuplicate } as const;
+    };
+    const infos = new Map<Request, OperationInfo>();
+    await retry(async () => {
       // A full queue refuses single tasks. Each attempt sends only the requests that have no result yet.
-      const waiting = group.filter((request) => !infos.has(request));
-      const tasks = waiting.map(
-        (request) => ({ payload: toPayload(request), messageId: messageIdOf(request), priority, onDuplicate }) as const,
-      );
+      const waiting = requests.filter((request) => !infos.has(request));
       let refusal: Error | null = null;
-      for (const [index, result] of (await this.#queue.enqueue(topic, tasks)).entries()) {
+      for (const [index, result] of (await this.#queue.enqueueMany(waiting.map(toTask))).entries()) {
         const request = waiting[index]!;
         if (result.id === null) {
           if (!RETRIED_CODES.has(result.code)) throw new Error(`failed to add ${request.url}: ${result.detail}`);
@@ -239,8 +237,7 @@ export class EbbmarkRequestManager {
         infos.set(request, infoOf(request, { requestId: result.id, ...duplicate, forefront }));
       }
       if (refusal !== null) throw refusal;
-    };
-    await Promise.all([...byTopic].map((entry) => retry(() => enqueue(entry))));
+    });
     return requests.map((request) => infos.get(request)!);
   }
 
