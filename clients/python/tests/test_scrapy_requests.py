@@ -44,7 +44,7 @@ class Price:
 
 @attrs.define
 class Stock:
-    _count: int = attrs.field(converter=lambda count: count + 1)
+    _count: int = attrs.field(converter=(1).__add__)
 
 
 class Seller(BaseModel):

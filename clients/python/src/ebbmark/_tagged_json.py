@@ -95,7 +95,7 @@ class TaggedJson:
     def unpack(self, value: Any) -> Any:
         """Raises ValueError or another error if `pack` has not made the value."""
         if isinstance(value, list):
-            return [self.unpack(item) for item in cast("list[Any]", value)]
+            return [self.unpack(item) for item in value]  # pyright: ignore[reportUnknownVariableType]
         if not isinstance(value, dict):
             return value
         items = {key: self.unpack(item) for key, item in cast("dict[str, Any]", value).items()}
