@@ -57,7 +57,7 @@ class Scheduler(BaseScheduler):
 
     @classmethod
     def from_crawler(cls, crawler: Crawler) -> Self:
-        if getattr(crawler.engine, "start_time", None) is not None:
+        if isinstance(getattr(crawler.engine, "start_time", None), float):
             # Only `scrapy shell` starts the engine before the spider. It must not take the requests of the crawl.
             return cast("Self", MemoryScheduler.from_crawler(crawler))
         return cls(crawler)
