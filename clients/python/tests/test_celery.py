@@ -107,6 +107,7 @@ def test_turns_and_delays(topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_task_that_kills_its_worker(server: Server, topic: str, is_long: bool) -> None:
     if not is_long:
         pytest.skip("Celery takes ten seconds to notice each time")
+    server.call("PUT", f"/v1/topics/{topic.replace('/', '%2F')}", {"maxAttempts": 5})
     publish(f"crash.apply_async(queue='{topic}')")
     with working("tasks", topic, "--concurrency", "1"):
         eventually(lambda: [task["state"] for task in server.tasks(topic)] == ["dead"])
