@@ -44,7 +44,9 @@ interface SoakOptions {
   readonly seconds: number;
   /** Divides `seconds`. */
   readonly windowSeconds: number;
-  /** Tasks to publish each second, regardless of results. Null: each publisher waits for its result. */
+  /**
+   * Open-loop load: the tasks to publish each second. Null: closed loop, in which each publisher waits for its result.
+   */
   readonly rate: number | null;
   readonly publishers: number;
   readonly workers: number;

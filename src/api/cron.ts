@@ -60,7 +60,10 @@ const timetableFrom = (cron: Cron): Timetable => ({
   previous: (before) => cron.previousRuns(1, new Date(before))[0]?.getTime() ?? null,
 });
 
-/** Whether a day within the horizon matches a valid pattern. Without a range of years, the library searches 400 years. */
+/**
+ * Whether a valid pattern matches any day within `HORIZON_YEARS`. It gives the cron library a range of years, because
+ * the library would otherwise search 400 years.
+ */
 function hasMatchingDay(pattern: string): boolean {
   const fields = pattern.trim().split(/\s+/);
   const isNickname = fields.length === 1;

@@ -26,7 +26,7 @@ export interface Source {
   ready(request: LeaseRequest): Promise<readonly number[]>;
 }
 
-/** The owners of some topics. */
+/** The servers that own the requested topics: this server if `isHere`, and the peers in `others`. */
 export interface Sources {
   readonly isHere: boolean;
   readonly others: readonly Source[];

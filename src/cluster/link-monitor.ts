@@ -9,7 +9,10 @@ import type { Environment } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
 import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError } from './peer-client.ts';
 
-/** How long pings must fail before a link counts as cut. Longer than it takes to presume a frozen peer dead. */
+/**
+ * How long pings must fail before a link counts as cut. It exceeds the heartbeat time-out, so a frozen peer is presumed
+ * dead first.
+ */
 const CUT_MS = 8_000;
 /** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;

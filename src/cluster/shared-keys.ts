@@ -13,7 +13,8 @@ import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 
 /**
- * The time-out of a read from the owner of shard 0. The keyring allows two seconds for a refresh, which makes up to two reads.
+ * How long a read waits for the owner of shard 0 before it falls back to the tables. Two such reads must fit into the
+ * two seconds that the keyring allows for a refresh.
  */
 const OWNER_MS = 400;
 /** The time-out for a revocation to reach the tables. The write-behind usually needs about a second. */

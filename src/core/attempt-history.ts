@@ -49,7 +49,7 @@ export function withAttempt(
   if (delivery.leasedAt === null) return history;
   const earlier = [...parseHistory(history)];
   if (earlier.length >= HISTORY.attempts) {
-    // Drops a release first, so that many snoozes cannot push the failures out.
+    // Drops the oldest released attempt, or else the oldest attempt. So frequent releases cannot evict the failures.
     const release = earlier.findIndex(({ outcome }) => outcome === 'released');
     earlier.splice(Math.max(0, release), 1);
   }

@@ -52,7 +52,10 @@ export const KNOBS = {
   largeInLargeRecordBytes: KIB,
   /** Content of this size is written before its commit is sent, so that it delays no other commit. */
   writeAheadBytes: 128 * KIB,
-  /** The length of one chunk of large content. With 512 KiB, a result page had 50 MB, and a small node failed to read it. */
+  /**
+   * The length of one chunk of large content. Chunks of 512 KiB made result pages of 50 MB, which a small Cassandra
+   * node failed to read.
+   */
   chunkCharacters: 64 * KIB,
   /** The delay between a partition's change and its write. The write comes earlier if half of the journal is in use. */
   writeBehindMs: 1_000,

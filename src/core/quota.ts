@@ -28,9 +28,10 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
 }
 
 /**
- * Returns how much more of a budget an API key may use (Q10). The key's limit is a share of the capacity that no other key
- * uses.
- * @param total the use of all keys, including this one
+ * Returns how much more of a budget an API key may use (Q10). A key may use the fraction `share` of the capacity that
+ * other keys leave free.
+ * @param own this key's usage
+ * @param total the usage of all keys, including this one
  */
 export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>
   Math.ceil((limit - (total - own)) * share) - own;

@@ -45,7 +45,7 @@ export function scheduleInputOf<P>(schedule: ShownSchedule<P>) {
 export interface ScheduleState {
   /** A ULID that distinguishes this schedule from a deleted schedule of the same name. */
   readonly incarnation: string;
-  /** Counts the changes of the row. A write succeeds only if incarnation and version are still the same. */
+  /** The row version for optimistic locking. A write succeeds only if `incarnation` and `version` are unchanged. */
   readonly version: number;
   readonly createdAt: number;
   /** When the definition last changed. */

@@ -9,7 +9,7 @@ async function opened(): Promise<Queue> {
   return queue;
 }
 
-/** The deadline for a loop of calls that blocks the event loop. */
+/** Ends a loop of calls that starves timers, so that the test fails instead of hanging. */
 const GIVE_UP_MS = 20_000;
 
 test('a loop of calls lets timers through, whatever it calls', async () => {

@@ -16,7 +16,8 @@ const sizeOf = (row: object | null): number => {
 };
 
 /**
- * Records how many bytes of payloads are being read at the same time, and the most that were read between two commits.
+ * Makes a store that measures reads of payloads. `peakBytes` is the peak of bytes in concurrent reads.
+ * `peakUncommitted` is the peak of bytes read between two commits.
  * @param isInline whether payloads stay in their tasks' rows, as on Cassandra
  */
 function meteredStore(server: Server, isInline: boolean) {

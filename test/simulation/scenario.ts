@@ -47,7 +47,7 @@ export interface Scenario {
   readonly operators: number;
   /** Adds a worker that keeps extending the lease of one task. */
   readonly squatter: boolean;
-  /** The interval between the squatter's extensions. */
+  /** The interval between lease extensions by the squatter, a worker that holds a task for a long time. */
   readonly squatEveryMs: number;
   /** The total number of tasks that the producers enqueue. */
   readonly tasks: number;

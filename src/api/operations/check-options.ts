@@ -1,11 +1,14 @@
-/** Checks the optional last argument of a method. A caller in plain JavaScript passes neither the compiler nor a schema. */
+/**
+ * Validates a method's options at run time. For an in-process call from plain JavaScript, no compiler or schema does.
+ */
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { type Operation, optionFields } from './operation.ts';
 
 /**
- * Makes a check that refuses options that are no object, unknown fields, and flags that are no booleans. An ignored option could
- * widen a call: `redrive(topic, { id })` would redrive all dead letters. Commands check the other values themselves.
+ * Makes a validator: the options must be an object, all fields must be known, and all flags must be booleans. Ignoring
+ * a misspelt option is dangerous: `redrive(topic, { id })` would redrive all dead letters. Commands check the other
+ * values themselves.
  * @returns a function that throws QueueError `invalid-input`
  */
 export function optionsCheck(name: string, operation: Operation): (options: unknown) => void {

@@ -16,7 +16,7 @@ export interface Traits {
   readonly isHttpOnly?: true;
   /** If set, the value may be bytes. The text is the description of its base64 field. */
   readonly bytes?: string;
-  /** The fields of an object as TypeScript sees them: without base64 fields and without HTTP-only fields. */
+  /** The fields of the object's TypeScript type. The JSON Schema also has base64 fields and HTTP-only fields. */
   readonly fields?: Fields;
   /** The TypeScript type as text, if it is narrower than the JSON Schema. */
   readonly typeText?: string;

@@ -58,7 +58,8 @@ export async function enqueue(
   checkCount(inputs, '/tasks', ENQUEUE_TASKS, '[{"payload": 1}]');
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
-  // Computed once, so they stay the same if the decision reruns. Large content is pre-written under the uid and due time.
+  // The time and the uids must not change when the decision reruns. Large content is written before the commit, and its
+  // key contains the task's uid and due time.
   const now = env.now();
   const copies = inputs.map(withOwnBytes);
   const uids: string[] = [];

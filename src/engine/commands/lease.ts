@@ -139,14 +139,20 @@ function throwMisses({ misses }: Call): void {
 /** Whether the worker will keep the call's next task in its buffer, instead of starting it at once. */
 const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
 
-/** Whether a task may be prefetched. Never on its last attempt: a worker crash would dead-letter it before it has run. */
+/**
+ * Whether a task may be prefetched. A last attempt may not: a worker crash would dead-letter the task before it runs.
+ */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
   allowsPrefetch(settings) &&
   maxRunMs === null &&
   attempt + 1 < (maxAttempts ?? settings.maxAttempts) &&
   !isSuspect(history, false);
 
-/** Serves `order: 'priority'` from the first `width` topics of each tier. @returns whether more topics may be ready */
+/**
+ * Leases tasks for `order: 'priority'`: the highest tier first, across all topics.
+ * @param width the maximum number of ready topics to try in each tier
+ * @returns whether more topics may be ready
+ */
 function takeByTier(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
   const { readyTopics } = engine.scheduler;
@@ -167,7 +173,12 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
   return mayHaveMore;
 }
 
-/** Takes from the first `width` topics in rounds, so that the first cannot fill the call. @returns whether more may be ready */
+/**
+ * Leases tasks for `order: 'fair'`, by weighted round robin. The first round caps each topic, so that one topic cannot
+ * crowd out the others.
+ * @param width the maximum number of ready topics to try
+ * @returns whether more topics may be ready
+ */
 function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
   const { readyTopics } = engine.scheduler;

@@ -139,7 +139,8 @@ export class Rescuer {
     });
     if (!scheduler.readyTopics.has(topic)) return [symptom(null)];
     for (const waiter of scheduler.waiters.of(topic.name)) {
-      // A call that only prefetches may keep waiting although a task is ready.
+      // Skips calls that only prefetch (`ahead >= max`). They can rightly wait, because some ready tasks cannot be
+      // prefetched.
       const { tiers, ahead, max } = waiter.request;
       if (ahead < max && topic.hasReady(tiers)) return [symptom(waiter)];
     }

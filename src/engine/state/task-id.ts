@@ -1,4 +1,7 @@
-/** A place is the key of a task's row within its topic, and changes when the task moves. A task id is public, and never changes. */
+/**
+ * Formats and parses the two identifiers of a task. The *task id* is public, and never changes. The *place* is the key
+ * of the task's row within its topic, and changes when the task moves.
+ */
 import type { DelayedRow, TaskRow } from '../../storage/tables.ts';
 
 export type AnyTask = TaskRow | DelayedRow;

@@ -41,7 +41,7 @@ export function scopedSchedules(
     // Reads only the ranges of the key's prefixes, because other tenants may have very many schedules.
     for (const prefix of prefixes) {
       if (found.length >= limit) break;
-      // Reads the schedule whose name equals the prefix separately, because the pages below start after that name.
+      // `after` is exclusive, so the pages below would miss a schedule whose name equals the prefix.
       const first = from < prefix ? await schedule(prefix).catch(nullIfMissing) : null;
       if (first !== null) found.push(summaryOf(first));
       let after: string | undefined = [from, prefix].sort()[1];

@@ -6,12 +6,12 @@
 /** The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive code. */
 export const MAX_DEPTH = 128;
 /**
- * The maximum number of arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for each.
- * A payload of 256 KiB never has this many. A caller can send a larger payload as bytes.
+ * The maximum total of arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for
+ * each. Any JSON payload of up to 256 KiB stays below this limit. To avoid the limit, send a larger payload as bytes.
  */
 export const MAX_PARTS = 150_000;
 
-/** For the first bytes of a string, up to this many, a loop finds the closing quote faster than `indexOf`. */
+/** Within this many bytes, a plain loop finds the closing quote of a string faster than `indexOf`. */
 const SHORT = 64;
 
 /** Returns the index of the closing quote of the string at `from`, or the length of the text if the quote is missing. */

@@ -59,8 +59,9 @@ export class LargeContent {
   }
 
   /**
-   * Writes each new value of at least `bytes` in these commits to the tables, in chunks. If a write fails, the value goes into
-   * the journal record instead.
+   * Writes the large new values of these commits straight to the tables, in chunks. If a write fails, the value goes
+   * into the journal record instead.
+   * @param bytes the size from which a value counts as large
    */
   writeOf(commits: readonly PendingCommit[], bytes: number, time: number): Promise<unknown> {
     const writes: Promise<void>[] = [];

@@ -57,7 +57,7 @@ export class ShardTable {
   readonly #journal: Journal;
   /** Makes an empty commit, which fails if this server is fenced. */
   readonly #commit: () => Promise<void>;
-  /** The `since` of each shard that this server owns. */
+  /** Maps each shard that this server owns to the version (`since`) of its row. */
   readonly #owned = new Map<number, number>();
   /** The latest `since` of each shard that this server has released. It detects stale reads that still name this server. */
   readonly #given = new Map<number, number>();

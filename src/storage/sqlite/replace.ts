@@ -94,8 +94,8 @@ interface OldStore {
 function lockOld(target: string): OldStore {
   try {
     const { db, close } = openFile(target, false);
-    // Leaves WAL mode before closing. Otherwise the close would delete the WAL at this path, which may be the new
-    // store's by then.
+    // `checkpoint` switches WAL mode off. In WAL mode, closing the old store would delete the WAL file at this path. By
+    // then, that file may belong to the new store.
     return { checkpoint: () => db.pragma('journal_mode = DELETE'), release: close };
   } catch (error) {
     if (!(error instanceof StoreDamagedError || error instanceof StoreOutdatedError)) throw error;

@@ -66,7 +66,8 @@ export class Space {
       movedPages = 0;
       this.#checkpoint();
     }
-    // The WAL keeps its largest size until a checkpoint truncates it. A busy store would only grow it again.
+    // Only a WAL checkpoint shrinks the WAL file. Runs one if pages have moved, or if the store is idle. A busy store
+    // would grow the WAL again at once.
     if (movedPages > 0 || this.#writes.commits - this.#commitsSeen < IDLE_COMMITS) this.#checkpoint();
     this.#commitsSeen = this.#writes.commits;
   }

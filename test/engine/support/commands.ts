@@ -1,4 +1,4 @@
-/** The sixteen commands of the exploration, and the steps that carry them out. */
+/** The commands that the model checker (`state-space.ts`) tries in each state, and the steps that run them. */
 import type { CommitFault } from './server.ts';
 import { LATER_MS, LEASE_MS, RETRY_MS, standingsOf, TOPICS, uidsOf, validLeases, type World } from './world.ts';
 

@@ -63,8 +63,7 @@ export class World extends Server implements Snapshot {
   leases: readonly string[];
 
   /**
-   * Seeds the random generator with the snapshot's time. With a fixed seed, a restarted server would repeat earlier lease
-   * ids.
+   * Restores a snapshot. Its time is also the random seed, because a fixed seed would repeat lease ids after a restart.
    */
   constructor({ rows, now, leases }: Snapshot) {
     super(now, new WatchedTables(rows), now);

@@ -1,4 +1,4 @@
-/** Rewrites the calls that cover several topics as calls on one topic each. The rules know only those. */
+/** Splits each call on several topics into one call for each topic, because the rules check only single-topic calls. */
 import type { AnyCall, Call, History } from '../history.ts';
 
 export function perTopicCalls({ calls, settings }: History): readonly AnyCall[] {
@@ -18,7 +18,10 @@ export function perTopicCalls({ calls, settings }: History): readonly AnyCall[] 
   });
 }
 
-/** All tries of a batch must act as one call, from the start of the first to the answer of the last. */
+/**
+ * Turns a batch and its retries into one enqueue call for each topic. Each call begins with the first try, and ends
+ * with the answer to the last try.
+ */
 function enqueuesOf(first: Call<'enqueueMany'>, { ended, answer }: Call<'enqueueMany'>): readonly AnyCall[] {
   const { tasks } = first.args;
   return [...new Set(tasks.map(({ topic }) => topic))].map((topic) => {

@@ -6,7 +6,7 @@ import { WIDE_TABLES } from '../wide-tables.ts';
 import type { CqlClient } from './client.ts';
 import { optionsOf } from './table-options.ts';
 
-/** All CQL tables, in the order of creation. A keyspace with the last one is complete. */
+/** All CQL tables, in the order of creation. If the last table exists, the creation of the schema has finished. */
 export const CQL_TABLES: readonly TableDefinition[] = WIDE_TABLES.map(
   ({ name, about, partition, clustering, columns }) => ({
     name,

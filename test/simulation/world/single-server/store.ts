@@ -20,7 +20,7 @@ import type { EventLoop } from '../event-loop.ts';
 import { describeChange, type Faults, type Trace } from '../faults.ts';
 import type { ServerProcess } from '../server-process.ts';
 
-/** Multiplies the fault rates, because the engine makes few store calls. */
+/** Multiplies the fault rates. The engine makes few store calls, so the base rates would inject too few faults. */
 const FAULT_FACTOR = 4;
 /** The number of commits between two sweeps for expired rows. */
 const SWEEP_EVERY = 20;
