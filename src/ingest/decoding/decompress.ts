@@ -60,12 +60,7 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
   do {
     await skipGzipHeader(source);
     let [crc, size] = [0, 0];
-    // With this flush mode, truncated data ends the decoder without an error. The missing trailer reports it.
-    const inflate = zlib.createInflateRaw({ chunkSize: CHUNK_BYTES, finishFlush: zlib.constants.Z_SYNC_FLUSH });
-    const member = async function* (): AsyncGenerator<Buffer, void> {
-      source.unread(yield* decode('gzip', inflate, source.rest()));
-    };
-    for await (const chunk of member()) {
+    for await (const chunk of inflate(source)) {
       [crc, size] = [zlib.crc32(chunk, crc), size + chunk.length];
       yield chunk;
     }
@@ -73,6 +68,32 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
     if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
       throw damaged('gzip', 'a checksum is wrong');
   } while (await skipUntil(source, (byte) => byte !== 0));
+}
+
+/** Decompresses the data of one member, and leaves the bytes after it in `source`. */
+async function* inflate(source: ByteReader): AsyncGenerator<Buffer, void> {
+  const small = inflateSmall(await source.peek(1));
+  if (small !== null) {
+    await source.take(small.engine.bytesWritten);
+    yield small.buffer;
+    return;
+  }
+  // With this flush mode, truncated data ends the decoder without an error. The missing trailer reports it.
+  const decoder = zlib.createInflateRaw({ chunkSize: CHUNK_BYTES, finishFlush: zlib.constants.Z_SYNC_FLUSH });
+  source.unread(yield* decode('gzip', decoder, source.rest()));
+}
+
+/**
+ * Decompresses a member without a stream, because a file may have thousands of small ones.
+ * @returns null unless the member is small, valid, and ends within `bytes`
+ */
+function inflateSmall(bytes: Buffer): { readonly buffer: Buffer; readonly engine: zlib.InflateRaw } | null {
+  try {
+    // With `info`, Node returns the decoder too, but its types do not know that.
+    return zlib.inflateRawSync(bytes, { info: true, maxOutputLength: CHUNK_BYTES }) as never;
+  } catch {
+    return null;
+  }
 }
 
 const GZIP_FLAGS = { checksum: 2, extra: 4, name: 8, comment: 16 } as const;
