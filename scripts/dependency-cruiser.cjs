@@ -209,7 +209,14 @@ module.exports = {
       comment: 'What src imports has to be there after `npm install ebbmark`. The dashboard is bundled.',
       severity: 'error',
       from: { path: '^src/', pathNot: '^src/dashboard/' },
-      to: { dependencyTypes: ['npm-dev', 'npm-no-pkg', 'npm-unknown'], dependencyTypesNot: ['type-only'] },
+      to: { dependencyTypes: ['npm-dev', 'npm-no-pkg', 'npm-unknown'], dependencyTypesNot: ['type-only', 'npm-peer'] },
+    },
+    {
+      name: 'peers-are-loaded-on-demand',
+      comment: 'A peer dependency is optional, so only the code that needs it may load it.',
+      severity: 'error',
+      from: { path: '^src/' },
+      to: { dependencyTypes: ['npm-peer'], dependencyTypesNot: ['type-only', 'dynamic-import'] },
     },
   ],
   options: {
