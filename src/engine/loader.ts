@@ -126,7 +126,7 @@ export class Loader {
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key));
       from += step.length;
-      this.#checkOwner(table, step[0]!);
+      for (const key of step) this.#checkOwner(table, key);
       await this.#read(
         () => store.read(table, step),
         (rows) => {

@@ -42,7 +42,8 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  if (unknown.length > 0) return { ended: unknown };
+  // Only a commit proves that no other server has taken the topics over.
+  if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(
       () => endedAmong(engine, watched),
