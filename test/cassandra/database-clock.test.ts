@@ -41,7 +41,7 @@ describe("the database's clock", () => {
     await clock.measure();
     const before = clock.now();
     await pass(10, -500);
-    expect(clock.now()).toBe(before);
+    expect(clock.now()).toBe(before + 5);
     await pass(1_000);
     expect(clock.now()).toBe(before + 510);
   });

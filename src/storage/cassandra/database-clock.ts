@@ -28,7 +28,8 @@ export class DatabaseClock {
   #measuredAt = Number.NEGATIVE_INFINITY;
   /** Recent offsets that agree with each other, but not with `#offset`. */
   #outliers: number[] = [];
-  #last = 0;
+  /** The time that `now` returned last, and the monotonic time of that call. */
+  #last = { time: 0, at: 0 };
   #warnedSpreadMs = 0;
 
   /** @param read reads the nodes' clocks. It rejects if no node answers */
@@ -47,10 +48,12 @@ export class DatabaseClock {
     return this.#outliers.length === 0 && this.#runtime.monotonic() - this.#measuredAt < STALE_MS;
   }
 
-  /** Milliseconds since 1970. Never goes back. */
+  /** Milliseconds since 1970. After a correction backwards, it runs at half speed, because stopping would delay all due times. */
   now(): number {
-    this.#last = Math.max(this.#last, Math.floor(this.#runtime.monotonic() + (this.#offset ?? 0)));
-    return this.#last;
+    const at = this.#runtime.monotonic();
+    const time = Math.max(this.#last.time + (at - this.#last.at) / 2, at + (this.#offset ?? 0));
+    this.#last = { time, at };
+    return Math.floor(time);
   }
 
   /** Measures now, and then every few seconds until `stop`. @throws the error of the first measurements */
