@@ -35,7 +35,7 @@ export class Journal {
   /** The revision that this server wrote last. */
   #revision = 0;
   /** The latest time that `nextTime` returned, in microseconds. */
-  lastTime = 0;
+  #lastTime = 0;
   /** The number of records that this server has written. */
   count = 0;
 
@@ -60,13 +60,13 @@ export class Journal {
    * former owners. It follows the clock, so that a manual deletion or a restored table cannot shadow later writes.
    */
   nextTime(): number {
-    this.lastTime = Math.max(Math.floor(this.#now() * 1_000), this.lastTime + 2);
-    return this.lastTime;
+    this.#lastTime = Math.max(Math.floor(this.#now() * 1_000), this.#lastTime + 2);
+    return this.#lastTime;
   }
 
   /** Makes `nextTime` return values above `time`. */
   advancePast(time: number): void {
-    this.lastTime = Math.max(this.lastTime, time);
+    this.#lastTime = Math.max(this.#lastTime, time);
   }
 
   /**

@@ -1,9 +1,9 @@
 /**
- * Large content is a payload, result or progress that bypasses the journal. The driver writes it to the tables in chunks
- * («pieces»), and the journal record holds only their name. So Cassandra stores the content once, and records stay small.
+ * Large content is a payload, result or progress that bypasses the journal. The store writes it to the tables in chunks, and the
+ * journal record holds only their name. So Cassandra stores the content once, and records stay small.
  *
- * The chunks are stored under their task's key, and are deleted with the task. If a delayed task is never committed, its chunks
- * remain unread in the table.
+ * The chunks are stored under their task's key. They are deleted with the task, or when their column gets a new value
+ * (`chunk-deletions.ts`). If a delayed task is never committed, its chunks remain unread in the table.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
@@ -12,16 +12,14 @@ import type { Runtime } from '../../core/runtime.ts';
 import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
-import { contentText, hasParts, partitionName, rowName } from './layout.ts';
-import type { Entry, PendingCommit } from './pending-writes.ts';
+import { CONTENTS, type ContentColumn, contentText, hasParts, partitionName, type Row, rowName } from './layout.ts';
+import type { Chunks, Entry, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
-
-const CONTENTS = ['payload', 'result', 'progress'] as const;
 
 interface Ahead {
   readonly content: Content;
-  /** The name under which the content's chunks are stored. Null: their write has not finished. */
-  name: string | null;
+  /** Null: the write has not finished. */
+  chunks: Chunks | null;
   /** Cancels the timer that evicts this entry. */
   readonly cancelTimer: () => void;
 }
@@ -43,34 +41,47 @@ export class LargeContent {
     this.#writer = writer;
   }
 
-  /** See `Store.writeAhead`. */
-  writeAhead(changes: readonly Change[], time: number): Promise<unknown> | null {
+  /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
+  writeAhead(changes: readonly Change[], nextTime: () => number): Promise<unknown> | null {
     const writes = changes.flatMap(({ table, before, after }) => {
       if (after === null || !hasParts(table)) return [];
-      return largeIn(before as Task | null, after as Task, KNOBS.writeAheadBytes).map(async (column) => {
-        const cell = cellOf(table, after, column);
+      const [old, task] = [before as Task | null, after as Task];
+      const isNewAndLarge = (column: ContentColumn): boolean =>
+        (task[column]?.length ?? 0) >= KNOBS.writeAheadBytes && task[column] !== old?.[column];
+      return CONTENTS.filter(isNewAndLarge).map(async (column) => {
+        const cell = cellOf(table, task, column);
         const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
-        const ahead: Ahead = { content: (after as Task)[column]!, name: null, cancelTimer };
+        const ahead: Ahead = { content: task[column]!, chunks: null, cancelTimer };
         this.#ahead.set(cell, ahead);
-        ahead.name = await this.#write(table, after, ahead.content, time);
+        ahead.chunks = await this.#write(table, task, column, nextTime());
       });
     });
     return writes.length === 0 ? null : Promise.allSettled(writes);
   }
 
   /**
-   * Writes the large new values of these commits straight to the tables, in chunks. If a write fails, the value goes
-   * into the journal record instead.
-   * @param bytes the size from which a value counts as large
+   * Writes each new value of at least `bytes` that these commits leave behind, in chunks. If a write fails, the value goes into
+   * the journal record instead.
    */
   writeOf(commits: readonly PendingCommit[], bytes: number, time: number): Promise<unknown> {
+    const states = new Map<Entry, Row | null>();
+    for (const { changes } of commits) {
+      for (const [entry, after] of changes) if (hasParts(entry.table)) states.set(entry, after);
+    }
     const writes: Promise<void>[] = [];
-    for (const [entry, after] of commits.flatMap(({ changes }) => changes)) {
-      if (!hasParts(entry.table)) continue;
-      if (after === null) this.#dropAhead(entry);
-      else {
-        for (const column of largeIn(entry.durable as Task | null, after as Task, bytes)) {
-          writes.push(this.#writeColumn(entry, column, (after as Task)[column]!, time));
+    for (const [entry, after] of states) {
+      for (const column of CONTENTS) {
+        const content = (after as Task | null)?.[column] ?? null;
+        if (after !== null && content === ((entry.durable as Task | null)?.[column] ?? null)) continue;
+        const ahead = this.#takeAhead(entry, column);
+        const keep = (chunks: Chunks): void => {
+          entry.chunks = [...entry.chunks, chunks];
+        };
+        // A deleted row keeps the chunks that were written ahead, so that its deletion reaches the tables.
+        if (ahead !== null && after === null) keep(ahead);
+        else if (ahead !== null && isDeepStrictEqual(ahead.content, content)) keep({ ...ahead, content: content! });
+        else if (content !== null && content.length >= bytes) {
+          writes.push(this.#write(entry.table, after as Task, column, time).then(keep));
         }
       }
     }
@@ -82,31 +93,18 @@ export class LargeContent {
     this.#ahead.clear();
   }
 
-  async #writeColumn(entry: Entry, column: string, content: Content, time: number): Promise<void> {
-    const { table, key, parts } = entry;
-    if (parts?.get(column)?.content === content) return;
-    const ahead = this.#ahead.get(cellOf(table, key, column));
-    this.#ahead.delete(cellOf(table, key, column));
-    const isAhead = ahead?.name != null && isDeepStrictEqual(ahead.content, content);
-    const name = isAhead ? ahead.name! : await this.#write(table, key, content, time);
-    entry.parts = new Map(entry.parts).set(column, { content, name });
+  /** Removes the content that was written ahead for a column that changes now. The change may delete those chunks. */
+  #takeAhead({ table, key }: Entry, column: ContentColumn): Chunks | null {
+    if (this.#ahead.size === 0) return null;
+    const cell = cellOf(table, key, column);
+    const chunks = this.#ahead.get(cell)?.chunks ?? null;
+    this.#ahead.delete(cell);
+    return chunks;
   }
 
-  /**
-   * Forgets the pre-written content of a deleted row. The deletion removes its chunks, so a new row of that key needs new ones.
-   */
-  #dropAhead(entry: Entry): void {
-    if (this.#ahead.size > 0) for (const column of CONTENTS) this.#ahead.delete(cellOf(entry.table, entry.key, column));
-  }
-
-  /** Writes content in chunks under its task's key. @returns the random name that the chunks share */
-  async #write(table: Table, key: object, content: Content, time: number): Promise<string> {
-    const name = this.#runtime.token();
-    await this.#writer.writePart(table, key, name, contentText(content), time);
-    return name;
+  async #write(table: Table, task: Task, column: ContentColumn, time: number): Promise<Chunks> {
+    const [content, name] = [task[column]!, `${column}/${this.#runtime.token()}`];
+    await this.#writer.writePart(table, task, name, contentText(content), time);
+    return { column, content, name, time };
   }
 }
-
-/** The columns that have new content of at least this size. */
-const largeIn = (before: Task | null, after: Task, bytes: number) =>
-  CONTENTS.filter((column) => (after[column]?.length ?? 0) >= bytes && after[column] !== before?.[column]);

@@ -14,7 +14,7 @@
  *     api_key       0              | id
  *
  * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their task's row,
- * with `NAME/N` in the column `part`. The task's row then holds `@NAME`.
+ * with `NAME/N` in the column `part`. The task's row then holds `@NAME`. A name begins with its column, as in `payload/…`.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, keyIn } from '../../core/message-keys.ts';
@@ -124,6 +124,10 @@ export function compareRows(table: Table, a: object, b: object): number {
 
 /** Compares two strings as Cassandra does: by their bytes in UTF-8. */
 export const compareText = (a: string, b: string): number => Buffer.compare(Buffer.from(a), Buffer.from(b));
+
+/** The columns of a task that can hold large content. */
+export const CONTENTS = ['payload', 'result', 'progress'] as const;
+export type ContentColumn = (typeof CONTENTS)[number];
 
 export const columnsOf = (table: Table): Readonly<Record<string, Column>> => TABLES[table].columns;
 

@@ -1,13 +1,22 @@
 /** The entries of the row buffer, and the pure functions that turn their states into writes. */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import { type CheckpointRow, isActive, type Table } from '../tables.ts';
-import type { Row } from './layout.ts';
-import { difference, keyOf, pointerOf, type Write } from './record.ts';
+import { type CheckpointRow, type Content, isActive, type Table, type Task } from '../tables.ts';
+import type { ContentColumn, Row } from './layout.ts';
+import { type Deletion, difference, keyOf, pointerOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
 const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];
+
+/** The stored chunks of one large value. */
+export interface Chunks {
+  readonly column: ContentColumn;
+  readonly content: Content;
+  readonly name: string;
+  /** The timestamp of their write. */
+  readonly time: number;
+}
 
 export interface Entry {
   readonly partition: Partition;
@@ -27,8 +36,8 @@ export interface Entry {
   bytes: number;
   /** Whether this checkpoint's index entry is missing. If so, each write of the row also writes the index entry. */
   lacksPointer: boolean;
-  /** For each column with large content: the value, and the name of its stored chunks. Null: the row has no such column. */
-  parts: Map<string, { readonly content: unknown; readonly name: string }> | null;
+  /** The chunks that this server has written for the durable state, or for a record in flight. */
+  chunks: readonly Chunks[];
 }
 
 export interface Trim {
@@ -44,6 +53,8 @@ export interface Partition {
   readonly name: string;
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
+  /** Durable deletions of chunks that no write has begun, by the row or column that they delete. */
+  readonly chunkDeletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
   writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
   /** When the oldest unwritten change became durable, by the monotonic clock. */
@@ -65,19 +76,24 @@ export interface Draft {
   readonly trims: readonly (readonly [Partition, Trim])[];
   /** Partitions whose unwritten changes this record repeats, because it overwrites the journal record that held them. */
   readonly moved: ReadonlySet<Partition>;
+  readonly chunkDeletions: readonly (readonly [Partition, Deletion])[];
   readonly writes: readonly Write[];
 }
 
+/** The latest chunks that hold this value of a column. */
+export const chunksOf = ({ chunks }: Entry, column: ContentColumn, content: Content | null): Chunks | undefined =>
+  chunks.findLast((one) => one.column === column && one.content === content);
+
 /** The changed columns of a row. Large content is replaced by `@NAME`, a reference to its stored chunks. */
-function cellsOf({ table, parts }: Entry, before: Row | null, after: Row): Cells {
-  if (parts === null) return difference(table, before, after);
+function cellsOf(entry: Entry, before: Row | null, after: Row): Cells {
+  if (entry.chunks.length === 0) return difference(entry.table, before, after);
   const named: Record<string, unknown> = {};
-  for (const [column, { content, name }] of parts) {
-    const isNew =
-      (after as unknown as Cells)[column] === content && (before as unknown as Cells | null)?.[column] !== content;
-    if (isNew) named[column] = `@${name}`;
+  for (const { column } of entry.chunks) {
+    const chunks = chunksOf(entry, column, (after as Task)[column]);
+    // An unchanged value is named again: it may have been replaced and restored, and then it has new chunks.
+    if (chunks !== undefined) named[column] = `@${chunks.name}`;
   }
-  return difference(table, before, { ...after, ...named });
+  return difference(entry.table, before, { ...after, ...named });
 }
 
 /** The approximate size of a change. */
@@ -101,9 +117,12 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
   if (pointer !== null) writes.push(pointer);
 }
 
+/** The key of a deletion in `Partition.chunkDeletions`. */
+export const deletionName = (cells: Cells): string => JSON.stringify(cells);
+
 /** The durable changes of a partition that are neither written nor in flight, and the row states that they lead to. */
-export function unwrittenOf({ entries, trims, writing }: Partition) {
-  const writes: Write[] = [];
+export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partition) {
+  const writes = [...chunkDeletions.values()];
   const states = new Map<Entry, Row | null>();
   const late = trims.filter(({ time, missedBy }) => time !== null && missedBy === null);
   for (const { range, time } of late) writes.push({ kind: 'trimmed', range, time: time! });
@@ -111,7 +130,9 @@ export function unwrittenOf({ entries, trims, writing }: Partition) {
     const before = writing?.states.has(entry) ? writing.states.get(entry)! : entry.written;
     if (entry.durable === before) continue;
     states.set(entry, entry.durable);
-    addWrites(writes, entry, before, entry.durable, entry.time);
+    // A row that was deleted with its chunks, and then stored again, must be written whole.
+    const isDeletedFirst = chunkDeletions.size > 0 && chunkDeletions.has(deletionName(keyOf(entry.table, entry.key)));
+    addWrites(writes, entry, isDeletedFirst ? null : before, entry.durable, entry.time);
   }
   return { writes, states, trims: late };
 }

@@ -11,9 +11,12 @@ import type { Cells, Value } from './wide-column.ts';
 /** The write's timestamp, in microseconds since 1970 (`Journal.nextTime`). */
 type Timed = { readonly time: number };
 
+/** `gone` deletes a row with its chunks. `replaced` deletes the chunks of one column, which the cell `column` names. */
+export type Deletion = { readonly kind: 'gone' | 'replaced'; readonly table: Table; readonly cells: Cells } & Timed;
+
 export type Write =
   | ({ readonly kind: 'row'; readonly table: Table; readonly cells: Cells } & Timed)
-  | ({ readonly kind: 'gone'; readonly table: Table; readonly cells: Cells } & Timed)
+  | Deletion
   /** A change of the index of active logs. The cells are the checkpoint's key, and `isActive` as 1 or 0. */
   | ({ readonly kind: 'pointer'; readonly table: 'checkpoint'; readonly cells: Cells } & Timed)
   | ({ readonly kind: 'trimmed'; readonly range: TrimmedRange } & Timed);

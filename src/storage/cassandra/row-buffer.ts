@@ -8,13 +8,15 @@
  */
 
 import type { Change, TrimmedRange } from '../store.ts';
-import type { Table } from '../tables.ts';
+import type { Table, Task } from '../tables.ts';
+import { chunkDeletions } from './chunk-deletions.ts';
 import { partitionName, type Row, rowName } from './layout.ts';
 import {
   addWrites,
   bySegment,
   bytesOf,
   type Draft,
+  deletionName,
   type Entry,
   fromStart,
   isWithin,
@@ -23,7 +25,7 @@ import {
   type Trim,
   unwrittenOf,
 } from './pending-writes.ts';
-import type { Write } from './record.ts';
+import type { Deletion, Write } from './record.ts';
 
 export class RowBuffer {
   readonly #partitions = new Map<string, Partition>();
@@ -120,8 +122,12 @@ export class RowBuffer {
     }
     const trims = commits.flatMap((commit) => commit.trims);
     const writes: Write[] = trims.map(([, { range }]) => ({ kind: 'trimmed', range, time: time - 1 }));
-    for (const [entry, after] of states)
+    const deletions: [Partition, Deletion][] = [];
+    for (const [entry, after] of states) {
       addWrites(writes, entry, entry.durable, after, after === null ? time - 1 : time);
+      for (const write of chunkDeletions(entry, after, time)) deletions.push([entry.partition, write]);
+    }
+    for (const [, write] of deletions) writes.push(write);
     const moved = new Set<Partition>();
     for (const partitions of [this.#dirty, this.#writing]) {
       for (const [partition, first] of partitions) if (first <= overwritten) moved.add(partition);
@@ -130,11 +136,18 @@ export class RowBuffer {
     for (const partition of moved) {
       for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
     }
-    return { upTo: commits.at(-1)?.index ?? this.#durableCommit, states, trims, moved, writes };
+    return {
+      upTo: commits.at(-1)?.index ?? this.#durableCommit,
+      states,
+      trims,
+      moved,
+      chunkDeletions: deletions,
+      writes,
+    };
   }
 
   /** Marks a draft as durable, which lets the write-behind write its rows. */
-  confirm({ upTo, states, trims, moved }: Draft, time: number, record: number): void {
+  confirm({ upTo, states, trims, moved, chunkDeletions }: Draft, time: number, record: number): void {
     this.#durableCommit = upTo;
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
@@ -142,11 +155,13 @@ export class RowBuffer {
     }
     for (const [entry, after] of states) {
       entry.durable = after;
-      // Deleting the row also deletes the chunks of its large content.
-      if (after === null) entry.parts = null;
+      if (entry.chunks.length > 0) {
+        entry.chunks = entry.chunks.filter(({ column, content }) => (after as Task | null)?.[column] === content);
+      }
       entry.time = after === null ? time - 1 : time;
       this.#markDirty(entry.partition, record);
     }
+    for (const [partition, write] of chunkDeletions) partition.chunkDeletions.set(deletionName(write.cells), write);
     for (const [partition, trim] of trims) {
       trim.time = time - 1;
       for (const entry of partition.entries.values()) {
@@ -214,6 +229,7 @@ export class RowBuffer {
     this.#dirty.delete(partition);
     const { writes, states, trims } = unwrittenOf(partition);
     partition.writing = { writes, states };
+    partition.chunkDeletions.clear();
     await write(writes);
     for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#lastRead];
     for (const trim of trims) trim.missedBy = this.#lastRead;
@@ -256,7 +272,14 @@ export class RowBuffer {
     const name = partitionName(table, key);
     const known = this.#partitions.get(name);
     if (known !== undefined) return known;
-    const partition: Partition = { name, entries: new Map(), trims: [], writing: null, dirtyAt: 0 };
+    const partition: Partition = {
+      name,
+      entries: new Map(),
+      trims: [],
+      chunkDeletions: new Map(),
+      writing: null,
+      dirtyAt: 0,
+    };
     this.#partitions.set(name, partition);
     return partition;
   }
@@ -278,7 +301,7 @@ export class RowBuffer {
       missedBy: 0,
       bytes: 0,
       lacksPointer: false,
-      parts: null,
+      chunks: [],
     };
     partition.entries.set(name, entry);
     return entry;

@@ -223,7 +223,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>
-    this.#large.writeAhead(changes, this.#journal.lastTime);
+    this.#large.writeAhead(changes, () => this.#journal.nextTime());
 
   /**
    * Makes an empty commit if no commit has begun for `idleMs`. It uses the monotonic clock, because the journal's

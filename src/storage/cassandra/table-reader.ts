@@ -7,10 +7,9 @@ import { StoreDamagedError } from '../store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table } from '../tables.ts';
 import { batched } from './batching.ts';
 import {
-  columnsOf,
+  CONTENTS,
   compareRows,
   hasParts,
-  isContent,
   layoutOf,
   orderOf,
   partitionName,
@@ -147,14 +146,12 @@ const isPlaceholder = ({ version }: Cells): boolean => version === 0;
 /** Whether a table lies in the wide table `checkpoint`. Its partitions have at most 13 rows, so reads fetch them whole. */
 const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 
-const CONTENTS = Object.keys(columnsOf('task')).filter((column) => isContent('task', column));
-
 /** Converts cells to engine rows. It drops placeholders of deleted rows, and replaces each `@NAME` with its joined chunks. */
 function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
   if (!hasParts(table)) return found.flatMap((row) => (isPlaceholder(row) ? [] : [rowOf(table, row)]));
   const parts = new Map<string, string>();
   for (const row of found) {
-    const [name] = (row.part as string).split('/') as [string];
+    const name = (row.part as string).replace(/\/\d+$/, '');
     if (name !== '') parts.set(name, (parts.get(name) ?? '') + (row.payload as string));
   }
   return found.flatMap((row) => {

@@ -110,6 +110,11 @@ export class TableWriter {
       ];
     }
     const table = wideTableOf(write.table);
+    if (write.kind === 'replaced') {
+      // In the order of text, «0» follows «/».
+      const range = { from: `${write.cells.column}/`, to: `${write.cells.column}0` };
+      return [{ kind: 'delete', table, key: primaryKeyOf(write.table, write.cells), range, time }];
+    }
     if (write.kind === 'gone') {
       const key = primaryKeyOf(write.table, write.cells);
       // The placeholder is 1 µs newer than the deletion. Commits are 2 µs apart, so a later write still replaces it.
@@ -148,5 +153,5 @@ function bytesOf(write: RowWrite): number {
   for (const value of Object.values(write.cells))
     bytes += 24 + (typeof value === 'string' ? Buffer.byteLength(value) : 8);
   // A deletion stores its key three times: in both bounds of the tombstone, and in the placeholder row.
-  return write.kind === 'gone' ? 3 * bytes : bytes;
+  return write.kind === 'row' ? bytes : 3 * bytes;
 }

@@ -38,7 +38,7 @@ interface Query {
 export interface RowsQuery extends Query {
   /** The partition columns and leading clustering columns. One of them may list several values, each of them once. */
   readonly key: Readonly<Record<string, Value | readonly Value[]>>;
-  /** Whether to settle the partition's unfinished conditional writes first. None of them can be applied after the read. */
+  /** Whether to finish the partition's conditional writes that are in progress, before the read. */
   readonly serial?: boolean;
 }
 
@@ -78,7 +78,7 @@ export interface Delete {
   /** The partition columns and leading clustering columns. */
   readonly key: Cells;
   /** Limits the next clustering column to the values from `from` up to, but excluding, `to`. */
-  readonly range?: { readonly from: number; readonly to: number };
+  readonly range?: { readonly from: Value; readonly to: Value };
 }
 
 /** A write with its timestamp, in microseconds since 1970. */

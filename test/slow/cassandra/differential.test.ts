@@ -32,9 +32,11 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
   function drawMutation(random: Random, topic: string): Mutation {
     const [time, tier, id] = [random.int(1, 8), random.int(0, 1), random.int(0, 5)];
     const log = { topic, segment: random.int(0, 1), tier };
-    const kind = random.weighted({ put: 12, row: 2, task: 2, range: 2, partition: 0.3 });
+    const kind = random.weighted({ put: 12, row: 2, task: 2, range: 2, parts: 2, partition: 0.3 });
     const part = random.pick(TEXTS);
     if (kind === 'range') return { kind: 'delete', table: TASK, key: log, range: { from: id, to: id + 2 }, time };
+    if (kind === 'parts')
+      return { kind: 'delete', table: TASK, key: { ...log, id }, range: { from: 'a', to: 'b' }, time };
     if (kind !== 'put') {
       const key = { row: { ...log, id, part }, task: { ...log, id }, partition: { topic, segment: 0 } }[kind];
       return { kind: 'delete', table: TASK, key, time };

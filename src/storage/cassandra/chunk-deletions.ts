@@ -1,0 +1,34 @@
+/**
+ * A chunk deletion removes large content that no row refers to any more. Without it, each read of a task would fetch all earlier
+ * values of its payload and progress.
+ *
+ * The write-behind skips the states of a row that last less than its delay. Their chunks are in the tables already, so it
+ * must not skip these deletions.
+ */
+import { KNOBS } from '../../core/knobs.ts';
+import type { Task } from '../tables.ts';
+import { CONTENTS, hasParts, type Row } from './layout.ts';
+import { chunksOf, type Entry } from './pending-writes.ts';
+import { type Deletion, keyOf } from './record.ts';
+
+/** The deletions that a change of a row requires. @param time the timestamp of the record that holds the change */
+export function chunkDeletions(entry: Entry, after: Row | null, time: number): readonly Deletion[] {
+  const { table, key, durable, chunks } = entry;
+  if (!hasParts(table) || (durable === null && chunks.length === 0)) return [];
+  const [old, task] = [durable as Task | null, after as Task | null];
+  // A row that was read from the tables does not say whether its content lies in chunks.
+  const leastBytes = Math.min(KNOBS.largeBytes, KNOBS.largeInLargeRecordBytes, KNOBS.writeAheadBytes);
+  const replaced = CONTENTS.filter(
+    (column) => (old?.[column]?.length ?? 0) >= leastBytes && old![column] !== task?.[column],
+  );
+  if (task === null) {
+    return replaced.length + chunks.length === 0
+      ? []
+      : [{ kind: 'gone', table, cells: keyOf(table, key), time: time - 1 }];
+  }
+  return replaced.map((column) => {
+    // The timestamp spares the chunks of the new value, and all later ones.
+    const sparedFrom = chunksOf(entry, column, task[column])?.time ?? time;
+    return { kind: 'replaced', table, cells: { ...keyOf(table, key), column }, time: sparedFrom - 1 };
+  });
+}
