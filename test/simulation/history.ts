@@ -43,6 +43,8 @@ export interface Calls {
   };
   lease: { args: Omit<LeaseRequest, 'signal'>; value: readonly LeasedTask[] };
   settle: { args: SettleRequest; value: SettleResult };
+  /** The value lists the leases that have ended. */
+  watch: { args: { leaseIds: readonly string[] }; value: readonly string[] };
   cancel: { args: { topic: string; id: string }; value: TaskInfo };
   endAttempt: { args: { topic: string; id: string }; value: TaskInfo };
   reschedule: {

@@ -211,8 +211,7 @@ export class Phases {
         waitMs: 3 * WOKEN_MS,
         ...(random.chance(0.5) && { topics: [topic] }),
       };
-      const tasks = await servers.direct((queue) => queue.lease(request));
-      await servers.direct((queue) => queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) }));
+      return servers.direct((queue) => queue.lease(request));
     });
     await loop.sleep(random.exponential(50));
     await servers.direct((queue) =>
@@ -221,8 +220,12 @@ export class Phases {
         workers.map(() => ({ payload: 'wake up' })),
       ),
     );
-    if (await loop.within(WOKEN_MS, Promise.all(workers))) return;
-    this.violations.push(`liveness: a worker sleeps beside a ready task of ${topic}`);
+    const leased = Promise.all(workers);
+    if (!(await loop.within(WOKEN_MS, leased)))
+      this.violations.push(`liveness: a worker sleeps beside a ready task of ${topic}`);
+    // The acks come last, because each would wake another worker.
+    const ack = (await leased).flat().map(({ leaseId }) => ({ leaseId }));
+    await servers.direct((queue) => queue.settle({ ack }));
   }
 
   /** Lets the server work with a clock that is a day ahead, and then restarts it with a correct clock. */
@@ -273,9 +276,9 @@ export class Phases {
       await inspector.drained(name, 0);
       await inspector.cursors(name);
       const listed = await inspector.list(name, null);
-      // Dead letters are looked up too, because operators act on them by their ids.
+      // Tasks with a message id are looked up too, because a later task may have taken that id.
       const seen = new Set(
-        listed.kind === 'ok' ? listed.value.flatMap(({ id, state }) => (state === 'dead' ? [] : id)) : [],
+        listed.kind === 'ok' ? listed.value.flatMap(({ id, messageId }) => (messageId === null ? id : [])) : [],
       );
       for (const id of new Set(known.filter(({ topic }) => topic === name).map((task) => task.id))) {
         if (!seen.has(id)) await inspector.task(name, id);

@@ -63,7 +63,8 @@ export class Worker extends Client {
       nack: 12,
       dead: 2,
       extend: 6,
-      progress: 4,
+      progress: 6,
+      watch: 5,
       release: 5,
       snooze: 3,
       die: 7,
@@ -97,8 +98,20 @@ export class Worker extends Client {
           await this.sleep(random.exponential(leaseMs / 2));
         }
         return this.#settleWithRetry(ack);
+      case 'watch':
+        await this.call('watch', { leaseIds: tasks.map(({ leaseId }) => leaseId) }, async (queue) => {
+          const { ended } = await queue.watchLeases({
+            leaseIds: tasks.map(({ leaseId }) => leaseId),
+            waitMs: random.pick([0, 100]),
+          });
+          return ended.map(({ leaseId }) => leaseId);
+        });
+        return this.#settleWithRetry(ack);
       case 'progress':
-        await this.settle({ progress: ids.map((one) => ({ ...one, position: { at: random.int(1, 9) } })) });
+        for (let times = random.int(1, 3); times > 0; times--) {
+          const position = random.pick([{ at: random.int(1, 2) }, { done: String(random.int(1, 2)).repeat(150) }]);
+          await this.settle({ progress: ids.map((one) => ({ ...one, position })) });
+        }
         return random.chance(0.5) ? undefined : this.#settleWithRetry(ack);
       case 'contradict':
         await Promise.all([

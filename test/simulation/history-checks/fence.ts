@@ -62,6 +62,23 @@ export function fenced(facts: Facts): readonly string[] {
   return violations;
 }
 
+/** A lease that a server has reported as ended or lost never accepts its first settlement afterwards. */
+export function lostForGood(facts: Facts): readonly string[] {
+  const reports = [
+    ...facts
+      .calls('watch')
+      .flatMap((call) => (call.answer?.kind === 'ok' ? call.answer.value.map((id) => ({ call, id })) : [])),
+    ...facts.deliveries.flatMap(({ task, settlements }) =>
+      settlements.filter(({ code }) => code === 'lease-lost').map(({ call }) => ({ call, id: task.leaseId })),
+    ),
+  ];
+  return reports.flatMap(({ call, id }) => {
+    const first = facts.leases.get(id)?.settlements.find(({ ending, ok }) => ending && ok !== false);
+    if (first?.ok !== true || first.call.began.at < call.ended!.at) return [];
+    return [`Q3: ${name(call)} reported the lease ${id} as lost, and then ${name(first.call)} settled it`];
+  });
+}
+
 /** Compares two deliveries. If clocks may differ, only calls that do not overlap have a known order. */
 const cameAfter = ({ history }: Facts, later: Delivery, earlier: Delivery): boolean =>
   history.clockErrorMs > 0 ? later.call.began.at > earlier.call.ended!.at : later.claimedAt > earlier.claimedAt;

@@ -68,6 +68,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     ']',
   ),
   onKeyspace(
+    'replaced-content-stays',
+    'the chunks of replaced content are never deleted',
+    'partition.chunkDeletions.set(deletionName(write.cells), write);',
+    ';',
+  ),
+  onKeyspace(
     'index-erased-while-loading',
     'a periodic job deletes the index entries of topics that are not in memory, also during a load',
     'run(() => refreshPrefixes(engine, log))',

@@ -3,7 +3,14 @@
  * applies it. So it knows what the wide tables must hold in the end, whichever server writes them.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { columnsOf, partitionName, rowName, SETTINGS_TIER, STORED } from '../../../src/storage/cassandra/layout.ts';
+import {
+  CONTENTS,
+  columnsOf,
+  partitionName,
+  rowName,
+  SETTINGS_TIER,
+  STORED,
+} from '../../../src/storage/cassandra/layout.ts';
 import { fromRecord, shardOfWrite, type Write } from '../../../src/storage/cassandra/record.ts';
 import type { Cells, ConditionalMutation } from '../../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, JOURNAL, SHARD, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
@@ -18,7 +25,7 @@ import { isLive } from './rows.ts';
 const RETENTION_MS = 300_000;
 const ALL = Number.POSITIVE_INFINITY;
 
-type RowWrite = Extract<Write, { readonly kind: 'row' | 'gone' }>;
+type RowWrite = Exclude<Write, { readonly kind: 'trimmed' }>;
 
 export class Ledger {
   readonly tables = new MemoryTables();
@@ -28,6 +35,8 @@ export class Ledger {
   readonly #owners = new Map<number, string>();
   /** The timestamp of the last write of each row. */
   readonly #times = new Map<string, number>();
+  /** The names of all large content that a durable row has referred to. */
+  readonly #committedChunks = new Set<string>();
   /** For each journal: when it was last written, and when it last stalled for longer than a retention. */
   readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
 
@@ -51,7 +60,10 @@ export class Ledger {
     const foreign = writes.find((write) => this.#owners.get(shardOfWrite(write, this.#shards)) !== server);
     if (foreign !== undefined)
       this.#checker.report(`Q2: a server wrote to another's shard: ${JSON.stringify(foreign)}`);
-    const rows = writes.filter((write): write is RowWrite => write.kind === 'row' || write.kind === 'gone');
+    const changing = writes.filter((write): write is RowWrite => write.kind === 'row' || write.kind === 'gone');
+    // A record may delete a row twice: once for itself, and once for its chunks.
+    const rows = [...new Map(changing.map((write) => [nameOf(write.table, write.cells), write])).values()];
+    for (const { cells } of rows) for (const name of chunkNames(cells)) this.#committedChunks.add(name);
     // A record groups its rows by their columns. The order checker needs them in the order of their ids.
     const changes = rows
       .sort((a, b) => Number(a.cells.id ?? -1) - Number(b.cells.id ?? -1))
@@ -84,6 +96,13 @@ export class Ledger {
         .filter((name) => !isDeepStrictEqual(expected.get(name), found.get(name)))
         .map((name) => `${name} is ${JSON.stringify(found.get(name))}, not ${JSON.stringify(expected.get(name))}`);
     });
+    for (const table of ['task', 'delayed'] as const) {
+      const rows = database.rowsOf(wideTableOf(table));
+      const stored = new Set(rows.flatMap(({ part }) => (part ? (part as string).replace(/\/\d+$/, '') : [])));
+      for (const name of rows.flatMap(chunkNames))
+        if (!stored.delete(name)) faults.push(`the content ${name} is missing`);
+      for (const name of stored) if (this.#committedChunks.has(name)) faults.push(`the former content ${name} remains`);
+    }
     const indexed = new Set(database.rowsOf(ACTIVE).map(({ topic, tier }) => `${topic}/${tier}`));
     for (const { topic, tier } of this.tables.page('checkpoint', null, ALL) as readonly CheckpointRow[]) {
       if (!indexed.has(`${topic}/${tier}`)) faults.push(`the index lacks the active log ${topic}/${tier}`);
@@ -112,6 +131,10 @@ export class Ledger {
     return rows.filter(({ id }) => id < to);
   }
 }
+
+/** The names of the large content that a row refers to. */
+const chunkNames = (row: Cells): readonly string[] =>
+  CONTENTS.flatMap((column) => (row.part || !String(row[column]).startsWith('@') ? [] : String(row[column]).slice(1)));
 
 const nameOf = (table: Table, key: Cells): string => `${rowName(table, key)} in ${partitionName(table, key)}`;
 

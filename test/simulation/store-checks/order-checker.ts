@@ -44,6 +44,7 @@ export class OrderChecker {
     for (const { table, before, after } of changes) {
       if (table === 'task' && after !== null && after.tier !== DEAD_TIER) this.#check(before, after, fresh);
     }
+    this.#checkLapses(changes);
   }
 
   rolledBack(changes: readonly Change[]): void {
@@ -60,6 +61,20 @@ export class OrderChecker {
     else if (!this.#topics.has(topic)) this.#topics.set(topic, new Map());
     if (stopAtDead) this.#stopsAtDead.add(topic);
     else this.#stopsAtDead.delete(topic);
+  }
+
+  /** If a lease on several tasks runs out, only the first one loses an attempt. The worker cannot have begun the others. */
+  #checkLapses(changes: readonly Change[]): void {
+    const lapsed = changes.flatMap(({ table, before, after }) => {
+      if (table !== 'task' || before?.status !== 'leased' || !this.#topics.has(before.topic)) return [];
+      return after?.status === 'ready' && after.leaseId === null && after.attempt === before.attempt ? [before] : [];
+    });
+    for (const row of lapsed) {
+      const isEarlier = ({ leaseId, leaseUntil, tier, id }: TaskRow): boolean =>
+        leaseId === row.leaseId && leaseUntil === row.leaseUntil && tier === row.tier && id < row.id;
+      if (lapsed.some(isEarlier))
+        this.#report(`order: ${nameOf(row)} lost an attempt behind an earlier task of its lease`);
+    }
   }
 
   /** @param index the new position; null keeps the current position */

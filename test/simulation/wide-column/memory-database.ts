@@ -20,8 +20,8 @@ import { compareKeys, compareValues, isLive, type Key, Partition, type StoredRow
 
 /** Cassandra's limits, with the defaults of `cassandra.yaml`. */
 export const CASSANDRA_LIMITS = {
-  /** `tombstone_failure_threshold`, for one page. */
-  tombstones: 100_000,
+  /** `tombstone_failure_threshold`, for one page of this many rows. */
+  tombstones: (_pageRows: number): number => 100_000,
   /** `batch_size_warn_threshold` and `batch_size_fail_threshold`. Both apply only to a batch of several partitions. */
   batchWarnBytes: 5 * 1024,
   batchFailBytes: 50 * 1024,
@@ -149,7 +149,7 @@ export class MemoryDatabase {
         if (partition === undefined) break;
         const found = this.#readSlice(table, partition, slice, Math.min(left, pageRows - page.length));
         tombstones += found.tombstones;
-        if (tombstones > this.#limits.tombstones)
+        if (tombstones > this.#limits.tombstones(pageRows))
           this.#fail(`a read of ${table.name} scanned ${tombstones} tombstones`);
         for (const row of found.rows) page.push(this.#cellsOf(table, partition, row, columns));
         left -= found.rows.length;

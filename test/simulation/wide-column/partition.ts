@@ -41,9 +41,8 @@ export function compareKeys(a: Key, b: Key): number {
 
 function covers({ prefix, range }: Tombstone, key: Key): boolean {
   if (compareKeys(prefix, key) !== 0) return false;
-  return (
-    range === undefined || ((key[prefix.length] as number) >= range.from && (key[prefix.length] as number) < range.to)
-  );
+  const next = key[prefix.length]!;
+  return range === undefined || (compareValues(next, range.from) >= 0 && compareValues(next, range.to) < 0);
 }
 
 /** Whether `a` replaces `b`, by the rules of Cassandra's `Cells.reconcile`. */
@@ -108,7 +107,9 @@ export class Partition {
       other.prefix.length === prefix.length &&
       compareKeys(other.prefix, prefix) === 0 &&
       (range === undefined ||
-        (other.range !== undefined && other.range.from >= range.from && other.range.to <= range.to));
+        (other.range !== undefined &&
+          compareValues(other.range.from, range.from) >= 0 &&
+          compareValues(other.range.to, range.to) <= 0));
     this.tombstones = [...this.tombstones.filter((other) => !contains(other)), tombstone];
     this.#dropCells((cell, { key }) => cell.time <= time && covers(tombstone, key));
   }

@@ -2,7 +2,6 @@
 import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { auditStore } from '../../../../src/audit/audit.ts';
 import { ClusterQueue } from '../../../../src/cluster/queue.ts';
-import { KNOBS } from '../../../../src/core/knobs.ts';
 import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
 import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
@@ -25,8 +24,8 @@ import { Nemesis } from './nemesis.ts';
 import { Network } from './network.ts';
 
 const DAY_MS = 86_400_000;
-/** A deleted row leaves a range tombstone, which counts twice. A live row has at most this many null cells. */
-const TOMBSTONES_PER_ROW = 12;
+/** The most tombstones that one live row brings: its null cells, and both bounds of each deleted range. */
+const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
@@ -48,7 +47,7 @@ export class KeyspaceDeployment implements Deployment {
     this.#context = context;
     this.#ledger = new Ledger(this.#checker, scenario.shards);
     // The limit shrinks with the pages, so that a small world can reach it.
-    const tombstones = TOMBSTONES_PER_ROW * Math.max(KNOBS.pageRows, KNOBS.scanRows);
+    const tombstones = (pageRows: number): number => TOMBSTONES_PER_ROW * pageRows;
     this.#cassandra = new SimulatedCassandra(loop, faults, {
       limits: { ...CASSANDRA_LIMITS, tombstones },
       hasClockFaults: scenario.jumpEveryMs > 0,

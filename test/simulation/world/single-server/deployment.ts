@@ -108,14 +108,11 @@ export class SingleServerDeployment implements Deployment {
     this.#database.walkDelayMs = RETENTION_MS / 10;
     // Purge the dead letters, which outlive the retention.
     for (const topic of this.#topics) await servers.direct((queue) => queue.purge(topic));
-    // Refuse some commits, to check that the engine retries its deletions.
     const { rates } = this.#faults;
-    this.#faults.rates = { ...rates, unavailable: 0.05 };
-    await this.#loop.sleep(RETENTION_MS * 1.2);
-    this.#faults.rates = rates;
-    // Restarts must not delay the deletions, even if they come more often than the retention ends.
     const isRestarting = random.chance(0.3);
-    for (let count = 0; count < 4; count++) {
+    for (let round = 0; round < 6; round++) {
+      // The engine must retry refused deletions. Restarts must not delay them, even if they are more frequent than the retention.
+      this.#faults.rates = round < 2 ? { ...rates, unavailable: 0.05 } : rates;
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);
     }
