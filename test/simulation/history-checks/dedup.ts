@@ -1,6 +1,6 @@
 /** Q6: a topic has at most one task for a message id, until the dedup window after its settlement has passed. */
 import type { Call } from '../history.ts';
-import { type EnqueueAttempt, type Facts, name, type TaskFacts, tokenOf } from './facts.ts';
+import { type EnqueueAttempt, type Facts, mayBeRepeated, name, type TaskFacts, tokenOf } from './facts.ts';
 import { certainlyLeasedAt } from './limits.ts';
 
 /** A lease call that outlasts its `waitMs` by this much has probably waited for another server. */
@@ -137,7 +137,7 @@ function wronglyDeduplicated(facts: Facts, attempt: EnqueueAttempt): string | nu
   );
   // A message id that is repeated within one call is deduplicated against its first occurrence.
   if (repeats) return null;
-  if (!made) return 'no producer enqueued that task';
+  if (!made && !mayBeRepeated(facts, attempt.call)) return 'no producer enqueued that task';
   if (!facts.history.calm) return null;
   const acks = task.deliveries.flatMap(({ settlements }) =>
     settlements.filter(({ kind, ok }) => kind === 'ack' && ok === true),

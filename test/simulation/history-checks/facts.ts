@@ -236,6 +236,13 @@ export const wasAborted = (facts: Facts, id: string): boolean =>
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
 
+/** A server repeats a call to a peer after this long at the earliest. */
+const REPEAT_MS = 50;
+
+/** True if a server may have sent this call to the owner twice. The answer then names the call's own tasks as duplicates. */
+export const mayBeRepeated = ({ history }: Facts, { began, ended }: Call<'enqueue'>): boolean =>
+  history.servers > 1 && !history.calm && ended!.at - began.at >= REPEAT_MS;
+
 /** True if an enqueue replaces the waiting task with its message id. */
 export const replaces = ({ input }: SentTask): boolean =>
   input.onDuplicate === 'replace' || input.onDuplicate === 'debounce';

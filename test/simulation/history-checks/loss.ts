@@ -2,7 +2,16 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { TaskInfo } from '../../../src/api/queue.ts';
 import type { AnyCall } from '../history.ts';
-import { type Delivery, type EnqueueAttempt, type Facts, name, replaces, type TaskFacts, tokenOf } from './facts.ts';
+import {
+  type Delivery,
+  type EnqueueAttempt,
+  type Facts,
+  mayBeRepeated,
+  name,
+  replaces,
+  type TaskFacts,
+  tokenOf,
+} from './facts.ts';
 
 const SETTLED = new Set(['done', 'dead', 'expired', 'cancelled']);
 
@@ -58,7 +67,9 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
       // The attempt replaced the payload, or an earlier attempt with an unknown outcome created the task.
       return (
         attempt.id === id &&
-        (replaces(attempt.sent) || facts.byToken.get(attempt.sent.token)!.some(({ outcome }) => outcome === 'doubtful'))
+        (replaces(attempt.sent) ||
+          mayBeRepeated(facts, attempt.call) ||
+          facts.byToken.get(attempt.sent.token)!.some(({ outcome }) => outcome === 'doubtful'))
       );
   }
 }

@@ -70,8 +70,12 @@ export class OrderChecker {
       return after?.status === 'ready' && after.leaseId === null && after.attempt === before.attempt ? [before] : [];
     });
     for (const row of lapsed) {
-      const isEarlier = ({ leaseId, leaseUntil, tier, id }: TaskRow): boolean =>
-        leaseId === row.leaseId && leaseUntil === row.leaseUntil && tier === row.tier && id < row.id;
+      const isEarlier = ({ topic, leaseId, leaseUntil, tier, id }: TaskRow): boolean =>
+        topic === row.topic &&
+        leaseId === row.leaseId &&
+        leaseUntil === row.leaseUntil &&
+        tier === row.tier &&
+        id < row.id;
       if (lapsed.some(isEarlier))
         this.#report(`order: ${nameOf(row)} lost an attempt behind an earlier task of its lease`);
     }
