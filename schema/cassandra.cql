@@ -198,6 +198,19 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
 
+-- Rates, backlogs and durations for charts. Each span has a ring of rows, and a new step overwrites the oldest.
+CREATE TABLE IF NOT EXISTS ebbmark.history (
+  span text,                           -- 5m, 1h, 1d or 7d.
+  slot bigint,                         -- The position in the ring.
+  version bigint,                      -- 1 for a new row. Each change adds 1.
+  starts_at bigint,                    -- The start of the step.
+  ends_at bigint,                      -- The row covers the time up to here.
+  value text,                          -- The events and counts of the busiest topics and prefixes, as JSON.
+  PRIMARY KEY ((span), slot)
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
+
 -- Schedules. Each firing of a schedule enqueues one task.
 CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   shard bigint,                        -- Always 0: the table is one partition.

@@ -189,6 +189,17 @@ CREATE TABLE scanner (
   PRIMARY KEY (shard)
 ) STRICT, WITHOUT ROWID;
 
+-- Rates, backlogs and durations for charts. Each span has a ring of rows, and a new step overwrites the oldest.
+CREATE TABLE history (
+  span TEXT NOT NULL,                  -- 5m, 1h, 1d or 7d.
+  slot INTEGER NOT NULL,               -- The position in the ring.
+  version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  starts_at INTEGER NOT NULL,          -- The start of the step.
+  ends_at INTEGER NOT NULL,            -- The row covers the time up to here.
+  value TEXT NOT NULL,                 -- The events and counts of the busiest topics and prefixes, as JSON.
+  PRIMARY KEY (span, slot)
+) STRICT, WITHOUT ROWID;
+
 -- Schedules. Each firing of a schedule enqueues one task.
 CREATE TABLE schedule (
   name TEXT NOT NULL,                  -- The name of the schedule.

@@ -129,6 +129,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     ...memory,
     maxPayloadBytes,
     scanner: checkScanner(options.scanner),
+    recordsHistory: true,
     soon: setImmediate,
   };
   if (isCassandra(options.store)) {

@@ -16,7 +16,7 @@ const DASHBOARDS = 10;
 const POLL_MS = 5_000;
 /** The requests of the overview page. */
 const CALLS = [
-  '/v1/admin/history?span=hour',
+  '/v1/admin/topics/*/history?span=1h',
   '/v1/admin/servers',
   ...['stuck', 'ready', 'oldest', 'dead', 'paused'].map((sort) => `/v1/admin/topics?sort=${sort}&limit=5`),
 ];

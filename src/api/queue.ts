@@ -24,6 +24,7 @@ import type {
 
 export type { CallMeasures, Distribution, QueueMeasures } from './histograms.ts';
 export { BLOCKERS, TOPIC_SORTS } from './schemas/diagnostics.ts';
+export { HISTORY_SPANS } from './schemas/history.ts';
 export type { JsonValue, TaskPayload } from './schemas/schema.ts';
 export { LIST_ORDERS, TASK_STATES } from './schemas/tasks.ts';
 export type * from './types.ts';

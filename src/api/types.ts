@@ -53,6 +53,17 @@ export type ScannerStatus = Infer<typeof S.ScannerStatus>;
 export type TopicCursors = Infer<typeof S.TopicCursors>;
 export type Blocker = Infer<typeof S.Blocker>;
 export type Explanation = Infer<typeof S.Explanation>;
+export type TopicSnapshot = Infer<typeof S.TopicSnapshot>;
+export type SearchResult = Infer<typeof S.SearchResult>;
+export type FindTasksRequest = Infer<typeof S.FindTasksRequest>;
+export type FoundTasks = Infer<typeof S.FoundTasks>;
+export type HistorySpan = Infer<typeof S.HistorySpan>;
+export type History = Infer<typeof S.History>;
+export type Trend = Infer<typeof S.Trend>;
+export type Trends = Infer<typeof S.Trends>;
+export type ScopeEvents = Infer<typeof S.ScopeEvents>;
+export type RecentEvents = Infer<typeof S.RecentEvents>;
+export type Backlogs = Infer<typeof S.Backlogs>;
 
 export type ScheduleInput = Infer<typeof S.ScheduleInput>;
 export type ScheduleSummary = Infer<typeof S.ScheduleSummary>;

@@ -4,6 +4,7 @@ import type { FullArgs, Implementations, NamesWith, Output, QueueOperation } fro
 import { cancel } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
 import { deleteSchedule, schedule, schedules, setSchedule } from './commands/cron-schedules.ts';
+import { discardDeadLetters } from './commands/discard.ts';
 import { endAttempt } from './commands/end-attempt.ts';
 import { purgeTopics } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
@@ -11,10 +12,19 @@ import { reschedule } from './commands/reschedule-task.ts';
 import type { Engine } from './engine.ts';
 import { deadLetterSummary, joinLetters } from './queries/dead-letters.ts';
 import { taskByMessageId } from './queries/get-task.ts';
+import { backlogs, history, trends } from './queries/history.ts';
 import { listTasks } from './queries/list-tasks.ts';
-import { mergeTopicPages, mergeTopTopics, mergeWorkers } from './queries/merge-answers.ts';
+import {
+  mergeFoundTasks,
+  mergeSearches,
+  mergeTopicPages,
+  mergeTopTopics,
+  mergeWorkers,
+  sumOf,
+} from './queries/merge-answers.ts';
+import { findTasks, search } from './queries/search.ts';
 import { topTopics } from './queries/top-topics.ts';
-import { cursors, topic, topics } from './queries/topic-info.ts';
+import { cursors, infoOf, known, topic, topics } from './queries/topic-info.ts';
 import { waitForDrain, waitForTask } from './queries/wait-for.ts';
 import { watchLeases } from './queries/watch-leases.ts';
 import { why } from './queries/why.ts';
@@ -46,8 +56,26 @@ export const bindOperations = (
   resume: (name) => configure(engine, name, { paused: false }),
   purge: (name, { forget = false }) => purgeTopics(engine, name, forget, (names) => services.purgeFinisher.add(names)),
   redrive: (name, request) => redrive(engine, name, request),
-  cursors: async (name) => ({ ...(await cursors(engine, name)), scanner: await scannerStatus(engine) }),
-  why: (name, { task }) => why(engine, name, task),
+  cursors: async (name) => ({
+    ...(await engine.execute(() => cursors(engine, name))),
+    scanner: await scannerStatus(engine),
+  }),
+  why: (name, { task }) => engine.execute(() => why(engine, name, task)),
+  inspect: async (name) => {
+    const scanner = await scannerStatus(engine);
+    return engine.execute(() => ({
+      info: infoOf(engine, known(engine, name)),
+      why: why(engine, name, undefined),
+      cursors: { ...cursors(engine, name), scanner },
+    }));
+  },
+  search: (request, only) => search(engine, request, only ?? null),
+  findTasks: (request, only) => findTasks(engine, request, only ?? null),
+  discardDeadLetters: (request, only) => discardDeadLetters(engine, request, only ?? null),
+  history: (scope, { span }) => history(engine, scope, span),
+  trends: () => trends(engine),
+  recentEvents: async () => engine.activity.recentEvents(engine.env.now()),
+  backlogs: async (request) => backlogs(engine, request),
   topTopics: (request, only) => topTopics(engine, request, only ?? null),
   deadLetterSummary: ({ prefix = '' }, only) => deadLetterSummary(engine, prefix, only ?? null),
   workers: () => workers(engine),
@@ -67,4 +95,11 @@ export const MERGES: {
   topTopics: mergeTopTopics,
   deadLetterSummary: joinLetters,
   workers: mergeWorkers,
+  search: mergeSearches,
+  findTasks: mergeFoundTasks,
+  discardDeadLetters: (answers) => ({ discarded: answers.reduce((sum, { discarded }) => sum + discarded, 0) }),
+  recentEvents: (answers) => ({ intervals: answers.flatMap(({ intervals }) => intervals) }),
+  backlogs: (answers, { scopes }) => ({
+    counts: scopes.map((_, at) => sumOf(answers.map(({ counts }) => counts[at]!))),
+  }),
 };

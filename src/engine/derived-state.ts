@@ -12,6 +12,7 @@ import { DEAD_TIER } from '../core/bounds.ts';
 import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
+import type { Activity } from './history/activity.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';
 import { hasOpenMark } from './scheduling/retention.ts';
 import type { Listeners, Scheduler } from './scheduling/scheduler.ts';
@@ -37,6 +38,7 @@ interface Parts extends Statistics {
   readonly state: State;
   readonly scheduler: Scheduler;
   readonly leases: LeaseIndex;
+  readonly activity: Activity;
 }
 
 type TaskChange = RowChange & { readonly table: 'task'; readonly after: TaskRow; readonly topic: Topic };
@@ -163,6 +165,7 @@ export class DerivedState implements StateObserver {
     if (needsMark && !hasOpenMark(log, after.changedAt)) scheduler.retention.mark(log, env.now());
     this.#replaceInTotals(log, before, after);
     countTransition(this.#engine, before, after, 1);
+    this.#engine.activity.count(topic, before, after, 1);
     state.undo.record(this.#restoreTotals, change);
   }
 
@@ -170,6 +173,7 @@ export class DerivedState implements StateObserver {
     // After a shard handover there is nothing to undo: the handover has removed the whole topic from the totals.
     if (!topic.isHandedOver) this.#replaceInTotals(topic.log(after.tier), after, before);
     countTransition(this.#engine, before, after, -1);
+    this.#engine.activity.count(topic, before, after, -1);
   };
 
   /** Replaces a task in the sums of its prefixes and in the lease index. Swapping the two rows gives the inverse. */
@@ -202,6 +206,10 @@ export class DerivedState implements StateObserver {
     const topic = state.topic(row.topic);
     applyDelayedChange(state, topic.log(DELAYED_TIER), before, after);
     this.#addToPrefixes(topic, 'delayed', Number(isCounted(topic, after)) - Number(isCounted(topic, before)));
+    if (before === null) {
+      this.#engine.activity.count(topic, null, row, 1);
+      state.undo.record(() => this.#engine.activity.count(topic, null, row, -1));
+    }
     if (after !== null) state.undo.afterDecision(() => scheduler.addDelayed(topic, after.dueAt));
   }
 }

@@ -20,6 +20,7 @@ import { shardOfRow, type Table } from '../storage/tables.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
+import { Activity } from './history/activity.ts';
 import { Loader } from './loader.ts';
 import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
@@ -46,7 +47,7 @@ const LEASE_GRACE_MS = 10_000;
 const DEFAULT_IDLE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
-export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic'> {
+export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic' | 'recentEvents' | 'backlogs'> {
   /** Sends the logs that the completion scanner suspects to their owners. @returns the repairs of each owner */
   readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
 }
@@ -59,6 +60,8 @@ export interface EngineOptions
   readonly cluster?: ClusterCalls;
   /** False: no completion scanner runs. For queues on a virtual clock, where a week would take ten thousand passes. */
   readonly scanner?: ScannerOptions | false;
+  /** Whether the history recorder runs. Off by default, for queues on a virtual clock. */
+  readonly recordsHistory?: boolean;
   /** The maximum size of a payload or a result. The default is 1 MiB. */
   readonly maxPayloadBytes?: number | null;
   /** The maximum number of idle topics that stay resident. The default is 10,000. */
@@ -83,6 +86,7 @@ export class Engine {
   readonly loadedShards = new Set<number>();
   readonly counters = new Counters();
   readonly measures = new Measures();
+  readonly activity = new Activity();
   readonly maxPayloadBytes: number;
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;

@@ -189,6 +189,20 @@ const DEFINITIONS = {
       lastRepairAt: ['integer?', 'The time of the last repair. Null: there was none.'],
     },
   },
+  history: {
+    about:
+      'Rates, backlogs and durations for charts. Each span has a ring of rows, and a new step overwrites the oldest.',
+    key: ['span', 'slot'],
+    within: 0,
+    columns: {
+      span: ['text', '5m, 1h, 1d or 7d.'],
+      slot: ['integer', 'The position in the ring.'],
+      version: VERSION,
+      startsAt: ['integer', 'The start of the step.'],
+      endsAt: ['integer', 'The row covers the time up to here.'],
+      value: ['text', 'The events and counts of the busiest topics and prefixes, as JSON.'],
+    },
+  },
   schedule: {
     about: 'Schedules. Each firing of a schedule enqueues one task.',
     key: ['name'],
@@ -266,6 +280,7 @@ export type TopicRow = RowOf<'topic'>;
 export type PrefixRow = RowOf<'prefix'>;
 export type PrefixCountRow = RowOf<'prefixCount'>;
 export type ScannerRow = RowOf<'scanner'>;
+export type HistoryRow = RowOf<'history'>;
 export type ApiKeyRow = RowOf<'apiKey'>;
 
 /** Rows whose type is narrower than their columns. */
@@ -322,6 +337,6 @@ export const contentBytes = (content: Content | null): number =>
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
   if (table === 'prefixCount' || table === 'scanner' || table === 'producer') return (key as KeyOf<'scanner'>).shard;
-  const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey';
+  const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey' || table === 'history';
   return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }

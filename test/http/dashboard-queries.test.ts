@@ -105,9 +105,9 @@ it('lists workers, and the tasks that they have had for the longest time', async
   const { workers, leases } = (await server.get('/v1/admin/workers')).json;
   expect(workers).toEqual(
     expect.arrayContaining([
-      { name: 'slow', leases: 2, topics: 1, waiting: 0 },
-      { name: 'fast', leases: 1, topics: 1, waiting: 0 },
-      { name: 'idle', leases: 0, topics: 0, waiting: 1 },
+      { name: 'slow', leases: 2, topics: 1, waiting: 0, completed: 0, failed: 0, recentTopics: ['work'] },
+      { name: 'fast', leases: 1, topics: 1, waiting: 0, completed: 0, failed: 0, recentTopics: ['work'] },
+      { name: 'idle', leases: 0, topics: 0, waiting: 1, completed: 0, failed: 0, recentTopics: ['none'] },
     ]),
   );
   expect(leases).toContainEqual(expect.objectContaining({ topic: 'work', messageId: 'second', worker: 'slow' }));

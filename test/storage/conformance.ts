@@ -266,6 +266,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, lastStartedAt: 4 },
       ...{ lastFinishedAt: 6, repairs: '{"timers":1}', lastRepairAt: 5 },
     },
+    history: { span: '1h', slot: 3, version: 2, startsAt: 4, endsAt: 5, value: '[]' },
     apiKey: { id: 'abc', version: 1, value: '{}' },
   };
 }

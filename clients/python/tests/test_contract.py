@@ -25,7 +25,8 @@ ELSEWHERE = """
     tasks cancel cancelTasks reschedule topics topic configure purge
     schedules schedule setSchedule deleteSchedule cursors why pause resume redrive
     createKey listKeys revokeKey backup health ready metrics errors status me
-    topTopics deadLetterSummary workers servers history
+    topTopics deadLetterSummary workers servers history trends
+    inspect search findTasks discardDeadLetters
 """.split()
 """Operations for people and their tools."""
 IN_PYTHON = {

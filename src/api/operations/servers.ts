@@ -1,5 +1,5 @@
-/** The operations on workers, servers and API keys. */
-import { KEY_ID } from '../schemas/common.ts';
+/** The operations on workers, servers, the history and API keys. */
+import { KEY_ID, TOPIC_OR_PREFIX } from '../schemas/common.ts';
 import * as S from '../schemas/index.ts';
 import { ANY_ROLE, OBSERVERS, type Operation } from './operation.ts';
 
@@ -18,10 +18,29 @@ export const SERVER_OPERATIONS = {
     route: 'server', scope: 'refuse', writes: false,
   },
   history: {
-    summary: 'Show how the counts of all servers have changed since this one started, for up to three days',
-    http: 'GET /v1/admin/history', tag: 'admin', roles: OBSERVERS,
-    query: S.HistoryQuery, output: S.Recording,
-    route: 'server', scope: 'refuse', writes: false,
+    summary: 'Show the rates, the backlog, and the waiting and running times of a topic or a prefix, for up to a week',
+    description: 'The history covers `*`, the 20 busiest topics, and the 20 shortest and busiest prefixes. It survives a restart.',
+    http: 'GET /v1/admin/topics/:topic/history', tag: 'admin', roles: OBSERVERS,
+    params: [TOPIC_OR_PREFIX], query: S.HistoryQuery, output: S.History, errors: ['topic-invalid'],
+    route: 'meta', scope: 'custom', writes: false,
+  },
+  trends: {
+    summary: 'Compare the waiting times, running times and failures of the last hour with those of yesterday',
+    http: 'GET /v1/admin/trends', tag: 'admin', roles: OBSERVERS,
+    output: S.Trends,
+    route: 'meta', scope: 'custom', writes: false,
+  },
+  recentEvents: {
+    summary: 'Count the events of the last minute, for the history',
+    http: null,
+    output: S.RecentEvents,
+    route: 'all', scope: 'refuse', writes: false,
+  },
+  backlogs: {
+    summary: 'Count the tasks of several topics and prefixes, for the history',
+    http: null,
+    body: S.BacklogsQuery, output: S.Backlogs,
+    route: 'all', scope: 'refuse', writes: false,
   },
   me: {
     summary: 'Tell what the caller may do',

@@ -78,6 +78,26 @@ export const TOPIC_OPERATIONS = {
     params: [TOPIC], query: S.WhyQuery, output: S.Explanation, errors: ['topic-invalid', 'topic-not-found', 'task-not-found'],
     route: 'topic', scope: 'topic', writes: false,
   },
+  inspect: {
+    summary: 'Read the counts, the settings, the blockers and the cursors of a topic at one moment',
+    http: 'GET /v1/admin/topics/:topic', tag: 'admin', roles: OBSERVERS,
+    params: [TOPIC], output: S.TopicSnapshot, errors: ['topic-invalid', 'topic-not-found'],
+    route: 'topic', scope: 'topic', writes: false,
+  },
+  search: {
+    summary: 'Find a task by its id or message id without knowing its topic, and topics by a part of their names',
+    description: 'Each server looks for the id in its 5,000 largest topics with the prefix.',
+    http: 'GET /v1/admin/search', tag: 'admin', roles: OBSERVERS,
+    query: S.SearchQuery, output: S.SearchResult,
+    route: 'all', scope: 'filter', writes: false,
+  },
+  findTasks: {
+    summary: 'List the newest tasks across topics',
+    description: 'Each server reads its 50 largest topics with the prefix. With a filter, it reads about 20,000 tasks of up to 200 topics.',
+    http: 'GET /v1/admin/tasks', tag: 'admin', roles: OBSERVERS,
+    query: S.FindTasksRequest, output: S.FoundTasks,
+    route: 'all', scope: 'filter', writes: false,
+  },
   topTopics: {
     summary: 'Rank topics by their counts or their waiting time, and sum them up by prefix',
     description: 'With very many topics, the ranking is a few seconds old.',
@@ -90,5 +110,11 @@ export const TOPIC_OPERATIONS = {
     http: 'GET /v1/admin/dead-letters', tag: 'admin', roles: OBSERVERS,
     query: S.DeadLetterQuery, output: S.DeadLetterSummary,
     route: 'all', scope: 'filter', writes: false,
+  },
+  discardDeadLetters: {
+    summary: 'Cancel all dead letters of one reason, over all topics or those with a prefix',
+    http: 'POST /v1/admin/dead-letters/discard', tag: 'admin', roles: ['admin'],
+    body: S.DiscardRequest, output: S.DiscardResult, errors: ['outcome-unknown'],
+    route: 'all', scope: 'filter', writes: true, repeatable: true, bulk: true,
   },
 } as const satisfies Record<string, Operation>;

@@ -16,7 +16,7 @@ import {
   Within,
 } from './schema.ts';
 import { TaskState } from './tasks.ts';
-import { TopicCounts, topicSummary, WaitingBytes } from './topics.ts';
+import { TopicCounts, TopicInfo, topicSummary, WaitingBytes } from './topics.ts';
 
 export const BLOCKERS = [
   ...['no-owner', 'paused', 'blocked', 'in-flight-limit', 'interval', 'cooldown', 'rate'],
@@ -88,11 +88,16 @@ export const TopTopics = Strict({
 export const DeadLetterQuery = Strict({ prefix: PrefixFilter });
 
 export const DeadLetterGroup = Strict({
-  reason: Text('The reason, with `…` for numbers and ids. Empty: workers gave none.'),
+  reason: Text(
+    'What the failures have in common: the class and the place of the error, or else its message with `…` for names and numbers. Empty: workers gave no reason.',
+  ),
   count: Count(),
   topicCount: Count(),
   topics: List(Strict({ topic: Text(), count: Count() }), 'The ten topics with the most dead letters of this group.'),
-  last: Strict({ topic: Text(), id: Text(), at: Time() }, 'The newest dead letter of this group.'),
+  last: Strict(
+    { topic: Text(), id: Text(), at: Time(), reason: Nullable(Text()) },
+    'The newest dead letter of this group.',
+  ),
 });
 
 export const DeadLetterSummary = Strict({
@@ -101,11 +106,24 @@ export const DeadLetterSummary = Strict({
   groups: List(DeadLetterGroup, 'The sample, grouped by reason. At most 100 groups, the largest first.'),
 });
 
+export const DiscardRequest = Strict(
+  {
+    prefix: PrefixFilter,
+    reason: Text('The reason of a group, as `deadLetterSummary` reports it.', { maxLength: 10_000 }),
+  },
+  undefined,
+  { examples: [{ prefix: 'mail/', reason: '550 mailbox … is full' }] },
+);
+export const DiscardResult = Strict({ discarded: Count() });
+
 export const WorkerInfo = Strict({
   name: Nullable(Text('The name that the worker gives. Null: all workers without a name.')),
   leases: Count("The number of the worker's leases."),
   topics: Count('The number of topics of these leases.'),
   waiting: Count('Lease calls that wait for a task.'),
+  completed: Count('Tasks that the worker has completed within the last minute.'),
+  failed: Count('Its failed attempts within the last minute.'),
+  recentTopics: List(Text(), 'Up to five topics that the worker has worked on or waits for.'),
 });
 
 export const LeaseInfo = Strict({
@@ -173,4 +191,9 @@ export const ScannerStatus = Strict(
 export const TopicCursors = Component(
   'Cursors',
   Strict({ topic: Text(), priorities: List(PriorityCursors), scanner: ScannerStatus }),
+);
+
+export const TopicSnapshot = Strict(
+  { info: TopicInfo, why: Explanation, cursors: TopicCursors },
+  'The answers of `topic`, `why` and `cursors`, all from the same moment.',
 );

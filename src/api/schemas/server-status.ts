@@ -106,28 +106,6 @@ export const Servers = Strict({
   ),
 });
 
-export const HistoryQuery = Strict({
-  span: Optional(
-    OneOf(['hour', 'days'], '`hour` has a sample every 10 seconds, `days` one every 5 minutes. Default: `hour`.'),
-  ),
-});
-
-const series = List(Count());
-export const Recording = Strict(
-  {
-    ...{ at: series, ready: series, delayed: series, leased: series, dead: series, oldestReadyMs: series },
-    ...{
-      servers: series,
-      enqueued: series,
-      delivered: series,
-      succeeded: series,
-      failed: series,
-      deadLettered: series,
-    },
-  },
-  'The same number of samples for each name, the oldest first; `at` has their times.',
-);
-
 const Usage = Strict({ now: Count(), limit: Count() });
 
 /** The JSON form of the status page. */

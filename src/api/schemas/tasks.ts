@@ -253,18 +253,26 @@ export const TaskInfo = Component(
   }),
 );
 
-export const ListRequest = Strict({
+/** The filters that the list of one topic shares with the list across topics. */
+export const taskFilters = {
   state: Optional(OneOf(TASK_STATES, 'Lists only tasks in this state. Default: all.')),
+  contains: Optional(
+    Text(
+      'Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short id. Ignores case. One call searches a few thousand tasks.',
+      { maxLength: 1_000 },
+    ),
+  ),
+  reason: Optional(
+    Text('Lists only tasks that failed for this reason, as `deadLetterSummary` reports it.', { maxLength: 10_000 }),
+  ),
+};
+
+export const ListRequest = Strict({
+  ...taskFilters,
   order: Optional(
     OneOf(
       LIST_ORDERS,
       'The order within a priority. Delayed tasks come in the order of their due times. Default: `oldest`.',
-    ),
-  ),
-  contains: Optional(
-    Text(
-      'Lists only tasks with this text in their payload, message id, metadata or reasons. Ignores case. One page searches a few thousand tasks, so continue after an empty page that has an `after`.',
-      { maxLength: 1_000 },
     ),
   ),
   preview: Optional(

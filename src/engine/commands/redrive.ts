@@ -7,7 +7,7 @@ import { invalid, QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
-import { reasonKind } from '../../core/reason.ts';
+import { failureKind } from '../../core/reason.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -52,7 +52,7 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const matches = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
     !isPastRetention(task, env.now()) &&
-    (reason === undefined || reasonKind(task.reason) === reason);
+    (reason === undefined || failureKind(task) === reason);
   for (const topic of isOfPrefix ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
       await engine.step(() => redriveSome(engine, tally, limit, state.all('task', places).filter(matches)));

@@ -3,7 +3,7 @@
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { reasonKind } from '../../core/reason.ts';
+import { failureKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
@@ -42,9 +42,9 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic): Promise<D
     const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, nextId - id));
     id = to;
     for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era)) {
-      const reason = reasonKind(row.reason);
+      const reason = failureKind(row);
       const count = (groups.get(reason)?.count ?? 0) + 1;
-      const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt };
+      const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt, reason: row.reason };
       groups.set(reason, { reason, count, topicCount: 1, topics: [{ topic: topic.name, count }], last });
       read++;
     }

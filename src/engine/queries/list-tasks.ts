@@ -12,6 +12,8 @@ import { invalid, QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
+import { failureKind } from '../../core/reason.ts';
+import { isShortId, shortIdOf } from '../../core/short-id.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -37,6 +39,8 @@ interface Page extends Pick<ListRequest, 'state'> {
   readonly topic: Topic;
   /** The text to search for, in lower case. */
   readonly text: string;
+  readonly reason: string | undefined;
+  readonly maxRows: number;
   readonly preview: boolean;
   readonly limit: number;
   /** The tasks of the page by uid. A task that moves can be read twice. */
@@ -46,20 +50,38 @@ interface Page extends Pick<ListRequest, 'state'> {
   readBytes: number;
 }
 
-export async function listTasks(engine: Engine, name: string, request: ListRequest): Promise<TaskPage> {
-  checkTopic(name);
-  const { state, order = 'oldest', contains = '', preview = false } = request;
+type ReadPage = TaskPage & Pick<Page, 'readRows' | 'readBytes'>;
+
+export function checkState(state: ListRequest['state']): void {
   if (state !== undefined && !TASK_STATES.includes(state)) {
     throw invalid('/state', state, `one of ${TASK_STATES.join(', ')}`, 'dead');
   }
+}
+
+export async function listTasks(engine: Engine, name: string, request: ListRequest): Promise<TaskPage> {
+  checkTopic(name);
+  const { state, order = 'oldest' } = request;
+  checkState(state);
   if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const start = readCursor(request.after);
   // `execute` waits for earlier commits, so the list is as new as any earlier answer.
   const topic = await engine.execute(() => known(engine, name));
+  const { tasks, after } = await readPage(engine, topic, { ...request, limit }, ROWS_PER_PAGE, start);
+  return after === undefined ? { tasks } : { tasks, after };
+}
+
+/** Reads one page for a valid request, and reports how much it has read. */
+export async function readPage(
+  engine: Engine,
+  topic: Topic,
+  { state, reason, order, contains = '', preview = false, limit }: ListRequest & { readonly limit: number },
+  maxRows: number,
+  start: Cursor | null = null,
+): Promise<ReadPage> {
   const page: Page = {
     ...{ topic, ...(state === undefined ? {} : { state }), text: String(contains).toLowerCase(), preview, limit },
-    ...{ found: new Map(), foundBytes: 0, readRows: 0, readBytes: 0 },
+    ...{ reason, maxRows, found: new Map(), foundBytes: 0, readRows: 0, readBytes: 0 },
   };
   return withReserved(engine.loader.budget.pages, ANSWER_BYTES, () => collect(engine, page, order, start));
 }
@@ -69,16 +91,17 @@ async function collect(
   page: Page,
   order: ListRequest['order'],
   start: Cursor | null,
-): Promise<TaskPage> {
+): Promise<ReadPage> {
   const { topic, state } = page;
+  const result = () => ({ tasks: [...page.found.values()], readRows: page.readRows, readBytes: page.readBytes });
   for (const log of topic.logs.toSorted((a, b) => rankOf(a.tier) - rankOf(b.tier))) {
     const rank = rankOf(log.tier);
     if ((start !== null && rank < start.rank) || !mayHave(log, state)) continue;
     const reader = readerOf(engine, log, order, state);
     const at = await fill(engine, page, reader, rank === start?.rank ? start.at : reader.first);
-    if (at !== null) return { tasks: [...page.found.values()], after: `${rank}-${at}` };
+    if (at !== null) return { ...result(), after: `${rank}-${at}` };
   }
-  return { tasks: [...page.found.values()] };
+  return result();
 }
 
 function mayHave({ tier, ready, delayed, leased }: Log, state: ListRequest['state']): boolean {
@@ -91,18 +114,20 @@ function mayHave({ tier, ready, delayed, leased }: Log, state: ListRequest['stat
 
 /** Adds the tasks of one log to a page. @returns where the next page begins; null: the log has ended */
 async function fill(engine: Engine, page: Page, reader: Reader, from: string): Promise<string | null> {
-  const isFiltered = page.state !== undefined || page.text !== '';
+  const isFiltered = page.reason !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
-    if (page.readRows >= ROWS_PER_PAGE || page.readBytes >= BYTES_PER_PAGE) return at;
+    if (page.readRows >= page.maxRows || page.readBytes >= BYTES_PER_PAGE) return at;
     // While other lists wait for memory, a page ends after one read of a log. So long searches cannot hold them up.
     if (at !== from && engine.loader.budget.pages.waiting > 0) return at;
-    // An unfiltered list usually needs only `limit` rows. If a filter has skipped many rows, the next read is larger.
+    // Without a text to find, a list usually needs `limit` rows. If a filter has skipped many rows, the next read is larger.
     const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);
     for (const [index, task] of current.entries()) {
-      if (task !== null && add(page, task, engine.env.now())) return reader.after(rows[index]!);
+      if (task === null || !add(page, task, engine.env.now())) continue;
+      page.readRows += rows.length;
+      return reader.after(rows[index]!);
     }
     at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
     // Deleted ids count as read. Otherwise a long range of deleted tasks would keep the loop going.
@@ -168,20 +193,25 @@ async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTas
 function add(page: Page, task: AnyTask, now: number): boolean {
   const { topic, text, preview, found } = page;
   if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, text)) return false;
-  found.set(
-    task.uid,
-    preview ? { ...outlineOf(topic, task, now), payload: beginningOf(task) } : infoOf(topic, task, now),
-  );
+  if (page.reason !== undefined && failureKind(task) !== page.reason) return false;
+  found.set(task.uid, (preview ? previewOf : infoOf)(topic, task, now));
   page.foundBytes += preview ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' }) : sizeOf(task);
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
 /** Whether a visible field of the task contains the text. @param text in lower case */
-const hasText = ({ payload, metadata, messageId, reason, history }: AnyTask, text: string): boolean =>
+const hasText = ({ uid, payload, metadata, messageId, reason, history }: AnyTask, text: string): boolean =>
   text === '' ||
+  (isShortId(text) && shortIdOf(uid).toLowerCase() === text) ||
   [payload, metadata, messageId, reason, history].some(
     (part) => typeof part === 'string' && part.toLowerCase().includes(text),
   );
+
+/** Describes a task with only the beginning of its payload. */
+export const previewOf = (topic: Topic, task: AnyTask, now: number): TaskInfo => ({
+  ...outlineOf(topic, task, now),
+  payload: beginningOf(task),
+});
 
 function beginningOf({ payload }: AnyTask): string {
   if (typeof payload === 'string' && !isContentRef(payload)) return payload.slice(0, PREVIEW_CHARACTERS);

@@ -1,6 +1,10 @@
 /** In a cluster, each server answers a query for its own topics. These functions merge the answers into one. */
 import type {
+  FindTasksRequest,
+  FoundTasks,
   RankedTopic,
+  SearchResult,
+  TaskInfo,
   TopicCounts,
   TopicPage,
   TopicPrefix,
@@ -11,6 +15,9 @@ import type {
   WorkerList,
 } from '../../api/queue.ts';
 
+import { TOPICS_OF_WORKER } from '../history/activity.ts';
+
+export const SEARCH_RESULTS = 20;
 const PREFIXES = 100;
 const WORKERS = 1_000;
 const LEASES = 100;
@@ -63,22 +70,47 @@ export function mergeTopTopics(
   };
 }
 
+/** Also merges several entries of one worker within an answer. */
 export function mergeWorkers(answers: readonly WorkerList[]): WorkerList {
   const workers = new Map<string | null, WorkerInfo>();
-  for (const { name, leases, topics, waiting } of answers.flatMap((answer) => answer.workers)) {
-    const known = workers.get(name) ?? { leases: 0, topics: 0, waiting: 0 };
-    workers.set(name, {
-      name,
-      leases: leases + known.leases,
-      topics: topics + known.topics,
-      waiting: waiting + known.waiting,
+  for (const worker of answers.flatMap((answer) => answer.workers)) {
+    const known = workers.get(worker.name);
+    const both = known === undefined ? [worker] : [known, worker];
+    workers.set(worker.name, {
+      name: worker.name,
+      ...sums(both, ['leases', 'topics', 'waiting', 'completed', 'failed']),
+      recentTopics: [...new Set(both.flatMap(({ recentTopics }) => recentTopics))].slice(0, TOPICS_OF_WORKER),
     });
   }
   return {
-    workers: [...workers.values()].sort((a, b) => b.leases - a.leases).slice(0, WORKERS),
+    workers: [...workers.values()].sort((a, b) => b.leases - a.leases || b.waiting - a.waiting).slice(0, WORKERS),
     leases: answers
       .flatMap(({ leases }) => leases)
       .sort((a, b) => a.leasedAt - b.leasedAt)
       .slice(0, LEASES),
   };
 }
+
+export const mergeSearches = (answers: readonly SearchResult[]): SearchResult => ({
+  tasks: answers.flatMap(({ tasks }) => tasks).slice(0, SEARCH_RESULTS),
+  topics: answers
+    .flatMap(({ topics }) => topics)
+    .sort((a, b) => (a.topic < b.topic ? -1 : 1))
+    .slice(0, SEARCH_RESULTS),
+  ...sums(answers, ['matchingTopics', 'activeTopics', 'searchedTopics']),
+});
+
+export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: FindTasksRequest): FoundTasks {
+  const tasks = answers.flatMap((answer) => answer.tasks).sort((a, b) => changedAt(b) - changedAt(a));
+  return {
+    tasks: tasks.slice(0, limit),
+    ...sums(answers, ['matchingTopics', 'searchedTopics', 'searchedTasks']),
+    isComplete: tasks.length <= limit && answers.every(({ isComplete }) => isComplete),
+  };
+}
+
+const changedAt = ({ settledAt, attempts, enqueuedAt }: TaskInfo): number =>
+  settledAt ?? attempts.at(-1)?.endedAt ?? attempts.at(-1)?.leasedAt ?? enqueuedAt;
+
+const sums = <K extends string>(all: readonly Readonly<Record<NoInfer<K>, number>>[], names: readonly K[]) =>
+  Object.fromEntries(names.map((name) => [name, all.reduce((sum, one) => sum + one[name], 0)])) as Record<K, number>;

@@ -101,14 +101,14 @@ function busyOf({ scheduler, env }: Engine, topic: Topic): BusyTopic {
   return { ...summaryOf(topic), waitingBytes: topic.waitingBytes, subscribers, idle: waiting.length };
 }
 
-export const cursors = (engine: Engine, name: string): Promise<Omit<TopicCursors, 'scanner'>> =>
-  engine.execute(() => {
-    const { logs } = known(engine, name);
-    const shown = logs
-      .filter(({ tier, isKnown }) => tier !== DELAYED_TIER && isKnown)
-      .sort((a, b) => rankOf(b) - rankOf(a));
-    return { topic: name, priorities: shown.map((log) => cursorsOf(engine, log)) };
-  });
+/** @throws QueueError `topic-not-found`; CacheMiss */
+export function cursors(engine: Engine, name: string): Omit<TopicCursors, 'scanner'> {
+  const { logs } = known(engine, name);
+  const shown = logs
+    .filter(({ tier, isKnown }) => tier !== DELAYED_TIER && isKnown)
+    .sort((a, b) => rankOf(b) - rankOf(a));
+  return { topic: name, priorities: shown.map((log) => cursorsOf(engine, log)) };
+}
 
 const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
 

@@ -21,25 +21,24 @@ import { areWorkersThere, known } from './topic-info.ts';
 
 const LEASES_SHOWN = 10;
 
-/** Lists what blocks a topic, or one of its tasks. @throws QueueError `topic-not-found`, `task-not-found` */
-export const why = (engine: Engine, name: string, id: string | undefined): Promise<Explanation> =>
-  engine.execute(() => {
-    const topic = known(engine, name);
-    const ofTopic = blockersOf(engine, topic, true);
-    const hasWorkers = areWorkersThere(engine, topic);
-    if (id === undefined) {
-      const blockers = [...ofTopic, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
-      return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers };
-    }
-    const now = engine.env.now();
-    const task = find(engine.state, topic, id, now);
-    const info = outlineOf(topic, task, now);
-    const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
-    const blockers =
-      info.state === 'ready' ? [...ofTopic, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
-    const servable = blockers.length === 0;
-    return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
-  });
+/** Lists what blocks a topic, or one of its tasks. @throws QueueError `topic-not-found`, `task-not-found`; CacheMiss */
+export function why(engine: Engine, name: string, id: string | undefined): Explanation {
+  const topic = known(engine, name);
+  const ofTopic = blockersOf(engine, topic, true);
+  const hasWorkers = areWorkersThere(engine, topic);
+  if (id === undefined) {
+    const blockers = [...ofTopic, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
+    return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers };
+  }
+  const now = engine.env.now();
+  const task = find(engine.state, topic, id, now);
+  const info = outlineOf(topic, task, now);
+  const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
+  const blockers =
+    info.state === 'ready' ? [...ofTopic, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
+  const servable = blockers.length === 0;
+  return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
+}
 
 /**
  * Lists what blocks a topic: its limits, and in an ordered topic an earlier task.

@@ -5,19 +5,19 @@ import { mayUse } from '../../core/api-key.ts';
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import type { Lease } from '../scheduling/lease-index.ts';
+import { TOPICS_OF_WORKER } from '../history/activity.ts';
+import { first, type Lease } from '../scheduling/lease-index.ts';
 import { inSteps, largeBytesOf } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
 import { TopK } from '../util/top-k.ts';
+import { mergeWorkers } from './merge-answers.ts';
 
-const WORKERS = 1_000;
 const LEASES = 100;
 const LEASES_PER_STEP = 5_000;
 
 interface Counted {
   leases: number;
-  waiting: number;
   readonly topics: Set<string>;
 }
 
@@ -52,7 +52,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     const { scheduler } = engine;
     const found = new Map<string | null, Counted>();
     const of = (name: string | null): Counted => {
-      const worker = found.get(name) ?? { leases: 0, waiting: 0, topics: new Set() };
+      const worker = found.get(name) ?? { leases: 0, topics: new Set() };
       found.set(name, worker);
       return worker;
     };
@@ -66,14 +66,22 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     const oldest: LeaseInfo[] = [];
     for (const step of stepsOver(engine, best.take()))
       oldest.push(...(await engine.execute(() => rowsOf(engine, step).map(infoOf))));
-    for (const { request } of scheduler.waiters) of(request.worker).waiting++;
-    return {
-      workers: [...found]
-        .map(([name, { leases, waiting, topics }]): WorkerInfo => ({ name, leases, waiting, topics: topics.size }))
-        .sort((a, b) => b.leases - a.leases || b.waiting - a.waiting)
-        .slice(0, WORKERS),
-      leases: oldest,
-    };
+    const idle = { leases: 0, topics: 0, waiting: 0, completed: 0, failed: 0 };
+    const entries: readonly WorkerInfo[] = [
+      ...engine.activity.workers(engine.env.now()).map((activity) => ({ ...idle, ...activity })),
+      ...[...found].map(([name, { leases, topics }]) => ({
+        ...{ ...idle, name, leases, topics: topics.size },
+        recentTopics: [...first(topics, TOPICS_OF_WORKER)],
+      })),
+      ...[...scheduler.waiters].map(({ request: { worker, names, prefixes } }) => ({
+        ...{ ...idle, name: worker, waiting: 1 },
+        recentTopics: [
+          ...first(names ?? [], TOPICS_OF_WORKER),
+          ...prefixes.slice(0, TOPICS_OF_WORKER).map((prefix) => `${prefix}*`),
+        ],
+      })),
+    ];
+    return mergeWorkers([{ workers: entries, leases: oldest }]);
   });
 
 /** Expires all leases of a worker now. */

@@ -3,8 +3,10 @@ import { QueueError } from '../../core/errors.ts';
 import { fire } from '../commands/cron-schedules.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
+import { INTERVAL_MS } from '../history/activity.ts';
 import { CompletionScanner } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';
+import { HistoryRecorder } from './history-recorder.ts';
 import { KeyedJob } from './keyed-job.ts';
 import { reapLeases } from './lease-reaper.ts';
 import { trimLogs } from './log-trimmer.ts';
@@ -46,7 +48,11 @@ export function createServices(context: ServiceContext) {
   };
   const rescuer = new Rescuer(context, jobs);
   const rescue = env.cluster?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
+  const recorder = new HistoryRecorder(engine);
   const periodic = {
+    historyRecorder: env.recordsHistory
+      ? every(INTERVAL_MS, 'record the history', () => run(() => recorder.step()))
+      : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:
       store.shards > 1

@@ -64,6 +64,11 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
       ...scopedSchedules(queue, prefixes),
       topics: (request) => this.#listTopics(request),
       watchLeases: (request) => this.#watchLeases(request),
+      history: async (scope, options) => {
+        if (!mayUse(prefixes, checkTopics(scope))) throw outsidePrefixes('topics', prefixes);
+        return queue.history(scope, options);
+      },
+      trends: async () => ({ trends: (await queue.trends()).trends.filter(({ scope }) => mayUse(prefixes, scope)) }),
     };
   }
 

@@ -7,7 +7,7 @@ export interface GoneServer {
   readonly lastSeenAt: number;
 }
 
-/** How long a departed server stays listed. This equals the longest span of the status history. */
+/** How long a departed server stays listed. */
 const KEPT_MS = 3 * 86_400_000;
 const MAX_KEPT = 100;
 

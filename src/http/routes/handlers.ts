@@ -15,7 +15,6 @@ import { checkRepetition } from '../delivery/idempotency.ts';
 import { Leasing } from '../delivery/leasing.ts';
 import type { TaskIssue } from '../errors/problem.ts';
 import { DepartedServers } from '../observability/departed-servers.ts';
-import { History } from '../observability/status-history.ts';
 
 type HandlersOf<Names extends HttpOperation> = {
   readonly [N in Names]: (request: FastifyRequest, reply: FastifyReply, ...args: FullArgs<N>) => Promise<Output<N>>;
@@ -144,14 +143,17 @@ function keyHandlers(
   };
 }
 
-function serverHandlers(app: App, queue: Queue): HandlersOf<'servers' | 'history'> {
-  // The history lists the servers through `departed`, so each sample also updates the list of departed servers.
+const POLL_SERVERS_MS = 10_000;
+
+function serverHandlers(app: App, queue: Queue): HandlersOf<'servers'> {
   const departed = new DepartedServers(queue);
-  const history = new History(departed);
-  app.addHook('onClose', async () => history.stop());
+  // Polls the servers, so that a departure is noticed while nobody looks.
+  const poll = (): void => void departed.servers().catch(() => {});
+  poll();
+  const timer = setInterval(poll, POLL_SERVERS_MS).unref();
+  app.addHook('onClose', async () => clearInterval(timer));
   return {
     servers: async () => ({ servers: await departed.servers(), gone: departed.gone }),
-    history: async (_request, _reply, { span = 'hour' }) => history.read(span),
   };
 }
 

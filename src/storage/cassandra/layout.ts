@@ -10,6 +10,7 @@
  *     delayed       topic, 0       | due_at, uid
  *     prefix        0              | prefix
  *     prefix_count  prefix         | shard
+ *     history       span           | slot
  *     schedule      0              | name
  *     api_key       0              | id
  *
@@ -51,6 +52,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   scanner: { name: 'scanner', partition: ['part'], within: [], order: ['shard'] },
+  history: { name: 'history', partition: ['span'], within: [], order: ['slot'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
   apiKey: { name: 'api_key', partition: ['shard'], within: [], order: ['id'] },
 };

@@ -45,6 +45,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   checkpoint: OVERWRITTEN,
   prefix_count: OVERWRITTEN,
   scanner: OVERWRITTEN,
+  history: OVERWRITTEN,
   shard: OVERWRITTEN,
   meta: OVERWRITTEN,
   prefix: LISTED,

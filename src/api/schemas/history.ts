@@ -1,0 +1,64 @@
+/** The schemas of the history: rates, backlogs and durations over time. A scope is a topic, or a prefix such as `crawl/*`. */
+import { Count, List, Nullable, OneOf, Optional, Strict, Text, Time } from './schema.ts';
+import { TopicCounts } from './topics.ts';
+
+export const HISTORY_SPANS = ['5m', '1h', '1d', '7d'] as const;
+export const HistorySpan = OneOf(
+  HISTORY_SPANS,
+  'How far back to look. The steps are 10 seconds, 30 seconds, 10 minutes and an hour. Default: `1h`.',
+);
+export const HistoryQuery = Strict({ span: Optional(HistorySpan) });
+
+const series = (description?: string) => List(Nullable(Count()), description);
+const percentiles = (description: string) => Strict({ p50: series(), p95: series(), p99: series() }, description);
+
+export const History = Strict(
+  {
+    stepMs: Count('The length of a step.'),
+    until: Time('The end of the last step, which may be shorter than the others.'),
+    at: List(Time(), 'The start of each step.'),
+    enqueued: series('New tasks.'),
+    completed: series(),
+    failed: series('Failed attempts.'),
+    deadLettered: series(),
+    ready: series('This count and the next three are those at the end of the step.'),
+    delayed: series(),
+    leased: series(),
+    dead: series(),
+    waitMs: percentiles('How long tasks were ready before their lease. Off by at most 13 %.'),
+    runMs: percentiles('How long attempts took. Off by at most 13 %.'),
+  },
+  'Each series has one value for each step, the oldest first. Null: nothing was recorded.',
+);
+
+const period = (description: string) =>
+  Strict(
+    {
+      completed: Count(),
+      failed: Count(),
+      waitMs: Nullable(Count('The 95th percentile.')),
+      runMs: Nullable(Count('The 95th percentile.')),
+    },
+    description,
+  );
+
+export const Trend = Strict({
+  scope: Text('A topic, or a prefix such as `crawl/*`.'),
+  recent: period('This hour and the one before.'),
+  yesterday: period('From 48 to 24 hours ago.'),
+});
+export const Trends = Strict({ trends: List(Trend, 'The topics and prefixes that were busy in both periods.') });
+
+export const ScopeEvents = Strict({
+  scope: Text(),
+  enqueued: Count(),
+  completed: Count(),
+  failed: Count(),
+  deadLettered: Count(),
+  wait: List(Count(), 'A histogram.'),
+  run: List(Count(), 'A histogram.'),
+});
+export const RecentEvents = Strict({ intervals: List(Strict({ at: Time(), scopes: List(ScopeEvents) })) });
+
+export const BacklogsQuery = Strict({ scopes: List(Text()) });
+export const Backlogs = Strict({ counts: List(TopicCounts, 'In the order of `scopes`.') });

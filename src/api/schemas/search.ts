@@ -1,0 +1,40 @@
+/** The schemas of searches across topics. */
+import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
+import { PrefixFilter } from './common.ts';
+import { Count, Flag, List, Optional, Strict, Text, Within } from './schema.ts';
+import { TaskInfo, taskFilters } from './tasks.ts';
+import { TopicSummary } from './topics.ts';
+
+const ActiveTopics = Count('The number of active topics with the prefix.');
+
+export const SearchQuery = Strict({
+  text: Optional(
+    Text('A task id, a message id, or a part of the name of a topic. Default: finds nothing.', {
+      maxLength: 2 * MESSAGE_ID_BYTES,
+      examples: ['invoice-2041'],
+    }),
+  ),
+  prefix: PrefixFilter,
+});
+
+export const SearchResult = Strict({
+  tasks: List(TaskInfo, 'At most 20 tasks with this id or message id, as previews.'),
+  topics: List(TopicSummary, 'The first 20 active topics whose names contain the text, in any case.'),
+  matchingTopics: Count('The number of all such topics.'),
+  activeTopics: ActiveTopics,
+  searchedTopics: Count('The number of topics in which the servers have looked for the id.'),
+});
+
+export const FindTasksRequest = Strict({
+  prefix: PrefixFilter,
+  ...taskFilters,
+  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of tasks. Default: 50.', 50)),
+});
+
+export const FoundTasks = Strict({
+  tasks: List(TaskInfo, 'Previews of the tasks, the most recently changed first.'),
+  matchingTopics: Count('The number of topics with the prefix that have tasks in this state.'),
+  searchedTopics: Count('The number of these topics that the servers have read.'),
+  searchedTasks: Count('The number of tasks that they have read.'),
+  isComplete: Flag('False: there may be more tasks. Use a longer prefix, or list the tasks of one topic.'),
+});

@@ -1,0 +1,31 @@
+/**
+ * A histogram of durations with logarithmic buckets. Histograms of different servers and times can be added, which percentiles
+ * cannot. Each bucket is 26 % wider than the one before, so a percentile is off by at most 13 %.
+ */
+
+/** The count of each bucket. Bucket 0 holds durations below 1 ms. */
+export type Histogram = readonly number[];
+
+const BUCKETS_PER_DOUBLING = 3;
+/** The last bucket begins at about four months, and holds all longer durations. */
+const LAST_BUCKET = 101;
+
+/** Records a duration. With `by` = -1, removes it again. */
+export function observe(histogram: number[], ms: number, by: number): void {
+  const bucket = ms < 1 ? 0 : Math.min(LAST_BUCKET, 1 + Math.floor(BUCKETS_PER_DOUBLING * Math.log2(ms)));
+  while (histogram.length <= bucket) histogram.push(0);
+  histogram[bucket] = Math.max(0, histogram[bucket]! + by);
+}
+
+export const addHistograms = (a: Histogram, b: Histogram): Histogram =>
+  Array.from({ length: Math.max(a.length, b.length) }, (_, bucket) => (a[bucket] ?? 0) + (b[bucket] ?? 0));
+
+/** The duration in milliseconds that this share (0 to 1) of all durations stays within. Null: the histogram is empty. */
+export function percentile(histogram: Histogram, share: number): number | null {
+  let left = share * histogram.reduce((sum, count) => sum + count, 0);
+  for (const [bucket, count] of histogram.entries()) {
+    left -= count;
+    if (count > 0 && left <= 0) return bucket === 0 ? 0 : Math.round(2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
+  }
+  return null;
+}

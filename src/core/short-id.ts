@@ -1,0 +1,19 @@
+/** A short id is a name for a task that people can read and say, such as `K7Q2-9XMD`. It is a 40-bit hash of the task's uid. */
+
+/** Crockford's base 32, which omits letters that look like digits. */
+const DIGITS = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
+const UID_LENGTH = 26;
+
+/** @param id a task id or a uid */
+export const shortIdOf = (id: string): string => `${fourDigits(id, 0x811c9dc5)}-${fourDigits(id, 0x9e3779b9)}`;
+
+export const isShortId = (text: string): boolean => /^[0-9a-z]{4}-[0-9a-z]{4}$/i.test(text);
+
+function fourDigits(id: string, seed: number): string {
+  let hash = seed;
+  for (let at = 0; at < UID_LENGTH; at++) {
+    hash = Math.imul(hash ^ id.charCodeAt(at), 0x5bd1e995);
+    hash ^= hash >>> 15;
+  }
+  return [15, 10, 5, 0].map((shift) => DIGITS[(hash >>> shift) & 31]).join('');
+}

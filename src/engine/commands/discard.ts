@@ -1,0 +1,40 @@
+/** Discards the dead letters of one kind. It works in steps, so that other calls go on in between. */
+
+import { mayUse } from '../../core/api-key.ts';
+import { DEAD_TIER } from '../../core/bounds.ts';
+import { invalid } from '../../core/errors.ts';
+import { failureKind } from '../../core/reason.ts';
+import type { Engine } from '../engine.ts';
+import { forAll } from '../state/cache-miss.ts';
+import { stepsOf } from '../state/steps.ts';
+import { end, isPastRetention, stateOf } from '../state/transitions.ts';
+
+/** @param only the prefixes of the caller's API key. Null: all topics */
+export async function discardDeadLetters(
+  engine: Engine,
+  { prefix = '', reason }: { readonly prefix?: string; readonly reason: string },
+  only: readonly string[] | null,
+): Promise<{ readonly discarded: number }> {
+  if (typeof reason !== 'string')
+    throw invalid('/reason', reason, 'the reason of a group of dead letters', '"timeout"');
+  const { state, env, topicScan } = engine;
+  const names = await topicScan.below(
+    `${prefix}*`,
+    (topic) => topic.counts().dead > 0 && (only === null || mayUse(only, topic.name)),
+  );
+  let discarded = 0;
+  for (const name of names) {
+    for (const places of stepsOf(await engine.execute(() => state.topic(name).log(DEAD_TIER)))) {
+      discarded += await engine.step(() => {
+        const now = env.now();
+        const letters = state
+          .all('task', places)
+          .filter((task) => stateOf(state.topic(name), task, now) === 'dead' && !isPastRetention(task, now))
+          .filter((task) => failureKind(task) === reason);
+        forAll(letters, (task) => end(state, task, 'cancelled', { reason: 'discarded', leaseId: null }, now));
+        return letters.length;
+      });
+    }
+  }
+  return { discarded };
+}

@@ -1,0 +1,119 @@
+/**
+ * The activity is what has happened on this server in the last minute, by scope and by worker, in intervals of ten seconds.
+ * `services/history-recorder.ts` collects it from all servers.
+ *
+ * An interval has room for a fixed number of scopes (Q10). It begins with the busiest scopes of the interval before, and admits
+ * others at their first event. So the counts of a scope in an interval are complete or absent.
+ */
+import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
+import { DEAD_TIER } from '../../core/bounds.ts';
+import { observe } from '../../core/histogram.ts';
+import type { Task, TaskRow } from '../../storage/tables.ts';
+import { isFailure } from '../state/task-row.ts';
+import type { Topic } from '../state/topic.ts';
+import { busiest, countEvents, noEvents } from './scopes.ts';
+
+export const INTERVAL_MS = 10_000;
+const KEPT_MS = 60_000;
+/** The maximum number of topics, of prefixes and of workers in an interval. */
+const TRACKED = 1_000;
+/** The number of topics, and of prefixes, that an interval reports and passes on to the next one. */
+const REPORTED = 100;
+export const TOPICS_OF_WORKER = 5;
+
+type Events = ReturnType<typeof noEvents>;
+type Change = 'enqueued' | 'leased' | 'completed' | 'failed' | 'deadLettered';
+export type WorkerActivity = Pick<WorkerInfo, 'name' | 'completed' | 'failed' | 'recentTopics'>;
+
+interface Interval {
+  readonly at: number;
+  readonly topics: Map<string, Events>;
+  readonly prefixes: Map<string, Events>;
+  readonly workers: Map<string | null, { completed: number; failed: number; readonly topics: Set<string> }>;
+}
+
+export class Activity {
+  /** The oldest interval first. */
+  #intervals: readonly Interval[] = [];
+
+  /** Counts the change of a task. @param before null: the row is new @param by -1 rolls the count back */
+  count(topic: Topic, before: TaskRow | null, after: Task, by: 1 | -1): void {
+    const change = changeOf(before, after);
+    if (change === null) return;
+    const { topics, prefixes, workers } = this.#intervalAt(after.changedAt);
+    const ms = before === null ? 0 : after.changedAt - (change === 'leased' ? before.changedAt : before.leasedAt!);
+    add(topics, topic.name, change, ms, by);
+    for (let { prefix } = topic; prefix.parent !== null; prefix = prefix.parent)
+      add(prefixes, prefix.key.prefix, change, ms, by);
+    if (before === null || (change !== 'completed' && change !== 'failed')) return;
+    if (!workers.has(before.worker) && workers.size < TRACKED)
+      workers.set(before.worker, { completed: 0, failed: 0, topics: new Set() });
+    const worker = workers.get(before.worker);
+    if (worker === undefined) return;
+    worker[change] = Math.max(0, worker[change] + by);
+    if (worker.topics.size < TOPICS_OF_WORKER) worker.topics.add(topic.name);
+  }
+
+  /** The events of the intervals that have ended. */
+  recentEvents(now: number): RecentEvents {
+    const ended = this.#recent(now).filter(({ at }) => at + INTERVAL_MS <= now);
+    return { intervals: ended.map((interval) => ({ at: interval.at, scopes: busiestOf(interval) })) };
+  }
+
+  /** One entry for each worker and interval. */
+  workers(now: number): readonly WorkerActivity[] {
+    return this.#recent(now).flatMap(({ workers }) =>
+      [...workers].map(([name, { completed, failed, topics }]) => ({
+        name,
+        completed,
+        failed,
+        recentTopics: [...topics],
+      })),
+    );
+  }
+
+  #recent(now: number): readonly Interval[] {
+    return this.#intervals.filter(({ at }) => at + KEPT_MS > now && at <= now);
+  }
+
+  #intervalAt(now: number): Interval {
+    const last = this.#intervals.at(-1);
+    // A slow call can bring a time of the interval before. Only a much earlier time means that the clock was set back.
+    if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
+    const next: Interval = {
+      at: now - (now % INTERVAL_MS),
+      topics: new Map(),
+      prefixes: new Map(),
+      workers: new Map(),
+    };
+    for (const { scope } of last === undefined ? [] : busiestOf(last))
+      (last!.topics.has(scope) ? next.topics : next.prefixes).set(scope, noEvents(scope));
+    this.#intervals = [...this.#recent(now), next];
+    return next;
+  }
+}
+
+const busiestOf = ({ topics, prefixes }: Interval): readonly Events[] =>
+  busiest([...prefixes.values(), ...topics.values()].filter(countEvents), REPORTED, countEvents);
+
+function changeOf(before: TaskRow | null, after: Task): Change | null {
+  if (before === null) {
+    if ((after as TaskRow).tier === DEAD_TIER) return 'deadLettered';
+    // A task that moves gets a new row too, but later than its enqueue or after an attempt.
+    return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
+  }
+  if (before.status !== 'leased') return after.status === 'leased' ? 'leased' : null;
+  return after.status === 'done' ? 'completed' : isFailure(before, after as TaskRow) ? 'failed' : null;
+}
+
+function add(scopes: Map<string, Events>, scope: string, change: Change, ms: number, by: number): void {
+  let events = scopes.get(scope);
+  if (events === undefined) {
+    if (scopes.size >= TRACKED) return;
+    events = noEvents(scope);
+    scopes.set(scope, events);
+  }
+  if (change === 'leased') observe(events.wait, ms, by);
+  else events[change] = Math.max(0, events[change] + by);
+  if (change === 'completed' || change === 'failed') observe(events.run, ms, by);
+}

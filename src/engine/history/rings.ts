@@ -1,0 +1,36 @@
+/**
+ * The table `history` holds one ring of rows for each span. A row sums up one step of time. A later step overwrites it, so the
+ * table has a fixed size and needs no deletes.
+ */
+import type { HistorySpan, ScopeEvents, TopicCounts } from '../../api/queue.ts';
+import type { HistoryRow, KeyOf } from '../../storage/tables.ts';
+import { INTERVAL_MS } from './activity.ts';
+
+export const RINGS: Readonly<Record<HistorySpan, { readonly stepMs: number; readonly steps: number }>> = {
+  '5m': { stepMs: INTERVAL_MS, steps: 30 },
+  '1h': { stepMs: 30_000, steps: 120 },
+  '1d': { stepMs: 600_000, steps: 144 },
+  '7d': { stepMs: 3_600_000, steps: 168 },
+};
+
+/** An idle queue records one interval in this time. A longer gap means that no server was running. */
+export const HEARTBEAT_MS = 300_000;
+
+/** The number of rows in a ring. The extra rows tell the state at the start of the span. */
+export const slotsOf = (span: HistorySpan): number =>
+  RINGS[span].steps + Math.ceil(HEARTBEAT_MS / RINGS[span].stepMs) + 1;
+
+/** The start of the step that contains a time. */
+export const stepOf = (span: HistorySpan, at: number): number => at - (at % RINGS[span].stepMs);
+
+export const keyOfStep = (span: HistorySpan, at: number): KeyOf<'history'> => ({
+  span,
+  slot: Math.floor(at / RINGS[span].stepMs) % slotsOf(span),
+});
+
+/** The events of one scope in one step, and its counts at the end. */
+export interface Sample extends ScopeEvents {
+  readonly counts: TopicCounts;
+}
+
+export const samplesOf = ({ value }: HistoryRow): readonly Sample[] => JSON.parse(value) as Sample[];

@@ -1,0 +1,48 @@
+/** A scope is a topic, or a prefix such as `crawl/*`. The history has room for few scopes, and this file chooses them. */
+import type { ScopeEvents } from '../../api/queue.ts';
+import { addHistograms } from '../../core/histogram.ts';
+import { isPrefix } from '../../core/names.ts';
+
+export const noEvents = (scope: string) => ({
+  scope,
+  enqueued: 0,
+  completed: 0,
+  failed: 0,
+  deadLettered: 0,
+  wait: [] as number[],
+  run: [] as number[],
+});
+
+export const countEvents = ({ enqueued, completed, failed, deadLettered, wait }: ScopeEvents): number =>
+  enqueued + completed + failed + deadLettered + Number(wait.length > 0);
+
+/** Adds up the events of each scope. For other fields, the last value wins. */
+export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E[] {
+  const sums = new Map<string, E>();
+  for (const events of all) {
+    const sum = sums.get(events.scope) ?? noEvents(events.scope);
+    sums.set(events.scope, {
+      ...events,
+      enqueued: sum.enqueued + events.enqueued,
+      completed: sum.completed + events.completed,
+      failed: sum.failed + events.failed,
+      deadLettered: sum.deadLettered + events.deadLettered,
+      wait: addHistograms(sum.wait, events.wait),
+      run: addHistograms(sum.run, events.run),
+    });
+  }
+  return [...sums.values()];
+}
+
+/** Keeps `limit` prefixes and `limit` topics with the highest weight. Shorter prefixes come first, so `*` always stays. */
+export function busiest<T extends { readonly scope: string }>(
+  all: Iterable<T>,
+  limit: number,
+  weightOf: (one: T) => number,
+): readonly T[] {
+  const sorted = [...all].sort((a, b) => weightOf(b) - weightOf(a));
+  const prefixes = sorted.filter(({ scope }) => isPrefix(scope)).sort((a, b) => depthOf(a) - depthOf(b));
+  return [...prefixes.slice(0, limit), ...sorted.filter(({ scope }) => !isPrefix(scope)).slice(0, limit)];
+}
+
+const depthOf = ({ scope }: { readonly scope: string }): number => scope.split('/').length;

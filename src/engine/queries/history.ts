@@ -1,0 +1,116 @@
+/** Reads the table `history` for charts, and compares today with yesterday. */
+import {
+  type Backlogs,
+  HISTORY_SPANS,
+  type History,
+  type HistorySpan,
+  type ScopeEvents,
+  type TopicCounts,
+  type Trend,
+  type Trends,
+} from '../../api/queue.ts';
+import { invalid, QueueError } from '../../core/errors.ts';
+import { percentile } from '../../core/histogram.ts';
+import { checkTopics, isPrefix } from '../../core/names.ts';
+import type { Engine } from '../engine.ts';
+import { INTERVAL_MS } from '../history/activity.ts';
+import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf } from '../history/rings.ts';
+import { noEvents, sumByScope } from '../history/scopes.ts';
+import { sumOf } from './merge-answers.ts';
+
+/** The recorder may be this late before a missing row counts as an idle interval. */
+const LATE_MS = 2 * INTERVAL_MS;
+/** The number of rows that are read and parsed in one turn of the event loop. */
+const ROWS_PER_READ = 25;
+const HOUR_MS = 3_600_000;
+
+interface Step {
+  readonly startsAt: number;
+  readonly endsAt: number;
+  readonly samples: readonly Sample[];
+}
+
+/** The steps of a ring, the oldest first. All callers share one read. */
+async function readRing(engine: Engine, span: HistorySpan): Promise<readonly Step[]> {
+  const { store, scanCache, topicScan, env } = engine;
+  if (!engine.owns('history', {})) throw new QueueError('not-owner');
+  const steps = await scanCache.share(`history of ${span}`, async () => {
+    const keys = Array.from({ length: slotsOf(span) }, (_, slot) => ({ span, slot }));
+    const found: Step[] = [];
+    for (let from = 0; from < keys.length; from += ROWS_PER_READ) {
+      for (const row of await store.read('history', keys.slice(from, from + ROWS_PER_READ)))
+        if (row !== null) found.push({ startsAt: row.startsAt, endsAt: row.endsAt, samples: samplesOf(row) });
+      await topicScan.pause();
+    }
+    return found.sort((a, b) => a.startsAt - b.startsAt);
+  });
+  return steps.filter(({ endsAt }) => endsAt <= env.now());
+}
+
+export async function history(engine: Engine, scope: string, span: HistorySpan = '1h'): Promise<History> {
+  checkTopics(scope);
+  if (!HISTORY_SPANS.includes(span)) throw invalid('/span', span, `one of ${HISTORY_SPANS.join(', ')}`, '1d');
+  const ring = await readRing(engine, span);
+  const { stepMs, steps } = RINGS[span];
+  const until = Math.max(ring.at(-1)?.endsAt ?? 0, stepOf('5m', engine.env.now() - LATE_MS));
+  const at = Array.from({ length: steps }, (_, index) => stepOf(span, until - 1) - (steps - 1 - index) * stepMs);
+  const samples = at.map((time): Sample | null => {
+    const step = ring.findLast(({ startsAt }) => startsAt <= time);
+    const sample = step?.samples.find((one) => one.scope === scope);
+    if (step === undefined || sample === undefined || time >= step.endsAt + HEARTBEAT_MS) return null;
+    // The recorder skips intervals in which nothing has changed.
+    return step.startsAt === time ? sample : { ...noEvents(scope), counts: sample.counts };
+  });
+  const series = (read: (sample: Sample) => number | null) => samples.map((sample) => sample && read(sample));
+  const percentiles = (name: 'wait' | 'run') => {
+    const of = (share: number) => series((sample) => percentile(sample[name], share));
+    return { p50: of(0.5), p95: of(0.95), p99: of(0.99) };
+  };
+  return {
+    stepMs,
+    until,
+    at,
+    enqueued: series(({ enqueued }) => enqueued),
+    completed: series(({ completed }) => completed),
+    failed: series(({ failed }) => failed),
+    deadLettered: series(({ deadLettered }) => deadLettered),
+    ready: series(({ counts }) => counts.ready),
+    delayed: series(({ counts }) => counts.delayed),
+    leased: series(({ counts }) => counts.leased),
+    dead: series(({ counts }) => counts.dead),
+    waitMs: percentiles('wait'),
+    runMs: percentiles('run'),
+  };
+}
+
+export async function trends(engine: Engine): Promise<Trends> {
+  const ring = await readRing(engine, '7d');
+  const hour = stepOf('7d', engine.env.now());
+  const sumOfHours = (fromHoursAgo: number, toHoursAgo: number): readonly ScopeEvents[] => {
+    const [from, to] = [hour - fromHoursAgo * HOUR_MS, hour - toHoursAgo * HOUR_MS];
+    const steps = ring.filter(({ startsAt }) => startsAt >= from && startsAt <= to);
+    return sumByScope(steps.flatMap(({ samples }) => samples)).filter(({ run }) => run.length > 0);
+  };
+  const earlier = sumOfHours(47, 24);
+  return {
+    trends: sumOfHours(1, 0).flatMap((recent) => {
+      const yesterday = earlier.find(({ scope }) => scope === recent.scope);
+      return yesterday ? [{ scope: recent.scope, recent: periodOf(recent), yesterday: periodOf(yesterday) }] : [];
+    }),
+  };
+}
+
+const periodOf = ({ completed, failed, wait, run }: ScopeEvents): Trend['recent'] => ({
+  completed,
+  failed,
+  waitMs: percentile(wait, 0.95),
+  runMs: percentile(run, 0.95),
+});
+
+/** This server's share of the counts of some scopes. It reads only memory: a scope that is not resident has no tasks. */
+export function backlogs({ state }: Engine, { scopes }: { readonly scopes: readonly string[] }): Backlogs {
+  const { prefixes, topics } = state;
+  const partsOf = (scope: string): readonly (TopicCounts | undefined)[] =>
+    isPrefix(scope) ? prefixes.in(scope).map((key) => prefixes.find(key)) : [topics.get(scope)?.counts()];
+  return { counts: scopes.map((scope) => sumOf(partsOf(scope).filter((part) => part !== undefined))) };
+}

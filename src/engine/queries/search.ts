@@ -1,0 +1,197 @@
+/**
+ * Finds tasks across topics. The store has no index over all topics, so a search reads a bounded number of them, the largest
+ * first, and reports what it has covered. See docs/adr/0018-history-and-search.md.
+ */
+import type { FindTasksRequest, FoundTasks, SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
+import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
+import { ANSWER_BYTES, DEAD_TIER, MESSAGE_ID_BYTES } from '../../core/bounds.ts';
+import { QueueError } from '../../core/errors.ts';
+import { messageIdKey, uidKey } from '../../core/message.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import type { Engine } from '../engine.ts';
+import { STEP } from '../state/steps.ts';
+import { type AnyTask, parseTaskId } from '../state/task-id.ts';
+import type { Topic } from '../state/topic.ts';
+import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
+import { TopK } from '../util/top-k.ts';
+import { checkState, previewOf, readPage } from './list-tasks.ts';
+import { mergeFoundTasks, SEARCH_RESULTS } from './merge-answers.ts';
+import { summaryOf } from './topic-info.ts';
+
+type Only = readonly string[] | null;
+
+/** The number of topics that one call reads: to look up an id, to filter their tasks, and to list their newest tasks. */
+const TOPICS = { lookUp: 5_000, filter: 200, list: 50 };
+/** The number of rows, and of bytes, that one call of `findTasks` reads. */
+const ROWS = 20_000;
+const BYTES = 4 * ANSWER_BYTES;
+/** Up to this many active topics, a scan is so short that its result is not cached. */
+const FEW_TOPICS = 1_000;
+/** A search for an id counts each dead letter as this many tasks, because people often look for a task that has failed. */
+const DEAD_WEIGHT = 1_000;
+
+/** Visits the active topics below a prefix, within the prefixes of the caller's key. */
+async function eachTopic({ topicScan }: Engine, prefix: string, only: Only, visit: (topic: Topic) => void) {
+  for (const begin of only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix)))
+    await topicScan.each(visit, begin);
+}
+
+const shared = <T>({ state, scanCache }: Engine, query: readonly unknown[], only: Only, scan: () => Promise<T>) =>
+  state.residents.activeCount <= FEW_TOPICS ? scan() : scanCache.share(JSON.stringify(query), scan, only);
+
+/** An upper bound for the number of a topic's tasks in a state. @param state undefined: any state */
+function weightOf(topic: Topic, state: TaskState | undefined): number {
+  const counts = topic.counts();
+  if (state !== undefined && state in counts) return counts[state as keyof typeof counts];
+  const rows = topic.logs.reduce((sum, { nextId, trimmed }) => sum + nextId - trimmed, 0);
+  return state === undefined
+    ? rows + counts.delayed + counts.dead * DEAD_WEIGHT
+    : rows - counts.ready - counts.leased - counts.dead;
+}
+
+/** The topics with the most tasks in a state, and the number of all topics with such tasks. */
+const largestTopics = (engine: Engine, prefix: string, only: Only, state: TaskState | undefined) =>
+  shared(engine, ['largest', prefix, state], only, async () => {
+    const best = new TopK<Topic>(state === undefined ? TOPICS.lookUp : TOPICS.filter);
+    let count = 0;
+    await eachTopic(engine, prefix, only, (topic) => {
+      const weight = weightOf(topic, state);
+      if (weight <= 0) return;
+      count++;
+      best.add(topic, weight);
+    });
+    return { count, topics: best.take() };
+  });
+
+export async function search(
+  engine: Engine,
+  { text = '', prefix = '' }: { readonly text?: string; readonly prefix?: string },
+  only: Only,
+): Promise<SearchResult> {
+  const part = String(text).toLowerCase();
+  const named = await shared(engine, ['named', prefix, part], only, async () => {
+    const found = { topics: [] as Topic[], count: 0 };
+    await eachTopic(engine, prefix, only, (topic) => {
+      if (part !== '' && topic.name.toLowerCase().includes(part) && found.count++ < SEARCH_RESULTS)
+        found.topics.push(topic);
+    });
+    return found;
+  });
+  const largest = await largestTopics(engine, prefix, only, undefined);
+  // `execute` waits for earlier commits, so the answer is as new as any earlier one.
+  await engine.execute(() => null);
+  const tasks: TaskInfo[] = [];
+  let searchedTopics = 0;
+  while (part !== '' && searchedTopics < largest.topics.length && tasks.length < SEARCH_RESULTS) {
+    const some = largest.topics.slice(searchedTopics, searchedTopics + STEP);
+    const hits = await topicsWithId(
+      engine,
+      some.filter(({ isHandedOver }) => !isHandedOver),
+      String(text),
+    );
+    for (const name of hits.slice(0, SEARCH_RESULTS - tasks.length))
+      tasks.push(...(await taskWithId(engine, name, String(text))));
+    searchedTopics += some.length;
+    await engine.topicScan.pause();
+  }
+  const topics = named.topics.map(summaryOf);
+  return { tasks, topics, matchingTopics: named.count, activeTopics: largest.count, searchedTopics };
+}
+
+/** The topics that have a row for a task id or a message id. It reads the store, so that the cache keeps its rows. */
+async function topicsWithId({ store }: Engine, topics: readonly Topic[], text: string): Promise<readonly string[]> {
+  const id = parseTaskId(text);
+  const messageId = id === null ? text : 'messageId' in id ? id.messageId : null;
+  const keys = [
+    ...(messageId === null || messageId.length > MESSAGE_ID_BYTES ? [] : [messageIdKey(messageId)]),
+    ...(id === null ? [] : [uidKey(id.uid)]),
+  ];
+  const rows: ({ readonly topic: string; readonly uid: string } | null)[] = [
+    ...(await store.read(
+      'message',
+      topics.flatMap(({ name }) => keys.map((key) => ({ topic: name, key }))),
+    )),
+  ];
+  if (id !== null && 'place' in id) {
+    const { uid, place } = id;
+    if ('dueAt' in place) {
+      const delaying = topics.filter((topic) => topic.counts().delayed > 0);
+      rows.push(
+        ...(await store.read(
+          'delayed',
+          delaying.map(({ name }) => ({ topic: name, uid, ...place })),
+        )),
+      );
+    } else if (place.tier <= DEAD_TIER) {
+      const long = topics.filter((topic) => (topic.find(place.tier)?.nextId ?? 0) > place.id);
+      rows.push(
+        ...(await store.read(
+          'task',
+          long.map(({ name }) => ({ topic: name, ...place })),
+        )),
+      );
+    }
+  }
+  return [...new Set(rows.flatMap((row) => (row !== null && (id === null || row.uid === id.uid) ? [row.topic] : [])))];
+}
+
+/** A preview of the topic's task with this task id or message id. Empty: the task has gone meanwhile. */
+function taskWithId(engine: Engine, name: string, text: string): Promise<readonly TaskInfo[]> {
+  const { state, env } = engine;
+  return engine.execute(() => {
+    const [topic, now] = [state.topic(name), env.now()];
+    let task: AnyTask | null = null;
+    try {
+      task = parseTaskId(text) ? find(state, topic, text, now) : resolvePointer(state, topic, messageIdKey(text), null);
+    } catch (error) {
+      if (!(error instanceof QueueError && error.code === 'task-not-found')) throw error;
+    }
+    return task === null || isPastRetention(task, now) ? [] : [previewOf(topic, task, now)];
+  });
+}
+
+export async function findTasks(engine: Engine, request: FindTasksRequest, only: Only): Promise<FoundTasks> {
+  const { prefix = '', state, contains = '', reason } = request;
+  checkState(state);
+  const limit = optionalInteger(request.limit, '/limit', 1, 100) ?? 50;
+  const isFiltered = contains !== '' || reason !== undefined;
+  const largest = await largestTopics(engine, prefix, only, state);
+  const topics = largest.topics.slice(0, isFiltered ? TOPICS.filter : TOPICS.list);
+  // Each topic gets a share of the budget, so that a large one cannot hide the others.
+  const maxRows = Math.max(STEP, Math.floor(ROWS / Math.max(1, topics.length)));
+  const ofTopic = isFiltered ? limit : Math.min(limit, Math.ceil((4 * limit) / Math.max(1, topics.length)));
+  const filters = {
+    contains,
+    ...(reason !== undefined && { reason }),
+    order: 'newest',
+    preview: true,
+    limit: ofTopic,
+  } as const;
+  await engine.execute(() => null);
+  const tasks = new Map<string, TaskInfo>();
+  const read = { searchedTopics: 0, searchedTasks: 0, bytes: 0, isComplete: true };
+  for (const topic of topics) {
+    if (topic.isHandedOver || read.searchedTasks >= ROWS || read.bytes >= BYTES) break;
+    // A list of all states ends with the dead letters, and may never reach them.
+    const deadFirst = state === undefined && isFiltered && topic.counts().dead > 0;
+    for (const wanted of deadFirst ? (['dead', state] as const) : [state]) {
+      const page = await readPage(engine, topic, { ...filters, ...(wanted && { state: wanted }) }, maxRows);
+      for (const task of page.tasks) tasks.set(task.id, task);
+      read.searchedTasks += page.readRows;
+      read.bytes += page.readBytes;
+      read.isComplete &&= page.after === undefined;
+    }
+    read.searchedTopics++;
+    await engine.topicScan.pause();
+  }
+  const { searchedTopics, searchedTasks } = read;
+  const isComplete = read.isComplete && searchedTopics === largest.count;
+  const found = {
+    tasks: [...tasks.values()],
+    matchingTopics: largest.count,
+    searchedTopics,
+    searchedTasks,
+    isComplete,
+  };
+  return mergeFoundTasks([found], { limit });
+}

@@ -1,0 +1,137 @@
+/** The history behind the dashboard's charts. */
+import { expect, test } from 'vitest';
+import { MERGES } from '../../src/engine/bindings.ts';
+import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
+import { Server } from './support/server.ts';
+
+const HOUR = 3_600_000;
+const START = 480_000 * HOUR;
+const RECORDING = { recordsHistory: true };
+
+async function recording(): Promise<Server> {
+  const server = new Server(START);
+  await server.start(RECORDING);
+  return server;
+}
+
+/** Enqueues tasks, lets them wait and run, and completes all but one. */
+async function work(server: Server, topic: string, waitMs: number, runMs: number): Promise<void> {
+  const { queue } = server;
+  await queue.enqueue(
+    topic,
+    Array.from({ length: 10 }, () => ({ payload: 1 })),
+  );
+  await server.pass(waitMs);
+  const [failed, ...others] = (await queue.lease({ topics: [topic], max: 10, worker: 'w' })).map(({ leaseId }) => ({
+    leaseId,
+  }));
+  await server.pass(runMs);
+  await queue.settle({ ack: others, nack: [{ ...failed!, dead: true }] });
+}
+
+const sum = (series: readonly (number | null)[]): number =>
+  series.reduce<number>((sum, value) => sum + (value ?? 0), 0);
+const highest = (series: readonly (number | null)[]): number => Math.max(...series.map((value) => value ?? 0));
+
+test('records rates, backlog and durations for all topics, a prefix and a topic, and keeps them over a restart', async () => {
+  const server = await recording();
+  await work(server, 'mail/a', 4_000, 500);
+  await server.queue.enqueue('other', [{ payload: 1 }, { payload: 2, delayMs: HOUR }]);
+  expect((await server.queue.workers()).workers).toMatchObject([{ completed: 9, failed: 1, recentTopics: ['mail/a'] }]);
+  await server.pass(20_000);
+  await server.queue.stop();
+  await server.start(RECORDING);
+  await server.pass(20_000);
+  for (const span of ['5m', '1h', '1d', '7d'] as const) {
+    for (const [scope, enqueued, ready] of [
+      ['*', 12, 1],
+      ['mail/*', 10, 0],
+      ['mail/a', 10, 0],
+    ] as const) {
+      const history = await server.queue.history(scope, { span });
+      const events = [history.enqueued, history.completed, history.failed, history.deadLettered];
+      expect(events.map(sum), `${scope} ${span}`).toEqual([enqueued, 9, 1, 1]);
+      expect([history.ready.at(-1), history.dead.at(-1)]).toEqual([ready, 1]);
+      expect(Math.abs(highest(history.waitMs.p95) / 4_000 - 1)).toBeLessThan(0.13);
+      expect(Math.abs(highest(history.runMs.p50) / 500 - 1)).toBeLessThan(0.13);
+    }
+  }
+});
+
+test('an idle queue writes once in five minutes, and only a stopped one leaves a gap', async () => {
+  const server = await recording();
+  await server.queue.enqueue('stuck', { payload: 1 });
+  await server.pass(30_000);
+  const before = server.store.commits;
+  await server.pass(15 * 60_000);
+  expect(server.store.commits - before).toBe(3);
+  const { ready, enqueued } = await server.queue.history('stuck', { span: '5m' });
+  expect([new Set(ready), new Set(enqueued)]).toEqual([new Set([1]), new Set([0])]);
+  await server.queue.stop();
+  await server.pass(20 * 60_000);
+  await server.start(RECORDING);
+  await server.pass(30_000);
+  expect((await server.queue.history('stuck')).ready.slice(-20)).toEqual([...Array(18).fill(null), 1, 1]);
+});
+
+test('Q10: among thousands of topics it keeps the busy one, and the sums stay exact', async () => {
+  const server = await recording();
+  await work(server, 'mail/busy', 10_000, 10);
+  await Promise.all(
+    Array.from({ length: 1_500 }, (_, host) => server.queue.enqueue(`crawl/${host}/x`, { payload: 1 })),
+  );
+  await work(server, 'mail/busy', 10, 10);
+  await server.pass(20_000);
+  const enqueued = async (scope: string) => sum((await server.queue.history(scope)).enqueued);
+  expect([await enqueued('*'), await enqueued('crawl/*'), await enqueued('mail/busy')]).toEqual([1_520, 1_500, 20]);
+  for (const { value } of await server.store.scan('history', null, 100))
+    expect(JSON.parse(value).length).toBeLessThanOrEqual(40);
+});
+
+test('does not count a refused commit', async () => {
+  const server = await recording();
+  await server.queue.enqueue('mail', { payload: 1 });
+  server.store.isFailing = true;
+  await expect(server.queue.enqueue('mail', [{ payload: 2 }, { payload: 3, delayMs: 1 }])).rejects.toThrow();
+  server.store.isFailing = false;
+  await server.pass(20_000);
+  expect(sum((await server.queue.history('mail')).enqueued)).toBe(1);
+});
+
+test('adds up the events and the backlogs of several servers', async () => {
+  const [first, second] = [new Server(START), new Server(START)];
+  const both = () => [first.queue, second.queue];
+  await second.start();
+  await first.start({
+    ...RECORDING,
+    cluster: {
+      enqueue: second.queue.enqueue,
+      topic: second.queue.topic,
+      rescue: async () => [],
+      recentEvents: async () => MERGES.recentEvents(await Promise.all(both().map((queue) => queue.recentEvents()))),
+      backlogs: async (request) =>
+        MERGES.backlogs(await Promise.all(both().map((queue) => queue.backlogs(request))), request),
+    },
+  });
+  await work(first, 'mail/a', 10, 10);
+  await work(second, 'mail/b', 10, 10);
+  await second.pass(20_000);
+  await first.pass(20_000);
+  const { completed, dead } = await first.queue.history('mail/*');
+  expect([sum(completed), dead.at(-1)]).toEqual([18, 2]);
+});
+
+test('tells what got slower since yesterday, and shows a key only its own topics', async () => {
+  const server = await recording();
+  for (const runMs of [100, 3_000]) {
+    await server.queue.stop();
+    await server.pass(25 * HOUR);
+    await server.start(RECORDING);
+    await work(server, 'mail/a', 10, runMs);
+    await work(server, 'other', 10, 100);
+    await server.pass(20_000);
+  }
+  const { trends } = await new ScopedQueue(server.queue, ['mail/']).trends();
+  expect(trends.map(({ scope }) => scope)).toEqual(['mail/*', 'mail/a']);
+  expect(trends[1]!.recent.runMs! / trends[1]!.yesterday.runMs!).toBeGreaterThan(20);
+});

@@ -1,0 +1,86 @@
+/** Finding tasks without knowing their topic, and the kinds of failures. */
+import { expect, test } from 'vitest';
+import { failureKind } from '../../src/core/reason.ts';
+import { shortIdOf } from '../../src/core/short-id.ts';
+import { started } from './support/server.ts';
+
+test('finds a task by each form of its id, also after it has moved, and topics by a part of their names', async () => {
+  const { queue } = await started();
+  await queue.enqueue('crawl/a', [{ payload: 0 }, { payload: 0 }]);
+  const tasks = await queue.enqueue('billing/Invoices', [
+    { payload: 1, priority: 9 },
+    { payload: 2, messageId: 'invoice-2041' },
+    { payload: 3, delayMs: 60_000 },
+    { payload: 4 },
+  ]);
+  const [leased] = await queue.lease({ topics: ['billing/*'] });
+  await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+  for (const { id } of tasks) {
+    expect((await queue.search({ text: id! })).tasks, id!).toMatchObject([{ id, topic: 'billing/Invoices' }]);
+    expect((await queue.findTasks({ contains: shortIdOf(id!).toLowerCase() })).tasks).toMatchObject([{ id }]);
+  }
+  expect(await queue.search({ text: 'invoice-2041' })).toMatchObject({ tasks: [{ payload: '2' }], searchedTopics: 2 });
+  expect(await queue.search({ text: 'invoices' })).toMatchObject({
+    tasks: [],
+    topics: [{ topic: 'billing/Invoices' }],
+  });
+  const ofOtherKey = { tasks: [], topics: [], activeTopics: 1 };
+  for (const text of ['invoice-2041', 'invoices'])
+    expect(await queue.search({ text }, ['crawl/'])).toMatchObject(ofOtherKey);
+  expect((await queue.findTasks({}, ['crawl/'])).tasks.map(({ topic }) => topic)).toEqual(['crawl/a', 'crawl/a']);
+});
+
+test('Q10: reads a bounded number of topics, those with dead letters first, and says so', async () => {
+  const server = await started();
+  const { queue } = server;
+  await Promise.all(Array.from({ length: 5_100 }, (_, host) => queue.enqueue(`crawl/${host}`, { payload: host })));
+  await server.pass(1_000);
+  await queue.enqueue('mail', { payload: 'to ada', messageId: 'welcome-ada' });
+  const [leased] = await queue.lease({ topics: ['mail'] });
+  await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+  const dead = { tasks: [{ state: 'dead' }] };
+  expect(await queue.search({ text: 'welcome-ada' })).toMatchObject({
+    ...dead,
+    searchedTopics: 5_000,
+    activeTopics: 5_101,
+  });
+  expect(await queue.findTasks({ contains: 'ADA' })).toMatchObject({ ...dead, searchedTopics: 200, isComplete: false });
+  expect(await queue.findTasks({ state: 'dead' })).toMatchObject({ ...dead, matchingTopics: 1, isComplete: true });
+  const all = await queue.findTasks({ limit: 5 });
+  expect([all.tasks.length, all.tasks[0]!.topic, all.searchedTopics]).toEqual([5, 'mail', 50]);
+});
+
+test('a group of dead letters with different names can be listed and discarded, within the prefixes of a key', async () => {
+  const { queue } = await started();
+  for (const tenant of ['acme', 'globex', 'initech']) {
+    await queue.enqueue(`hooks/${tenant}`, [{ payload: 1 }, { payload: 2 }]);
+    const leased = await queue.lease({ topics: [`hooks/${tenant}`], max: 2 });
+    const reasons = [`POST https://hooks.${tenant}.example/in failed: 503`, 'other'];
+    await queue.settle({ nack: leased.map(({ leaseId }, at) => ({ leaseId, dead: true, reason: reasons[at]! })) });
+  }
+  const reason = 'POST … failed: 503';
+  expect((await queue.deadLetterSummary()).groups).toMatchObject([{ reason, count: 3 }, { count: 3 }]);
+  expect((await queue.findTasks({ state: 'dead', reason })).tasks).toHaveLength(3);
+  expect(await queue.discardDeadLetters({ reason }, ['hooks/a'])).toEqual({ discarded: 1 });
+  expect(await queue.discardDeadLetters({ prefix: 'hooks/', reason })).toEqual({ discarded: 2 });
+  expect((await queue.topic('hooks/*')).counts.dead).toBe(3);
+});
+
+const JAVASCRIPT = `Error: x
+    at request (/app/node_modules/got/index.js:1:1)
+    at deliver (file:///app/src/hooks.js:12:9)
+    at async run (/app/src/main.js:3:1)`;
+const PYTHON = `Traceback (most recent call last):
+  File "/app/main.py", line 3, in run
+  File "/app/hooks.py", line 12, in deliver
+  File "/venv/lib/python3.12/site-packages/httpx/_api.py", line 7, in post`;
+
+test.each([
+  ['550 <ada@example.org> unknown', undefined, '550 <…> unknown'],
+  ['connect ETIMEDOUT smtp.example.org:25', undefined, 'connect ETIMEDOUT …'],
+  ['no tenant "acme"', { name: 'Error' }, 'no tenant …'],
+  ['acme answered 503', { name: 'HttpError', stack: JAVASCRIPT }, 'HttpError 503 at hooks.js:12'],
+  ['acme is gone', { name: 'OSError', code: 'EPIPE', stack: PYTHON }, 'OSError EPIPE at hooks.py:12'],
+])('the kind of the failure %s', (reason, error, kind) => {
+  expect(failureKind({ reason, history: JSON.stringify([{ error }]) })).toBe(kind);
+});
