@@ -15,6 +15,7 @@ import { builtinModules } from 'node:module';
 import { basename, dirname, join, relative } from 'node:path/posix';
 import type { Plugin } from 'rolldown';
 import manifest from '../package.json' with { type: 'json' };
+import { MARK } from '../src/core/mark.ts';
 import { describeSetting, SETTINGS } from '../src/core/settings.ts';
 import { documentedTypes } from './documented-types.ts';
 
@@ -97,7 +98,7 @@ async function buildCommonJs(): Promise<void> {
 }
 
 /** The pages at `/ui/`: one script and one style sheet. */
-async function buildDashboard(): Promise<void> {
+export async function buildDashboard(): Promise<void> {
   const { build: bundle } = await import('esbuild');
   const [from, to] = [join(root, 'src/dashboard'), join(root, 'dist/dashboard')];
   const entryPoints = [join(from, 'main.tsx'), join(from, 'style.css')];
@@ -112,7 +113,9 @@ async function buildDashboard(): Promise<void> {
     jsxImportSource: 'preact',
   });
   await cp(join(from, 'index.html'), join(to, 'index.html'));
-  await cp(join(root, 'node_modules/preact/LICENSE'), join(to, 'preact-license.txt'));
+  writeFileSync(join(to, 'mark.svg'), MARK);
+  for (const name of ['preact', 'uplot', 'lucide-preact'])
+    await cp(join(root, 'node_modules', name, 'LICENSE'), join(to, `${name}-license.txt`));
 }
 
 type Ranges = Readonly<Record<string, string>>;

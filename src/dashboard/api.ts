@@ -1,5 +1,9 @@
 /** Calls to the HTTP API, and a hook that polls it. */
 import { useEffect, useState } from 'preact/hooks';
+import type { TaskInfo } from '../api/queue.ts';
+
+/** In JSON, bytes are base64. */
+export type WireTask = TaskInfo & Partial<Readonly<Record<`${'payload' | 'result' | 'progress'}Base64`, string>>>;
 
 /** A refused call, or a server that does not answer. */
 export class CallError extends Error {
@@ -68,6 +72,8 @@ export interface Live<T> {
   readonly error: CallError | null;
   /** The time of the last successful read, in milliseconds since 1970. */
   readonly at: number;
+  /** False: the data are those of an earlier path. */
+  readonly isCurrent: boolean;
 }
 
 /**
@@ -76,7 +82,7 @@ export interface Live<T> {
  * @param path null: read nothing
  */
 export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
-  const [live, setLive] = useState<Live<T>>({ data: null, error: null, at: 0 });
+  const [live, setLive] = useState<Omit<Live<T>, 'isCurrent'> & { readonly of?: string }>({ data: null, error: null, at: 0 });
   useEffect(() => {
     if (path === null) return;
     const stop = new AbortController();
@@ -89,12 +95,12 @@ export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
       isLoading = true;
       try {
         const data = await call<T>('GET', path, undefined, stop.signal);
-        setLive({ data, error: null, at: Date.now() });
+        setLive({ data, error: null, at: Date.now(), of: path });
       } catch (error) {
         if (stop.signal.aborted) return;
         const { code } = error as CallError;
         // The page stops showing a task or topic that no longer exists.
-        setLive(({ data, at }) => ({ data: code.endsWith('-found') ? null : data, error: error as CallError, at }));
+        setLive((old) => ({ ...old, data: code.endsWith('-found') ? null : old.data, error: error as CallError }));
       }
       isLoading = false;
       if (stop.signal.aborted) return;
@@ -111,5 +117,5 @@ export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
       document.removeEventListener('visibilitychange', load);
     };
   }, [path, everyMs]);
-  return live;
+  return { ...live, isCurrent: live.of === path };
 }

@@ -1,40 +1,52 @@
 /** The frame around all pages: the caller's name, the menu, and the current page. */
+import { BookOpen, CalendarClock, Cpu, Gauge, KeyRound, Layers, ListChecks, type LucideIcon, MailX, Search as SearchIcon, Server as ServerIcon } from 'lucide-preact';
 import { type ComponentType, render } from 'preact';
-import { useContext, useLayoutEffect, useState } from 'preact/hooks';
+import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
-import type { Role } from '../core/api-key.ts';
 import { isRefused, path, storedKey, storeKey, useLive } from './api.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';
 import { Overview } from './pages/overview.tsx';
 import { Schedules } from './pages/schedules.tsx';
+import { Search } from './pages/search.tsx';
 import { Server } from './pages/server.tsx';
 import { TaskPage } from './pages/task-detail.tsx';
+import { Tasks } from './pages/tasks.tsx';
 import { TopicPage } from './pages/topic-detail.tsx';
 import { Topics } from './pages/topic-list.tsx';
 import { Workers } from './pages/workers.tsx';
-import { type Me, MeContext, Missing, NOBODY, Said } from './parts.tsx';
-import { type Route, to, useRoute } from './route.ts';
+import { Toast } from './parts/action.tsx';
+import { Icon, Missing } from './parts/basics.tsx';
+import { hasRole, type Me, MeContext, NOBODY, useMayObserve } from './rights.ts';
+import { type Route, to, toPrefix, useRoute } from './route.ts';
 
-const isFor = (me: Me, ...roles: readonly Role[]): boolean => roles.some((role) => me.roles.includes(role));
-const seesTopics = (me: Me): boolean => isFor(me, 'observe', 'admin');
+const seesTopics = (me: Me): boolean => hasRole(me, 'observe', 'admin');
 const seesAll = (me: Me): boolean => seesTopics(me) && me.prefixes === null;
 
-/** The pages, each with the roles that it requires. */
-const PAGES = [
-  { name: '', title: 'Overview', Page: Overview, isOpen: seesTopics },
-  { name: 'topics', title: 'Topics', Page: Topics, isOpen: () => true },
-  { name: 'dead', title: 'Dead letters', Page: DeadLetters, isOpen: seesTopics },
-  { name: 'workers', title: 'Workers', Page: Workers, isOpen: seesAll },
-  { name: 'schedules', title: 'Schedules', Page: Schedules, isOpen: (me) => isFor(me, 'produce', 'observe', 'admin') },
-  { name: 'server', title: 'Servers', Page: Server, isOpen: seesAll },
-  { name: 'keys', title: 'Keys', Page: Keys, isOpen: (me) => me.requiresKeys && seesAll(me) && isFor(me, 'admin') },
-] satisfies readonly {
+/** The pages, each with the roles that it requires. The menu lists those with an icon. */
+const PAGES: readonly {
   readonly name: string;
   readonly title: string;
+  readonly icon?: LucideIcon;
   readonly Page: ComponentType<{ readonly query: URLSearchParams }>;
   readonly isOpen: (me: Me) => boolean;
-}[];
+}[] = [
+  { name: '', title: 'Overview', icon: Gauge, Page: Overview, isOpen: seesTopics },
+  { name: 'tasks', title: 'Tasks', icon: ListChecks, Page: Tasks, isOpen: seesTopics },
+  { name: 'topics', title: 'Topics', icon: Layers, Page: Topics, isOpen: () => true },
+  { name: 'dead', title: 'Dead letters', icon: MailX, Page: DeadLetters, isOpen: seesTopics },
+  { name: 'workers', title: 'Workers', icon: Cpu, Page: Workers, isOpen: seesAll },
+  { name: 'schedules', title: 'Schedules', icon: CalendarClock, Page: Schedules, isOpen: (me) => hasRole(me, 'produce', 'observe', 'admin') },
+  { name: 'server', title: 'Servers', icon: ServerIcon, Page: Server, isOpen: seesAll },
+  { name: 'keys', title: 'Keys', icon: KeyRound, Page: Keys, isOpen: (me) => me.requiresKeys && seesAll(me) && hasRole(me, 'admin') },
+  { name: 'search', title: 'Search', Page: Search, isOpen: seesTopics },
+];
+
+const Brand = () => (
+  <a class="brand" href="#/">
+    <img src="mark.svg" alt="" /> Ebbmark
+  </a>
+);
 
 function App() {
   const [key, setKey] = useState(storedKey);
@@ -57,33 +69,40 @@ function Frame({ route }: { readonly route: Route }) {
   const { name } = caller;
   return (
     <MeContext.Provider value={caller}>
-      <header>
-        <a class="brand" href="#/">
-          Ebbmark
-        </a>
-        <nav aria-label="Pages">
-          {PAGES.filter(({ isOpen }) => isOpen(caller)).map((page) => (
-            <a key={page.name} href={to([page.name])} aria-current={page.name === route.path[0] ? 'page' : undefined}>
-              {page.title}
-            </a>
-          ))}
-        </nav>
-        <Search />
-        {name !== null && (
-          <span class="me">
-            {name}
-            {!isFor(caller, 'admin', 'produce') && <span class="quiet"> · read-only</span>}{' '}
-            <button type="button" onClick={() => storeKey(null)}>
-              Log out
-            </button>
-          </span>
-        )}
-      </header>
-      <Health />
-      <main>
-        <Page route={route} />
-      </main>
-      <Said />
+      <div class="frame">
+        <Brand />
+        <header>
+          <SearchBox route={route} />
+          {name !== null && (
+            <span class="me">
+              {name}
+              {!hasRole(caller, 'admin', 'produce') && <span class="quiet">read-only</span>}
+              <button type="button" onClick={() => storeKey(null)}>
+                Log out
+              </button>
+            </span>
+          )}
+        </header>
+        <aside>
+          <nav aria-label="Pages">
+            {PAGES.filter(({ icon, isOpen }) => icon && isOpen(caller)).map(({ name, title, icon }) => (
+              <a key={name} href={to([name])} aria-current={name === route.path[0] ? 'page' : undefined}>
+                <Icon of={icon!} />
+                {title}
+              </a>
+            ))}
+          </nav>
+          <a href="../docs">
+            <Icon of={BookOpen} />
+            HTTP API
+          </a>
+        </aside>
+        <main>
+          <Health />
+          <Page route={route} />
+        </main>
+      </div>
+      <Toast />
     </MeContext.Provider>
   );
 }
@@ -106,7 +125,7 @@ function Page({ route }: { readonly route: Route }) {
   const me = useContext(MeContext);
   useLayoutEffect(() => {
     const title = PAGES.find(({ name }) => name === page)?.title;
-    document.title = `${task ?? topic ?? title} · Ebbmark`;
+    document.title = `${task === undefined ? (topic ?? title) : `Task of ${topic}`} · Ebbmark`;
   }, [page, topic, task]);
   if (page === 'topics' && task !== undefined) return <TaskPage key={task} topic={topic!} id={task} />;
   if (page === 'topics' && topic !== undefined) return <TopicPage key={topic} topic={topic} query={route.query} />;
@@ -117,27 +136,51 @@ function Page({ route }: { readonly route: Route }) {
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
 }
 
-/** The search for topics, on every page. The key `/` moves the focus here. */
-function Search() {
+/** The search waits for this pause in the typing, because each one reads many topics. */
+const TYPING_MS = 250;
+
+/** The search on every page. The key `/` moves the focus here. */
+function SearchBox({ route }: { readonly route: Route }) {
+  const mayObserve = useMayObserve();
+  const input = useRef<HTMLInputElement>(null);
+  const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
+  const isShown = route.path[0] === 'search';
   useLayoutEffect(() => {
     const focus = (event: KeyboardEvent): void => {
       if (event.key !== '/' || (event.target as Element).matches('input, textarea, select')) return;
       event.preventDefault();
-      document.querySelector<HTMLInputElement>('#search')!.focus();
+      input.current!.select();
     };
     document.addEventListener('keydown', focus);
     return () => document.removeEventListener('keydown', focus);
   }, []);
+  useLayoutEffect(() => {
+    if (document.activeElement !== input.current) input.current!.value = isShown ? (route.query.get('q') ?? '') : '';
+  }, [route, isShown]);
+  const search = (): void => {
+    const text = input.current!.value.trim();
+    const address = mayObserve ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null }) : toPrefix(text);
+    // Only the first search makes an entry in the browser's history.
+    location[isShown ? 'replace' : 'assign'](address);
+  };
+  const label = mayObserve ? 'Search by task id, message id, topic or text' : 'Search by the beginning of a topic';
   return (
-    <input
-      id="search"
-      type="search"
-      placeholder="Find a topic  ( / )"
-      aria-label="Find a topic by the beginning of its name"
-      autocomplete="off"
-      spellcheck={false}
-      onInput={({ currentTarget }) => location.replace(to(['topics'], { prefix: currentTarget.value, sort: 'name' }))}
-    />
+    <label class="search">
+      <Icon of={SearchIcon} />
+      <input
+        ref={input}
+        type="search"
+        placeholder={label}
+        aria-label={label}
+        autocomplete="off"
+        spellcheck={false}
+        onInput={() => {
+          clearTimeout(timer.current);
+          timer.current = setTimeout(search, TYPING_MS);
+        }}
+      />
+      <kbd>/</kbd>
+    </label>
   );
 }
 
@@ -145,8 +188,10 @@ function Login() {
   const [key, setKey] = useState('');
   return (
     <main class="login">
-      <h1>Ebbmark</h1>
-      <form
+      <h1>
+<Brand />
+</h1>
+      <form class="card"
         onSubmit={(event) => {
           event.preventDefault();
           storeKey(key.trim());
@@ -172,7 +217,7 @@ function Login() {
           Log in
         </button>
         <p class="quiet">
-          The key stays in this tab. <code>ebbmark keys create me --role observe</code> makes one that can only look.
+          The key stays in this tab. An admin can make a read-only one with <code>ebbmark keys create me --role observe</code>.
         </p>
       </form>
     </main>

@@ -25,7 +25,16 @@ export const to = (path: readonly string[], query: Query = {}): string =>
 
 export const toTopic = (topic: string, query?: Query): string => to(['topics', topic], query);
 export const toTask = (topic: string, id: string): string => to(['topics', topic, id]);
-export const toPrefix = (prefix: string): string => to(['topics'], { prefix });
+export const toPrefix = (prefix: string, query?: Query): string => to(['topics'], { prefix, ...query });
+/** The page of a topic, or of a prefix such as `crawl/*`. */
+export const toScope = (scope: string, query?: Query): string =>
+  scope.endsWith('*') ? toPrefix(scope.slice(0, -1), query) : toTopic(scope, query);
+
+/** The current page with some parameters changed. */
+export function withParams(changes: Query): string {
+  const { path, query } = currentRoute();
+  return to(path, { ...Object.fromEntries(query), ...changes });
+}
 
 export function useRoute(): Route {
   const [route, setRoute] = useState(currentRoute);

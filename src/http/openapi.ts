@@ -2,6 +2,7 @@
 import swagger from '@fastify/swagger';
 import swaggerUi from '@fastify/swagger-ui';
 import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
+import { MARK } from '../core/mark.ts';
 import type { App } from './app.ts';
 import type { Access } from './auth/access.ts';
 import { PROBLEM_TYPE } from './errors/problem.ts';
@@ -88,7 +89,15 @@ export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
       return document.openapiObject;
     },
   });
-  await app.register(swaggerUi, { routePrefix: '/docs', staticCSP: DOCS_CSP });
+  await app.register(swaggerUi, {
+    routePrefix: '/docs',
+    staticCSP: DOCS_CSP,
+    logo: { type: 'image/svg+xml', content: Buffer.from(MARK) },
+    theme: {
+      title: 'HTTP API · Ebbmark',
+      favicon: [{ filename: 'mark.svg', rel: 'icon', sizes: 'any', type: 'image/svg+xml', content: MARK }],
+    },
+  });
 }
 
 /** The security requirement of a route, and a sentence about it for the route's description. */

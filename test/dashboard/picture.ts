@@ -2,9 +2,9 @@
  * Takes pictures of the dashboard.
  *
  *     npx tsx test/dashboard/picture.ts                    docs/dashboard.png, for the README
- *     npx tsx test/dashboard/picture.ts FOLDER [SCENE…]    each page of each scene: light, dark, and on a phone
+ *     npx tsx test/dashboard/picture.ts FOLDER [SCENE…]    each page of each scene: wide and on a phone, light and dark
  *
- * The scenes are idle, crawl, stuck and died. The last one starts Cassandra, as the tests do.
+ * The scenes are idle, crawl, shop and died. The last one starts Cassandra, as the tests do.
  */
 import { resolve } from 'node:path';
 import type { Page } from 'playwright-core';
@@ -12,19 +12,19 @@ import { build } from '../../scripts/build.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { type LiveScene, SCENES } from './support/live-scenes.ts';
 
-const DESKTOP = { width: 1200, height: 900 };
-const LOOKS = [
-  ['light', 'light', DESKTOP],
-  ['dark', 'dark', DESKTOP],
-  ['phone', 'light', { width: 375, height: 1200 }],
-] as const;
+const SIZES = { wide: { width: 1440, height: 900 }, phone: { width: 390, height: 1400 } };
 
 async function shoot(page: Page, path: string): Promise<void> {
-  for (const [look, colorScheme, size] of LOOKS) {
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize(size);
-    await page.screenshot({ path: `${path}-${look}.png` });
+  for (const [size, viewport] of Object.entries(SIZES)) {
+    await page.setViewportSize(viewport);
+    for (const colorScheme of ['light', 'dark'] as const) {
+      await page.emulateMedia({ colorScheme });
+      // The charts follow the size and the colours with the next frame.
+      await page.evaluate('new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))');
+      await page.screenshot({ path: `${path}-${size}-${colorScheme}.png`, fullPage: size === 'wide' && path.endsWith('overview') });
+    }
   }
+  await page.setViewportSize(SIZES.wide);
 }
 
 async function shootPages({ url, key, topic, fail }: LiveScene, path: string): Promise<void> {
@@ -34,38 +34,35 @@ async function shootPages({ url, key, topic, fail }: LiveScene, path: string): P
     await page.reload({ waitUntil: 'networkidle' });
     await shoot(page, `${path}-${name}`);
   };
+  const follow = async (name: string, link: string) => visit(name, (await page.locator(link).first().getAttribute('href'))!);
   if (key !== undefined) {
     await visit('login', '#/');
     await page.getByLabel('API key').fill(key);
     await page.keyboard.press('Enter');
     await visit('keys', '#/keys');
   }
-  // A line in the chart shows that the server has some history.
-  await page.goto(`${url}/ui/#/`);
-  await page.locator('.line.in[d*=L]').waitFor({ state: 'attached' });
   if (fail !== undefined) {
     await visit('server-before', '#/server');
     await fail();
     await visit('overview-at-once', '#/');
   }
-  for (const name of ['topics', 'dead', 'workers', 'schedules', 'server']) await visit(name, `#/${name}`);
-  if (topic !== undefined) {
-    await visit('topic', `#/topics/${encodeURIComponent(topic)}`);
-    await page.getByRole('button', { name: 'Purge…' }).click();
-    await shoot(page, `${path}-dialog`);
-    await visit('task', (await page.locator('.why li a, tbody a.name').first().getAttribute('href'))!);
-  }
   await visit('overview', '#/');
+  for (const name of ['tasks', 'topics', 'workers', 'schedules', 'server', 'dead']) await visit(name, `#/${name}`);
+  if (topic !== undefined) {
+    if ((await page.locator('tbody th a').count()) > 0) {
+      await follow('dead-group', 'tbody th a');
+      await follow('task', 'a.id');
+    }
+    await visit('search', '#/search?q=invoice');
+    await visit('settings', `#/topics/${encodeURIComponent(topic)}?tab=settings`);
+    await visit('topic', `#/topics/${encodeURIComponent(topic)}`);
+  }
   await page.context().close();
 }
 
-async function shootForReadme({ url, topic }: LiveScene): Promise<void> {
-  const { page } = await openPage(browser, `${url}/ui/#/topics/${encodeURIComponent(topic!)}`, {
-    viewport: { width: 1000, height: 590 },
-    deviceScaleFactor: 1.5,
-  });
-  // Rates are known from the second answer on.
-  await page.locator('td[data-label="in/s"]', { hasText: /\d/ }).first().waitFor();
+async function shootForReadme({ url }: LiveScene): Promise<void> {
+  const { page } = await openPage(browser, `${url}/ui/`, { viewport: { width: 1280, height: 860 }, deviceScaleFactor: 1.5 });
+  await page.reload({ waitUntil: 'networkidle' });
   await page.screenshot({ path: resolve(import.meta.dirname, '../../docs/dashboard.png') });
 }
 
@@ -79,7 +76,7 @@ const [folder, ...names] = process.argv.slice(2);
 await build();
 const browser = await startBrowser();
 try {
-  if (folder === undefined) await inScene('stuck', shootForReadme);
+  if (folder === undefined) await inScene('shop', shootForReadme);
   else {
     for (const name of names.length > 0 ? names : Object.keys(SCENES))
       await inScene(name, (scene) => shootPages(scene, resolve(folder, name)));

@@ -120,11 +120,11 @@ it('lists the servers', async () => {
   expect(servers).toMatchObject([{ address: null, shards: [0], status: { shards: { owned: 1, total: 1 } } }]);
 });
 
-it('records the history of the server', async () => {
-  for (const span of ['hour', 'days']) {
-    const { json } = await server.get(`/v1/admin/history?span=${span}`);
+it('has a history of each span, with one value for each step', async () => {
+  for (const span of ['5m', '1h', '1d', '7d']) {
+    const { json } = await server.get(`/v1/admin/topics/*/history?span=${span}`);
     expect(json.at.length).toBeGreaterThan(0);
-    for (const series of Object.values(json)) expect(series).toHaveLength(json.at.length);
+    for (const series of [json.enqueued, json.ready, json.runMs.p99]) expect(series).toHaveLength(json.at.length);
   }
 });
 

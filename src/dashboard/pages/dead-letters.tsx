@@ -1,101 +1,133 @@
-/** The dead letters of all topics, or of those below a prefix, grouped by reason. */
+/** The dead letters of all topics, or of those below a prefix, grouped by their error. */
+import { CircleCheck, RotateCcw, Trash2 } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
-import type { DeadLetterGroup, DeadLetterSummary, RedriveResult } from '../../api/queue.ts';
+import type { DeadLetterGroup, DeadLetterSummary, FoundTasks, RedriveResult } from '../../api/queue.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
-import { Action, Ago, count, MeContext, Missing, useCoversPrefix } from '../parts.tsx';
-import { toTask, toTopic } from '../route.ts';
-import { MANY } from './actions.tsx';
+import { count, counted } from '../format.ts';
+import { Action } from '../parts/action.tsx';
+import { admin, MANY } from '../parts/actions.tsx';
+import { Ago, Card, Empty, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
+import { TaskTable } from '../parts/task-table.tsx';
+import { MeContext, useCoversPrefix } from '../rights.ts';
+import { to, toTopic } from '../route.ts';
+import { coverage } from './tasks.tsx';
+
+const TOPICS_SHOWN = 2;
+const titleOf = (reason: string): string => reason || 'No reason given';
 
 export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
-  const mayRedrive = useCoversPrefix(prefix);
   const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), 10_000);
-  if (live.data === null) return <Missing live={live} />;
+  if (live.data === null || !live.isCurrent) return <Missing live={live} />;
   const { dead, read, groups } = live.data;
+  const buttons = (group: DeadLetterGroup) => <Buttons prefix={prefix} group={group} isAll={read === dead} />;
+  if (query.has('group')) {
+    const reason = query.get('reason') ?? '';
+    const group = groups.find((one) => one.reason === reason);
+    const about = (
+      <>
+        {group && `${counted(group.count, 'task')} in ${counted(group.topicCount, 'topic')} · `}
+        <a href={to(['dead'], { prefix })}>All dead letters</a>
+      </>
+    );
+    return (
+      <>
+        <PageTitle title={titleOf(reason)} about={about}>
+          {group && buttons(group)}
+        </PageTitle>
+        <Letters prefix={prefix} reason={reason} />
+      </>
+    );
+  }
   return (
     <>
-      <h1>Dead letters{prefix !== '' && <> of {prefix}</>}</h1>
-      {dead === 0 ? (
-        <p class="quiet">None. A task that fails too often is kept here for two weeks by default.</p>
-      ) : (
-        <p class="quiet">
-          {count(dead)} in all{read < dead && `; the groups cover the newest ${count(read)}`}
-        </p>
-      )}
-      {groups.length > 0 && (
-        <table>
-          <thead>
-            <tr>
-              <th class="wide">Reason</th>
-              <th class="number">letters</th>
-              <th>topics</th>
-              <th>last</th>
-              <th />
-            </tr>
-          </thead>
-          <tbody>
+      <PageTitle
+        title={prefix === '' ? 'Dead letters' : `Dead letters of ${prefix}`}
+        about={dead > 0 && `${counted(dead, 'task')} failed for good.${read < dead ? ` The groups cover the newest ${count(read)}.` : ''}`}
+      />
+      <Card>
+        {groups.length === 0 ? (
+          <Empty icon={CircleCheck} title="No dead letters">
+            A task that fails too often is kept here, by default for two weeks.
+          </Empty>
+        ) : (
+          <Table heads={['Error', 'Tasks#', 'Topics', 'Latest#', '']}>
             {groups.map((group) => (
               <tr key={group.reason}>
-                <th scope="row" class="wide reason">
-                  {group.reason || 'no reason given'}
+                <th scope="row" class="wide preview">
+                  <a href={to(['dead'], { prefix, group: 1, reason: group.reason })}>{titleOf(group.reason)}</a>
+                  {group.last.reason !== group.reason && <code>{group.last.reason}</code>}
                 </th>
-                <td class="number" data-label="letters">
-                  {count(group.count)}
+                <NumberCell label="Tasks" of={group.count} />
+                <td class="chips">
+                  {group.topics.slice(0, TOPICS_SHOWN).map(({ topic }) => (
+                    <a key={topic} href={toTopic(topic, { state: 'dead' })}>
+                      {topic}
+                    </a>
+                  ))}
+                  {group.topicCount > TOPICS_SHOWN && <small>+{count(group.topicCount - TOPICS_SHOWN)}</small>}
                 </td>
-                <td>
-                  <Topics of={group} />
+                <td class="number quiet">
+                  <Ago at={group.last.at} />
                 </td>
-                <td data-label="last">
-                  <a href={toTask(group.last.topic, group.last.id)}>
-                    <Ago at={group.last.at} />
-                  </a>
-                </td>
-                <td class="actions">
-                  {mayRedrive && <Redrive below={`${prefix}*`} group={group} isAll={read === dead} />}
-                </td>
+                <td class="actions">{buttons(group)}</td>
               </tr>
             ))}
-          </tbody>
-        </table>
-      )}
+          </Table>
+        )}
+      </Card>
     </>
   );
 }
 
-const SHOWN = 3;
+function Letters({ prefix, reason }: { readonly prefix: string; readonly reason: string }) {
+  // An empty reason is a filter too, so `withQuery` must not drop it.
+  const list = `${withQuery(path('admin', 'tasks'), { prefix, state: 'dead', limit: 100 })}&${new URLSearchParams({ reason })}`;
+  const live = useLive<FoundTasks>(list, 30_000);
+  if (live.data === null) return <Missing live={live} />;
+  return (
+    <Card note={coverage(live.data)}>
+      {live.data.tasks.length === 0 ? <Empty icon={CircleCheck} title="No dead letter has this error" /> : <TaskTable tasks={live.data.tasks} showsTopics />}
+    </Card>
+  );
+}
 
-const Topics = ({ of: { topics, topicCount } }: { readonly of: DeadLetterGroup }) => (
-  <>
-    {topics.slice(0, SHOWN).map(({ topic, count: letters }) => (
-      <div key={topic}>
-        <a class="name" href={toTopic(topic, { state: 'dead' })}>
-          {topic}
-        </a>{' '}
-        <span class="quiet">{count(letters)}</span>
-      </div>
-    ))}
-    {topicCount > SHOWN && <span class="quiet">and {count(topicCount - SHOWN)} more</span>}
-  </>
-);
-
-function Redrive(props: { readonly below: string; readonly group: DeadLetterGroup; readonly isAll: boolean }) {
-  const { below, group, isAll } = props;
+function Buttons({ prefix, group, isAll }: { readonly prefix: string; readonly group: DeadLetterGroup; readonly isAll: boolean }) {
   const { reason, topicCount, topics } = group;
-  const letters = `${isAll ? '' : 'at least '}${count(group.count)} ${group.count === 1 ? 'task' : 'tasks'}`;
-  const run = async (): Promise<string> => {
-    const { redriven } = await call<RedriveResult>('POST', path('admin', 'topics', below, 'redrive'), { reason });
+  const below = `${prefix}*`;
+  const typed = group.count > MANY || !isAll ? below : undefined;
+  const redrive = async (): Promise<string> => {
+    const { redriven } = await call<RedriveResult>('POST', admin(below, 'redrive'), { reason });
     return `${count(redriven)} ${redriven === 1 ? 'task is' : 'tasks are'} ready again.`;
   };
-  const ask = (
-    <p>
-      Give {letters} of {topicCount === 1 ? <b>{topics[0]!.topic}</b> : `${count(topicCount)} topics`} another try, with
-      new attempts? Their error: {reason || 'no reason given'}
-    </p>
+  const discard = async (): Promise<string> => {
+    const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), { prefix, reason });
+    return `Discarded ${counted(discarded, 'task')}.`;
+  };
+  const letters = `${isAll ? '' : 'at least '}${counted(group.count, 'task')} of ${topicCount === 1 ? topics[0]!.topic : counted(topicCount, 'topic')}`;
+  const ask = (question: string) => (
+    <>
+      <p>{question}</p>
+      <p class="message">{titleOf(reason)}</p>
+    </>
   );
   return (
-    <Action run={run} ask={ask} typed={group.count > MANY ? below : undefined}>
-      Redrive {count(group.count)}
-    </Action>
+    <>
+      {useCoversPrefix(prefix) && (
+        <Action run={redrive} icon={RotateCcw} typed={typed} ask={ask(`Give ${letters} another try, with new attempts?`)}>
+          Redrive…
+        </Action>
+      )}
+      <Action
+        run={discard}
+        icon={Trash2}
+        kind="danger"
+        typed={typed}
+        ask={ask(`Discard ${letters}? They do not come back. An ordered topic that waits for one of them goes on without it.`)}
+      >
+        Discard…
+      </Action>
+    </>
   );
 }

@@ -2,7 +2,8 @@
 import { useState } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
 import { type CallError, call, path, refresh, useLive, withQuery } from '../api.ts';
-import { Action, Ago, Missing, Problem, say } from '../parts.tsx';
+import { Action, say } from '../parts/action.tsx';
+import { Ago, Card, CopyButton, Missing, PageTitle, Problem, Table } from '../parts/basics.tsx';
 import { to } from '../route.ts';
 
 interface Page {
@@ -15,18 +16,19 @@ export function Keys({ query }: { readonly query: URLSearchParams }) {
   const [made, setMade] = useState<string | null>(null);
   return (
     <>
-      <h1>API keys</h1>
+      <PageTitle title="API keys" about="Who may do what, and in which topics." />
       {live.data === null ? (
         <Missing live={live} />
       ) : (
         <>
-          <Create onMade={setMade} />
+          <Card title="New key"><Create onMade={setMade} /></Card>
           {made !== null && (
             <p class="made">
               Copy it now, it is shown only here: <code>{made}</code>
+<CopyButton text={made} what="the key" />
             </p>
           )}
-          <List keys={live.data.keys} onMade={setMade} />
+          <Card><List keys={live.data.keys} onMade={setMade} /></Card>
           {live.data.after !== undefined && <a href={to(['keys'], { after: live.data.after })}>Next page</a>}
         </>
       )}
@@ -38,18 +40,7 @@ export function Keys({ query }: { readonly query: URLSearchParams }) {
 type OnMade = (key: string) => void;
 
 const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onMade: OnMade }) => (
-  <table>
-    <thead>
-      <tr>
-        <th>Key</th>
-        <th>roles</th>
-        <th>topics</th>
-        <th>created</th>
-        <th>ends</th>
-        <th />
-      </tr>
-    </thead>
-    <tbody>
+  <Table heads={['Key', 'Roles', 'Topics', 'Created', 'Ends', '']}>
       {keys.map((key) => (
         <tr key={key.id} class={isUsable(key, Date.now()) ? undefined : 'over'}>
           <th scope="row">
@@ -69,8 +60,7 @@ const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onM
           </td>
         </tr>
       ))}
-    </tbody>
-  </table>
+  </Table>
 );
 
 /** A button that creates a key with the same rights, and no expiry. */
@@ -127,7 +117,7 @@ function Create({ onMade }: { readonly onMade: OnMade }) {
   };
   return (
     <form
-      class="line-form"
+      class="toolbar"
       onSubmit={(event) => {
         event.preventDefault();
         void submit(event.currentTarget);

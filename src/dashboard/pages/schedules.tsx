@@ -1,69 +1,49 @@
-/** Schedules, with their last and next runs. */
+/** Schedules, with their next runs, and how their last runs ended. */
+import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2, X } from 'lucide-preact';
 import { useState } from 'preact/hooks';
-import type { ScheduleInfo, SchedulePage } from '../../api/queue.ts';
-import { scheduleInputOf } from '../../core/schedule.ts';
+import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage } from '../../api/queue.ts';
+import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
 import { call, path, useLive, withQuery } from '../api.ts';
-import { Action, Ago, Count, Missing, TopicLink } from '../parts.tsx';
+import { count, counted } from '../format.ts';
+import { Action } from '../parts/action.tsx';
+import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { to, toTask } from '../route.ts';
 
+/** A page is short, because the runs of each schedule cost two calls. */
+const LIMIT = 20;
+const RUNS_SHOWN = 6;
+const FIRST_SCHEDULE = "npx ebbmark schedule set nightly reports '0 3 * * *' '{}'";
+
 export function Schedules({ query }: { readonly query: URLSearchParams }) {
-  const live = useLive<SchedulePage>(withQuery(path('schedules'), { after: query.get('after') }));
+  const live = useLive<SchedulePage>(withQuery(path('schedules'), { after: query.get('after'), limit: LIMIT }));
   if (live.data === null) return <Missing live={live} />;
   const { schedules, after } = live.data;
   return (
     <>
-      <h1>Schedules</h1>
-      {schedules.length === 0 ? (
-        <p class="quiet">
-          None. <code>ebbmark schedule set</code> makes one.
-        </p>
-      ) : (
-        <table>
-          <thead>
-            <tr>
-              <th>Schedule</th>
-              <th>pattern</th>
-              <th>topic</th>
-              <th>next</th>
-              <th>last</th>
-              <th class="number">fired</th>
-              <th class="number">missed</th>
-              <th />
-            </tr>
-          </thead>
-          <tbody>
+      <PageTitle title="Schedules" about="Each enqueues a task at the times of its cron pattern." />
+      <Card note={after !== undefined && <a href={to(['schedules'], { after })}>Next page</a>}>
+        {schedules.length === 0 ? (
+          <Empty icon={CalendarClock} title="No schedules" command={FIRST_SCHEDULE} />
+        ) : (
+          <Table heads={['Schedule', 'Pattern', 'Next run', 'Last runs', '']}>
             {schedules.map((one) => (
               <tr key={one.name}>
-                <th scope="row">{one.name}</th>
+                <th scope="row" class="task">
+                  {one.name}
+                  <small>
+                    <TopicLink topic={one.topic} />
+                  </small>
+                </th>
                 <td>
-                  <code>{one.pattern}</code> <span class="quiet">{one.timeZone}</span>
+                  <code>{one.pattern}</code>
+                  <small class="below">{one.timeZone}</small>
+                </td>
+                <td data-label="Next run">
+                  {one.nextAt === null ? <Badge tone="neutral">{one.paused ? 'Paused' : 'Never'}</Badge> : <Next name={one.name} at={one.nextAt} />}
                 </td>
                 <td>
-                  <TopicLink topic={one.topic} />
-                </td>
-                <td data-label="next">
-                  {one.nextAt === null ? (
-                    <span class="quiet">{one.paused ? 'paused' : 'never'}</span>
-                  ) : (
-                    <Next name={one.name} at={one.nextAt} />
-                  )}
-                </td>
-                <td data-label="last">
-                  {one.refusal !== null ? (
-                    <span class="held">{one.refusal}</span>
-                  ) : one.lastFiredFor === null ? (
-                    'not yet'
-                  ) : (
-                    <a href={toTask(one.topic, one.lastTask!)}>
-                      <Ago at={one.lastFiredFor} />
-                    </a>
-                  )}
-                </td>
-                <td class="number" data-label="fired">
-                  <Count of={one.fired} />
-                </td>
-                <td class="number" data-label="missed">
-                  <Count of={one.missed} />
+                  {one.lastFiredFor === null ? <span class="quiet">Not yet</span> : <Runs key={one.fired} of={one} />}
+                  {one.refusal !== null && <p class="error">{one.refusal}</p>}
                 </td>
                 <td class="actions">
                   <RunNow name={one.name} />
@@ -72,10 +52,40 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                 </td>
               </tr>
             ))}
-          </tbody>
-        </table>
-      )}
-      {after !== undefined && <a href={to(['schedules'], { after })}>Next page</a>}
+          </Table>
+        )}
+      </Card>
+    </>
+  );
+}
+
+const RUN_ICONS = { done: Check, dead: X, expired: Minus, cancelled: Minus, ready: Ellipsis, delayed: Ellipsis, leased: Ellipsis };
+
+/** The runs whose tasks the topic still keeps, the oldest first. */
+function Runs({ of: { name, topic, fired, missed, lastFiredFor } }: { readonly of: ScheduleSummary }) {
+  const filters = { contains: `schedule:${name}:`, order: 'newest', limit: RUNS_SHOWN, preview: 'true' };
+  const useRuns = (state: 'dead' | null) => useLive<TaskPage>(withQuery(path('topics', topic, 'tasks'), { ...filters, state }), 30_000).data?.tasks ?? [];
+  // A list of all states ends with the dead letters, and may never reach them.
+  const runs = [...new Map([...useRuns(null), ...useRuns('dead')].map((task) => [task.id, task])).values()]
+    .filter(({ metadata }) => metadata[SCHEDULE_METADATA.name] === name)
+    .sort((a, b) => a.enqueuedAt - b.enqueuedAt)
+    .slice(-RUNS_SHOWN);
+  return (
+    <>
+      <div class="runs">
+        {runs.map(({ id, state, enqueuedAt }) => {
+          const label = `${state}, ${new Date(enqueuedAt).toLocaleString()}`;
+          return (
+            <a key={id} class={state} href={toTask(topic, id)} title={label} aria-label={label}>
+              <Icon of={RUN_ICONS[state]} />
+            </a>
+          );
+        })}
+      </div>
+      <small>
+        {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
+        {missed > 0 && <span class="error">, {count(missed)} missed</span>}
+      </small>
     </>
   );
 }
@@ -110,7 +120,7 @@ function Pause({ name, isPaused }: { readonly name: string; readonly isPaused: b
     return isPaused ? `Resumed the schedule ${name}.` : `Paused the schedule ${name}.`;
   };
   return (
-    <Action run={run} roles={['produce']} kind={isPaused ? 'main' : undefined}>
+    <Action run={run} roles={['produce']} icon={isPaused ? Play : PauseIcon}>
       {isPaused ? 'Resume' : 'Pause'}
     </Action>
   );
@@ -140,7 +150,7 @@ function Delete({ name, topic }: { readonly name: string; readonly topic: string
     </p>
   );
   return (
-    <Action run={run} roles={['produce', 'admin']} ask={ask} kind="danger">
+    <Action run={run} roles={['produce', 'admin']} ask={ask} kind="danger" icon={Trash2}>
       Delete…
     </Action>
   );

@@ -1,214 +1,155 @@
-/** The page of one task: its history, payload and result. */
-import { useRef } from 'preact/hooks';
-import type { AttemptInfo, Explanation, RedriveResult, TaskPayload, TopicInfo } from '../../api/queue.ts';
-import { call, path, useLive, withQuery } from '../api.ts';
-import { Action, Ago, brief, Missing, State, useMayObserve } from '../parts.tsx';
-import { toTopic } from '../route.ts';
-import { Cancel } from './actions.tsx';
-import { Blockers } from './blockers.tsx';
-import type { WireTask } from './task-list.tsx';
+/** The page of one task: what has happened to it, why, and what to do. */
+import { ArrowUpDown, CircleCheck, Clock, Hourglass, OctagonAlert, Play, RotateCcw } from 'lucide-preact';
+import type { Explanation, TaskPayload, TopicInfo } from '../../api/queue.ts';
+import { shortIdOf } from '../../core/short-id.ts';
+import { call, path, useLive, type WireTask, withQuery } from '../api.ts';
+import { brief, counted, taskName } from '../format.ts';
+import { Action } from '../parts/action.tsx';
+import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
+import { Attempts } from '../parts/attempts.tsx';
+import { Ago, Callout, Card, CopyButton, Facts, Missing, PageTitle, State, TopicLink } from '../parts/basics.tsx';
+import { Blockers, SLOW_MS } from '../parts/blockers.tsx';
+import { PriorityField, retry } from '../parts/task-table.tsx';
+import { useMayObserve } from '../rights.ts';
+
+const CHANGERS = ['produce', 'admin'] as const;
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
-  const mayObserve = useMayObserve();
-  const priority = useRef<HTMLInputElement>(null);
   const at = path('topics', topic, 'tasks', id);
   const live = useLive<WireTask>(at, 2_000);
+  const info = useLive<TopicInfo>(path('topics', topic)).data;
   if (live.data === null) return <Missing live={live} />;
   const task = live.data;
-  const isWaiting = task.state === 'ready' || task.state === 'delayed';
-  const isOver = task.settledAt !== null;
-  const change = (what: object, done: string) => async (): Promise<string> => {
-    await call('PATCH', at, what);
-    return done;
-  };
-  const redrive = async (): Promise<string> => {
-    const { refused } = await call<RedriveResult>('POST', path('admin', 'topics', topic, 'redrive'), { ids: [id] });
-    return refused[0] === undefined ? 'The task is ready again.' : `Refused: ${refused[0].detail}`;
-  };
-  const changers = ['produce', 'admin'] as const;
+  const { state } = task;
+  const prioritize = (fields: FormData) => call('PATCH', at, { priority: Number(fields.get('priority')) }).then(() => 'Changed the priority.');
+  const runAgain = () => retry(task).then(() => 'The task is ready now.');
+  const title = (
+    <>
+      <span class="id">{taskName(task)}</span> <State state={state} />
+    </>
+  );
   return (
     <>
-      <div class="title">
-        <h1>
-          <a href={toTopic(topic)}>{topic}</a>
-          <span class="quiet"> › </span>
-          {task.messageId ?? task.id}
-        </h1>
-        <State state={task.state} />
-        {task.state === 'delayed' && (
-          <Action roles={changers} run={change({ delayMs: 0 }, 'The task is ready now.')}>
+      <PageTitle title={title} about={<>A task of <TopicLink topic={topic} /></>}>
+        {state === 'delayed' && (
+          <Action roles={CHANGERS} run={runAgain} icon={Play}>
             Run now
           </Action>
         )}
-        {isWaiting && (
-          <Action
-            roles={changers}
-            run={() => change({ priority: priority.current!.valueAsNumber }, 'Changed the priority.')()}
-            ask={
-              <label>
-                New priority (higher comes first)
-                <input ref={priority} type="number" required defaultValue={task.priority} />
-              </label>
-            }
-          >
+        {(state === 'ready' || state === 'delayed') && (
+          <Action roles={CHANGERS} run={prioritize} icon={ArrowUpDown} ask={<PriorityField value={task.priority} />}>
             Change priority…
           </Action>
         )}
-        {task.state === 'dead' && (
-          <Action run={redrive} kind="main">
+        {state === 'dead' && (
+          <Action run={runAgain} kind="main" icon={RotateCcw}>
             Redrive
           </Action>
         )}
-        {(!isOver || task.state === 'dead') && <Cancel topic={topic} id={id} title="Cancel…" />}
+        {(task.settledAt === null || state === 'dead') && info !== null && (
+          <Cancel topic={topic} id={id} title="Cancel…" isOrdered={info.settings.ordered} />
+        )}
+      </PageTitle>
+      {info !== null && <Diagnosis task={task} info={info} />}
+      <div class="split">
+        <div class="stack">
+          <Attempts attempts={task.attempts} />
+          <Content name="Payload" value={task.payload} base64={task.payloadBase64} />
+          <Content name="Result" value={task.result} base64={task.resultBase64} />
+          <Content name="Progress" value={task.progress} base64={task.progressBase64} />
+        </div>
+        <Details task={task} />
       </div>
-      {isWaiting && mayObserve && <Why topic={topic} id={id} />}
-      <dl>
-        <Fact name="Id">
-          <code>{task.id}</code>
-        </Fact>
-        <Fact name="Priority">{task.priority}</Fact>
-        <Fact name="Enqueued">
-          <Ago at={task.enqueuedAt} />
-        </Fact>
-        {task.dueAt !== null && (
-          <Fact name="Due">
-            <Ago at={task.dueAt} />
-          </Fact>
-        )}
-        {task.leaseUntil !== null && (
-          <Fact name="Lease ends">
-            <Ago at={task.leaseUntil} />
-          </Fact>
-        )}
-        {task.expiresAt !== null && (
-          <Fact name="Expires">
-            <Ago at={task.expiresAt} />
-          </Fact>
-        )}
-        {task.settledAt !== null && (
-          <Fact name="Settled">
-            <Ago at={task.settledAt} />
-          </Fact>
-        )}
-        {task.reason !== null && <Fact name="Reason">{task.reason}</Fact>}
-        {Object.entries(task.metadata).map(([name, value]) => (
-          <Fact key={name} name={name}>
-            <code>{value}</code>
-          </Fact>
-        ))}
-      </dl>
-      <Attempts task={task} />
-      <Content name="Payload" value={task.payload} base64={task.payloadBase64} />
-      <Content name="Result" value={task.result} base64={task.resultBase64} />
-      <Content name="Progress" value={task.progress} base64={task.progressBase64} />
     </>
   );
 }
 
-const Fact = ({ name, children }: { readonly name: string; readonly children: preact.ComponentChildren }) => (
-  <div>
-    <dt>{name}</dt>
-    <dd>{children}</dd>
+interface Props {
+  readonly task: WireTask;
+  readonly info: TopicInfo;
+}
+
+function Diagnosis({ task, info }: Props) {
+  const mayObserve = useMayObserve();
+  const { state, reason, attempts } = task;
+  if (state === 'ready' || state === 'delayed') return mayObserve ? <Waiting task={task} info={info} /> : null;
+  if (state === 'done') return null;
+  if (state === 'leased') {
+    const { worker, leasedAt } = attempts.at(-1)!;
+    const runMs = Date.now() - leasedAt;
+    return (
+      <Callout tone={runMs > SLOW_MS ? 'leased' : 'neutral'} icon={Hourglass} title={`${worker ?? 'A worker'} has been running this task for ${brief(runMs)}`}>
+        {task.maxRunMs === null && info.settings.maxRunMs === null && <p>It has no time-out, so a handler that hangs keeps it for ever.</p>}
+        <div class="buttons">
+          <EndAttempt topic={task.topic} id={task.id} />
+          <SetTimeout info={info} />
+        </div>
+      </Callout>
+    );
+  }
+  const title = { dead: `This task failed for good after ${counted(task.attempt, 'attempt')}`, expired: 'This task has expired', cancelled: 'This task was cancelled' }[state];
+  return (
+    <Callout tone={state === 'dead' ? 'dead' : 'neutral'} icon={OctagonAlert} title={title}>
+      {reason !== null && <p class="message">{reason}</p>}
+    </Callout>
+  );
+}
+
+function Waiting({ task, info }: Props) {
+  const { data } = useLive<Explanation>(withQuery(admin(task.topic, 'why'), { task: task.id }));
+  if (data === null || data.task?.state !== task.state) return null;
+  const isNext = data.servable && data.hasWorkers !== false;
+  return (
+    <Callout tone={isNext ? 'done' : 'neutral'} icon={isNext ? CircleCheck : Clock} title={isNext ? 'The next worker gets it' : 'Why this task waits'}>
+      {data.hasWorkers === false && <p class="error">No worker has asked for this topic within the last minute.</p>}
+      <Blockers info={info} blockers={data.blockers} />
+    </Callout>
+  );
+}
+
+const copyable = (text: string, what: string) => (
+  <span class="copyable">
+    <code title={text}>{text}</code>
+    <CopyButton text={text} what={what} />
+  </span>
+);
+const ago = (at: number | null) => (at === null ? null : <Ago at={at} />);
+
+const Details = ({ task }: { readonly task: WireTask }) => (
+  <div class="stack">
+    <Card title="Details">
+      <Facts
+        facts={{
+          'Short id': copyable(shortIdOf(task.id), 'the short id'),
+          'Message id': task.messageId === null ? null : copyable(task.messageId, 'the message id'),
+          'Full id': copyable(task.id, 'the full id'),
+          Priority: task.priority,
+          Attempts: `${task.attempt} of ${task.maxAttempts}`,
+          Enqueued: ago(task.enqueuedAt),
+          Due: ago(task.dueAt),
+          'Lease ends': ago(task.leaseUntil),
+          Expires: ago(task.expiresAt),
+          Ended: ago(task.settledAt),
+        }}
+      />
+    </Card>
+    {Object.keys(task.metadata).length > 0 && (
+      <Card title="Metadata">
+        <Facts facts={task.metadata} />
+      </Card>
+    )}
   </div>
 );
 
-function Why({ topic, id }: { readonly topic: string; readonly id: string }) {
-  const { data } = useLive<Explanation>(withQuery(path('admin', 'topics', topic, 'why'), { task: id }));
-  const info = useLive<TopicInfo>(path('topics', topic));
-  if (data === null || info.data === null) return null;
-  const { servable, blockers, hasWorkers } = data;
-  return (
-    <section class={`why ${servable ? 'well' : 'idle'}`}>
-      <h2>{servable ? 'The next worker gets it' : 'Why this task waits'}</h2>
-      {hasWorkers === false && <p class="held">No worker has asked for this topic within the last minute.</p>}
-      <Blockers info={info.data} blockers={blockers} />
-    </section>
-  );
-}
-
-function Attempts({ task }: { readonly task: WireTask }) {
-  const { attempts } = task;
-  if (attempts.length === 0) return null;
-  const start = attempts[0]!.leasedAt;
-  const spanMs = Math.max(1, (attempts.at(-1)!.endedAt ?? Date.now()) - start);
-  return (
-    <section>
-      <h2>Attempts</h2>
-      <table>
-        <thead>
-          <tr>
-            <th>Attempt</th>
-            <th>outcome</th>
-            <th>worker</th>
-            <th>began</th>
-            <th class="number">took</th>
-            <th class="timeline">timeline</th>
-            <th>error</th>
-          </tr>
-        </thead>
-        <tbody>
-          {attempts.map((attempt) => (
-            <tr key={attempt.leasedAt}>
-              <th scope="row" data-label="attempt">
-                {attempt.attempt}
-              </th>
-              <td>
-                <span class={`state ${colourOf(attempt)}`}>{OUTCOMES[attempt.outcome ?? 'running']}</span>
-              </td>
-              <td>{attempt.worker ?? '–'}</td>
-              <td data-label="began">
-                <Ago at={attempt.leasedAt} />
-              </td>
-              <td class="number" data-label="took">
-                {brief(lengthOf(attempt))}
-              </td>
-              <td class="timeline">
-                <svg class="picture" viewBox="0 0 101 1" preserveAspectRatio="none" aria-hidden="true">
-                  <rect class="none" width="101" height="1" />
-                  <rect
-                    class={`state ${colourOf(attempt)}`}
-                    x={(100 * (attempt.leasedAt - start)) / spanMs}
-                    width={1 + (100 * lengthOf(attempt)) / spanMs}
-                    height="1"
-                  />
-                </svg>
-              </td>
-              <td class="reason">{attempt.reason}</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </section>
-  );
-}
-
-const OUTCOMES = {
-  running: 'running',
-  done: 'done',
-  nack: 'failed',
-  dead: 'given up',
-  lapsed: 'lease ran out',
-  'timed-out': 'timed out',
-  aborted: 'ended by an operator',
-  released: 'given back',
-  cancelled: 'cancelled',
-} as const;
-
-const colourOf = ({ outcome }: AttemptInfo): string =>
-  outcome === null ? 'leased' : outcome === 'done' ? 'done' : 'dead';
-
-const lengthOf = ({ leasedAt, endedAt }: AttemptInfo): number => Math.max(0, (endedAt ?? Date.now()) - leasedAt);
-
-function Content(props: { readonly name: string; readonly value: TaskPayload; readonly base64: string | undefined }) {
-  const { name, value, base64 } = props;
+function Content({ name, value, base64 }: { readonly name: string; readonly value: TaskPayload; readonly base64: string | undefined }) {
   if (base64 === undefined && (value ?? null) === null) return null;
+  const text = base64 ?? JSON.stringify(value, null, 2);
   return (
-    <section>
-      <h2>
-        {name} {base64 !== undefined && <span class="quiet">bytes, as base64</span>}
-      </h2>
+    <Card title={base64 === undefined ? name : `${name} (bytes, as base64)`} aside={<CopyButton text={text} what={`the ${name.toLowerCase()}`} />}>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users can scroll it */}
-      <pre tabIndex={0}>{base64 ?? JSON.stringify(value, null, 2)}</pre>
-    </section>
+      <pre class="content" tabIndex={0}>
+        {text}
+      </pre>
+    </Card>
   );
 }

@@ -1,90 +1,82 @@
-/** The page of one topic: its counts, its blockers, and the actions on it. */
-import type { Explanation, TopicInfo } from '../../api/queue.ts';
+/** The page of one topic. Its diagnosis, counts and cursors come from one answer, so they never disagree. */
+import { CircleCheck, Clock, OctagonAlert, Unplug } from 'lucide-preact';
+import type { TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
-import { brief, count, Missing, useMayObserve } from '../parts.tsx';
+import { brief, capitalized, count } from '../format.ts';
+import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
+import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
+import { Blockers, isSoon } from '../parts/blockers.tsx';
+import { Cursors } from '../parts/cursors.tsx';
+import { EndedKeys } from '../parts/ended-keys.tsx';
+import { Charts } from '../parts/history.tsx';
+import { Settings } from '../parts/settings.tsx';
+import { TopicTasks } from '../parts/topic-tasks.tsx';
+import { useMayObserve } from '../rights.ts';
 import { toTopic } from '../route.ts';
-import { admin, Pause, Purge, Redrive, Resume } from './actions.tsx';
-import { Blockers, isSoon } from './blockers.tsx';
-import { Cursors } from './cursors.tsx';
-import { EndedKeys } from './ended-keys.tsx';
-import { Settings } from './settings.tsx';
-import { Tasks } from './task-list.tsx';
-import { Breadcrumbs } from './topic-list.tsx';
 
 export function TopicPage({ topic, query }: { readonly topic: string; readonly query: URLSearchParams }) {
   const mayObserve = useMayObserve();
-  const live = useLive<TopicInfo>(path('topics', topic));
+  const live = useLive<TopicSnapshot | TopicInfo>(mayObserve ? path('admin', 'topics', topic) : path('topics', topic), 2_000);
   if (live.data === null) return <Missing live={live} />;
-  const { counts, settings, sources } = live.data;
+  const [snapshot, info] = 'info' in live.data ? [live.data, live.data.info] : [null, live.data];
+  const { counts, settings, sources } = info;
   const waiting = counts.ready + counts.delayed;
+  const tab = query.get('tab') ?? 'tasks';
+  const tabs = ['tasks', ...(mayObserve ? ['charts'] : []), 'settings'].map((one) => ({
+    title: capitalized(one),
+    href: toTopic(topic, { tab: one }),
+    isCurrent: one === tab,
+  }));
   return (
     <>
-      <div class="title">
-        <h1>
-          <Breadcrumbs prefix={topic} />
-        </h1>
+      <PageTitle title={<Breadcrumbs name={topic} />}>
         {settings.paused ? <Resume topic={sources?.paused ?? topic} /> : <Pause topic={topic} />}
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
         {waiting > 0 && <Purge topic={topic} counts={counts} />}
-      </div>
-      {mayObserve && <Why info={live.data} />}
+      </PageTitle>
+      {snapshot !== null && <Diagnosis {...snapshot} />}
       {settings.maxWaiting !== null && waiting >= settings.maxWaiting && (
-        <section class="why held">
-          <h2>New tasks are refused</h2>
+        <Callout tone="dead" icon={OctagonAlert} title="New tasks are refused">
           <p>The topic is full: {count(settings.maxWaiting)} tasks can wait (maxWaiting).</p>
-        </section>
+        </Callout>
       )}
-      {mayObserve && <Cursors topic={topic} />}
-      <Settings topic={topic} settings={settings} sources={sources} />
-      <Tasks topic={topic} counts={counts} query={query} />
+      <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
+      {snapshot !== null && <Cursors cursors={snapshot.cursors} />}
+      <Tabs label="Section" tabs={tabs} />
+      {tab === 'tasks' && <TopicTasks topic={topic} counts={counts} query={query} />}
+      {tab === 'charts' && mayObserve && <Charts scope={topic} query={query} />}
+      {tab === 'settings' && <Settings info={info} />}
     </>
   );
 }
 
-function Why({ info }: { readonly info: TopicInfo }) {
+function Diagnosis({ info, why }: TopicSnapshot) {
   const { topic, counts } = info;
-  const { data } = useLive<Explanation>(admin(topic, 'why'));
-  if (data === null) return null;
   // The headline already reports `no-ready-task`, so the list omits it.
-  const blockers = data.blockers.filter(({ code }) => code !== 'no-ready-task');
+  const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
   if (blockers.length > 0) {
     const isBlocked = counts.ready > 0 && !blockers.every(isSoon);
+    const title = isBlocked ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon';
     return (
-      <section class={`why ${isBlocked ? 'held' : 'idle'}`}>
-        <h2>
-          {isBlocked ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon'}
-        </h2>
+      <Callout tone={isBlocked ? 'dead' : 'neutral'} icon={isBlocked ? OctagonAlert : Clock} title={title}>
         <Blockers info={info} blockers={blockers} />
-      </section>
+      </Callout>
     );
   }
-  if (data.servable && data.hasWorkers === false) {
+  if (why.servable && why.hasWorkers === false) {
     return (
-      <section class="why held">
-        <h2>No worker asks for this topic</h2>
+      <Callout tone="dead" icon={Unplug} title="No worker asks for this topic">
         <p>
-          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this
-          topic within the last minute. Start a worker, or check which topics your workers ask for.
+          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this topic within the last minute. Start a worker, or check which topics your workers ask for.
         </p>
         <EndedKeys topic={topic} />
-      </section>
+      </Callout>
     );
   }
-  const [nothing] = data.blockers;
-  return (
-    <section class={`why ${nothing === undefined ? 'well' : 'idle'}`}>
-      <h2>{nothing === undefined ? 'Workers get tasks' : idle(info, nothing.until)}</h2>
-      {counts.dead > 0 && nothing !== undefined && (
-        <p>
-          <a href={toTopic(topic, { state: 'dead' })}>Look at the dead letters</a>
-        </p>
-      )}
-    </section>
-  );
+  return <Callout tone="done" icon={CircleCheck} title={why.servable ? 'Workers get tasks' : idle(info, why.blockers[0]!.until)} />;
 }
 
-function idle({ counts: { leased, delayed, dead } }: TopicInfo, until: number | null): string {
-  if (leased > 0) return 'Workers have all tasks that are ready';
-  if (delayed > 0) return `The next task is due${until === null ? ' later' : ` in ${brief(until - Date.now())}`}`;
-  return dead > 0 ? 'Only dead letters are left' : 'All tasks are done';
+function idle({ counts: { leased, delayed } }: TopicInfo, until: number | null): string {
+  if (leased > 0) return 'Workers keep up: no task is waiting for one';
+  return delayed > 0 ? `The next task is due${until === null ? ' later' : ` in ${brief(until - Date.now())}`}` : 'No task is waiting';
 }

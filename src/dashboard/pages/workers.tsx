@@ -1,8 +1,14 @@
-/** The list of workers, with their leases. */
+/** The workers, with their topics, rates and failures, and the attempts that have run longest. */
+import { Cpu } from 'lucide-preact';
 import type { LeaseInfo, WorkerList } from '../../api/queue.ts';
 import { path, useLive } from '../api.ts';
-import { Ago, brief, Count, Missing, TopicLink } from '../parts.tsx';
-import { toTask } from '../route.ts';
+import { brief, count, taskName } from '../format.ts';
+import { EndAttempt } from '../parts/actions.tsx';
+import { Badge, Card, Empty, Missing, NumberCell, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
+import { SLOW_MS } from '../parts/blockers.tsx';
+import { toScope, toTask } from '../route.ts';
+
+const LEASES_SHOWN = 20;
 
 export function Workers() {
   const live = useLive<WorkerList>(path('admin', 'workers'));
@@ -10,82 +16,65 @@ export function Workers() {
   const { workers, leases } = live.data;
   return (
     <>
-      <h1>Workers</h1>
-      {workers.length === 0 ? (
-        <p class="quiet">No worker has a task, and none waits for one.</p>
-      ) : (
-        <table class="narrow">
-          <thead>
-            <tr>
-              <th>Worker</th>
-              <th class="number">tasks</th>
-              <th class="number">topics</th>
-              <th class="number">waiting calls</th>
-            </tr>
-          </thead>
-          <tbody>
-            {workers.map(({ name, leases, topics, waiting }) => (
-              <tr key={name}>
-                <th scope="row" class="name">
-                  {name ?? <span class="quiet">without a name</span>}
-                </th>
-                <td class="number" data-label="tasks">
-                  <Count of={leases} />
-                </td>
-                <td class="number" data-label="topics">
-                  <Count of={topics} />
-                </td>
-                <td class="number" data-label="waiting calls">
-                  <Count of={waiting} />
-                </td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      )}
-      {leases.length > 0 && <Longest leases={leases} />}
+      <PageTitle title="Workers" about="Who works on what. The rates cover the last minute." />
+      <Card>
+        {workers.length === 0 ? (
+          <Empty icon={Cpu} title="No worker is connected" command="client.subscriber('mail/*').run(async (task) => { … })">
+            A worker appears here as soon as it asks for a task.
+          </Empty>
+        ) : (
+          <Table heads={['Worker', 'State', 'Topics', 'Running#', 'Completed / min#', 'Failed / min#']}>
+            {workers
+              .toSorted((a, b) => String(a.name).localeCompare(String(b.name)))
+              .map(({ name, leases, waiting, completed, failed, recentTopics }) => (
+                <tr key={name}>
+                  <th scope="row">{name ?? <span class="quiet">Without a name</span>}</th>
+                  <td>
+                    {leases > 0 ? <Badge tone="leased">Working</Badge> : waiting > 0 ? <Badge tone="done">Idle</Badge> : <Badge tone="neutral">Seen lately</Badge>}
+                  </td>
+                  <td class="chips wrapping">
+                    {recentTopics.map((topic) => (
+                      <a key={topic} href={toScope(topic)}>
+                        {topic}
+                      </a>
+                    ))}
+                  </td>
+                  <NumberCell label="Running" of={leases} />
+                  <NumberCell label="Completed / min" of={completed} />
+                  <NumberCell label="Failed / min" of={failed === 0 ? 0 : `${count(failed)} (${Math.ceil((100 * failed) / (failed + completed))} %)`} />
+                </tr>
+              ))}
+          </Table>
+        )}
+      </Card>
+      {leases.length > 0 && <Longest leases={leases.slice(0, LEASES_SHOWN)} />}
     </>
   );
 }
 
 const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
-  <section>
-    <h2>Longest leases</h2>
-    <table>
-      <thead>
-        <tr>
-          <th>Task</th>
-          <th>topic</th>
-          <th>worker</th>
-          <th class="number">held for</th>
-          <th class="number">attempt</th>
-          <th>lease ends</th>
-        </tr>
-      </thead>
-      <tbody>
-        {leases.map(({ topic, id, messageId, worker, attempt, leasedAt, leaseUntil }) => (
+  <Card title="Longest running tasks">
+    <Table heads={['Task', 'Topic', 'Worker', 'Attempt#', 'Running for#', '']}>
+      {leases.map((lease) => {
+        const { topic, id, worker, attempt, leasedAt } = lease;
+        const runMs = Date.now() - leasedAt;
+        return (
           <tr key={id}>
-            <th scope="row">
-              <a class="name" href={toTask(topic, id)}>
-                {messageId ?? id}
+            <th scope="row" class="task">
+              <a class="id" href={toTask(topic, id)}>
+                {taskName(lease)}
               </a>
             </th>
             <td>
               <TopicLink topic={topic} />
             </td>
-            <td class="name">{worker ?? '–'}</td>
-            <td class="number" data-label="held for">
-              {brief(Date.now() - leasedAt)}
-            </td>
-            <td class="number" data-label="attempt">
-              {attempt}
-            </td>
-            <td data-label="lease ends">
-              <Ago at={leaseUntil} />
-            </td>
+            <td>{worker ?? '–'}</td>
+            <NumberCell label="Attempt" of={attempt} />
+            <NumberCell label="Running for" of={brief(runMs)} />
+            <td class="actions">{runMs > SLOW_MS && <EndAttempt topic={topic} id={id} />}</td>
           </tr>
-        ))}
-      </tbody>
-    </table>
-  </section>
+        );
+      })}
+    </Table>
+  </Card>
 );

@@ -32,9 +32,9 @@ interface Step {
 
 /** The steps of a ring, the oldest first. All callers share one read. */
 async function readRing(engine: Engine, span: HistorySpan): Promise<readonly Step[]> {
-  const { store, scanCache, topicScan, env } = engine;
+  const { store, queryCache, topicScan, env } = engine;
   if (!engine.owns('history', {})) throw new QueueError('not-owner');
-  const steps = await scanCache.share(`history of ${span}`, async () => {
+  const steps = await queryCache.share(`history of ${span}`, async () => {
     const keys = Array.from({ length: slotsOf(span) }, (_, slot) => ({ span, slot }));
     const found: Step[] = [];
     for (let from = 0; from < keys.length; from += ROWS_PER_READ) {

@@ -6,7 +6,7 @@ import type { FindTasksRequest, FoundTasks, SearchResult, TaskInfo, TaskState } 
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { ANSWER_BYTES, DEAD_TIER, MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import { messageIdKey, uidKey } from '../../core/message.ts';
+import { messageIdKey, uidKey } from '../../core/message-keys.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import { STEP } from '../state/steps.ts';
@@ -36,8 +36,8 @@ async function eachTopic({ topicScan }: Engine, prefix: string, only: Only, visi
     await topicScan.each(visit, begin);
 }
 
-const shared = <T>({ state, scanCache }: Engine, query: readonly unknown[], only: Only, scan: () => Promise<T>) =>
-  state.residents.activeCount <= FEW_TOPICS ? scan() : scanCache.share(JSON.stringify(query), scan, only);
+const shared = <T>({ state, queryCache }: Engine, query: readonly unknown[], only: Only, scan: () => Promise<T>) =>
+  state.residents.activeCount <= FEW_TOPICS ? scan() : queryCache.share(JSON.stringify(query), scan, only);
 
 /** An upper bound for the number of a topic's tasks in a state. @param state undefined: any state */
 function weightOf(topic: Topic, state: TaskState | undefined): number {

@@ -9,6 +9,7 @@ const TYPES: Readonly<Record<string, string>> = {
   html: 'text/html',
   js: 'text/javascript',
   css: 'text/css',
+  svg: 'image/svg+xml',
   txt: 'text/plain',
 };
 const CSP = [

@@ -4,7 +4,10 @@ import type { Queue } from '../../../src/api/queue.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
 import { testDatabase } from '../../support/cassandra/database.ts';
 import { kill, startServer, untilEven, untilReady } from '../../support/server-process.ts';
-import { addCrawl, startFilled, startScene } from './scene.ts';
+import { addCrawl, addShop, startFilled } from './scene.ts';
+import { runTraffic } from './traffic.ts';
+
+const HOUR = 3_600_000;
 
 export interface LiveScene {
   readonly url: string;
@@ -52,10 +55,34 @@ export const SCENES = {
     return { url, topic: 'crawl/host-6.example', close: () => stop().then(close) };
   },
 
-  async stuck() {
-    const { url, queue, close } = await startScene(100, 1_200_000);
-    const stop = startWorkers(queue, ['*']);
-    return { url, topic: 'billing/invoices', close: () => stop().then(close) };
+  /** Two days of a shop. Its thumbnails have become slow, and a worker hangs with an invoice. */
+  async shop() {
+    const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
+      for (let hour = 0; hour < 47; hour++) {
+        for (const _ of [1, 2]) await runTraffic(queue, skip, 12 + 8 * Math.sin(hour / 3.8), 1);
+        await skip(HOUR - 20_000);
+      }
+      for (let step = 0; step < 360; step++) {
+        if (step === 90) await addCrawl(queue, 600);
+        if (step === 240) await addShop(queue);
+        if (step === 300) await queue.setSchedule('mail-digest', { topic: 'mail/digest', pattern: '*/2 * * * *', payload: { to: 'team@example.org' } });
+        await runTraffic(queue, skip, 7 + 3 * Math.sin(step / 25) + step / 90, step > 170 ? 6 : 1);
+      }
+    };
+    const { url, queue, close } = await startFilled(fill, { agoMs: 48 * HOUR });
+    const stop = new AbortController();
+    const pass = (ms: number) => wait(ms, null, { signal: stop.signal });
+    const traffic = (async () => {
+      while (!stop.signal.aborted) await runTraffic(queue, pass, 13, 6).catch((error: unknown) => stop.signal.aborted || Promise.reject(error));
+    })();
+    return {
+      url,
+      topic: 'billing/invoices',
+      async close() {
+        stop.abort();
+        await traffic.then(close);
+      },
+    };
   },
 
   async died() {

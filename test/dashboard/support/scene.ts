@@ -1,19 +1,52 @@
 /** A server in the middle of its work: a crawl of many hosts, mails, a topic that is stuck, dead letters, schedules. */
 
-import { systemEnvironment } from '../../../src/api/environment.ts';
+import { type Environment, systemEnvironment } from '../../../src/api/environment.ts';
 import type { Queue } from '../../../src/api/queue.ts';
 import type { HttpQueue } from '../../../src/client/http-queue.ts';
 import { createServer } from '../../../src/http/server.ts';
 import { openLocalQueue } from '../../../src/open.ts';
 
-/** Starts a server. The queue's clock is `agoMs` behind while `fill` runs, so its tasks have that age afterwards. */
-export async function startFilled(fill: (queue: Queue) => Promise<unknown>, { agoMs = 0, needsKeys = false } = {}) {
-  const { now, monotonic, ...system } = systemEnvironment();
-  let passedMs = 0;
-  const environment = { ...system, now: () => now() - agoMs + passedMs, monotonic: () => monotonic() + passedMs };
+type Skip = (ms: number) => Promise<void>;
+
+/** An environment whose clock is `agoMs` behind. `skip` moves it on, and fires the timers that are due then. */
+function lateEnvironment(agoMs: number): { readonly environment: Environment; readonly skip: Skip } {
+  const system = systemEnvironment();
+  let skippedMs = 0;
+  const monotonic = (): number => system.monotonic() + skippedMs;
+  const pending = new Set<() => void>();
+  const timer: Environment['timer'] = (ms, call) => {
+    const dueAt = monotonic() + ms;
+    let clear = (): void => {};
+    const cancel = (): void => {
+      clear();
+      pending.delete(arm);
+    };
+    const arm = (): void => {
+      cancel();
+      pending.add(arm);
+      clear = system.timer(dueAt - monotonic(), () => {
+        cancel();
+        call();
+      });
+    };
+    arm();
+    return cancel;
+  };
+  const skip: Skip = async (ms) => {
+    skippedMs += Math.round(ms);
+    for (const arm of [...pending]) arm();
+    // Timers of the same delay fire in the order in which they were set.
+    await new Promise<void>((resolve) => system.timer(0, resolve));
+  };
+  return { environment: { ...system, now: () => system.now() - agoMs + skippedMs, monotonic, timer }, skip };
+}
+
+/** Starts a server. The queue's clock starts `agoMs` behind, and is right after `fill`, so its tasks have an age. */
+export async function startFilled(fill: (queue: Queue, skip: Skip) => Promise<unknown>, { agoMs = 0, needsKeys = false } = {}) {
+  const { environment, skip } = lateEnvironment(agoMs);
   const queue = await openLocalQueue({ store: 'sqlite::memory:', environment });
-  await fill(queue);
-  passedMs = agoMs;
+  await fill(queue, skip);
+  await skip(Math.max(0, Date.now() - environment.now()));
   const server = await createServer(queue, {
     leasedCount: () => queue.leasedCount,
     ...(needsKeys && { keys: queue.keys }),
@@ -48,7 +81,7 @@ export async function addCrawl(queue: Queue | HttpQueue, hosts: number): Promise
   }
 }
 
-async function addShop(queue: Queue): Promise<void> {
+export async function addShop(queue: Queue): Promise<void> {
   const mails = (count: number, priority: number) =>
     Array.from({ length: count }, (_, index) => ({ payload: { to: `user-${index}@example.org` }, priority }));
   await queue.enqueue('mail/welcome', mails(240, 5));

@@ -1,10 +1,12 @@
 /** Lists the blockers of a topic or a task, each with its remedy. */
-import type { Blocker, TopicCursors, TopicInfo } from '../../api/queue.ts';
-import { call, path, useLive, withQuery } from '../api.ts';
-import { Action, Ago, brief, count } from '../parts.tsx';
+import type { Blocker, SettingsPatch, TopicCursors, TopicInfo } from '../../api/queue.ts';
+import { call, path, useLive, type WireTask, withQuery } from '../api.ts';
+import { brief, count, taskName } from '../format.ts';
 import { toTask } from '../route.ts';
-import { admin, Cancel, Redrive, Resume } from './actions.tsx';
-import type { WireTask } from './task-list.tsx';
+import { Action } from './action.tsx';
+import { admin, Cancel, changeSettings, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
+import { Ago } from './basics.tsx';
+import { Consequences } from './settings.tsx';
 
 /** Whether a blocker ends within a minute, so that it needs no remedy. */
 const SOON_MS = 60_000;
@@ -12,16 +14,13 @@ export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== 
 
 /** Only a few leases are listed, because each one costs an API call. */
 const LEASES_SHOWN = 3;
+/** An attempt that has run this long may hang. */
+export const SLOW_MS = 60_000;
 
-interface Props {
-  readonly info: TopicInfo;
-  readonly blockers: readonly Blocker[];
-}
-
-export const Blockers = ({ info, blockers }: Props) => (
-  <ul>
+export const Blockers = ({ info, blockers }: { readonly info: TopicInfo; readonly blockers: readonly Blocker[] }) => (
+  <>
     {blockers.map((one) => (
-      <li key={one.code}>
+      <div key={one.code} class="stack">
         <p>
           {one.detail}{' '}
           {one.until !== null && (
@@ -36,10 +35,12 @@ export const Blockers = ({ info, blockers }: Props) => (
         {one.code === 'in-order' &&
           one.leases.length === 0 &&
           (one.until === null ? <DeadBlocker topic={info.topic} /> : <RetriedBlocker topic={info.topic} />)}
-        <Remedy info={info} blocker={one} />
-      </li>
+        <div class="buttons">
+          <Remedy info={info} blocker={one} />
+        </div>
+      </div>
     ))}
-  </ul>
+  </>
 );
 
 /** A task that keeps other tasks waiting: how long its worker has had it, or why it failed. */
@@ -47,12 +48,16 @@ function BlockingTask({ topic, id }: { readonly topic: string; readonly id: stri
   const task = useLive<WireTask>(path('topics', topic, 'tasks', id)).data;
   const last = task?.attempts.at(-1);
   if (task === null || last === undefined || task.state === 'done') return null;
-  const link = <a href={toTask(topic, id)}>{task.messageId ?? id}</a>;
+  const link = <a href={toTask(topic, id)}>{taskName(task)}</a>;
+  const runMs = Date.now() - last.leasedAt;
   return task.state === 'leased' ? (
-    <p>
-      <b>{last.worker ?? 'A worker'}</b> has held the task {link} for <b>{brief(Date.now() - last.leasedAt)}</b>. The
-      lease ends <Ago at={task.leaseUntil!} />.
-    </p>
+    <div class="beside">
+      <p>
+        <b>{last.worker ?? 'A worker'}</b> has been running {link} for <b>{brief(runMs)}</b>.
+        {runMs > SLOW_MS && ' The handler may hang.'}
+      </p>
+      {runMs > SLOW_MS && <EndAttempt topic={topic} id={id} />}
+    </div>
   ) : (
     <p>
       The task {link} failed: <b>{task.reason ?? last.reason ?? 'no reason given'}</b>
@@ -61,12 +66,7 @@ function BlockingTask({ topic, id }: { readonly topic: string; readonly id: stri
 }
 
 function DeadBlocker({ topic }: { readonly topic: string }) {
-  const newest = withQuery(path('topics', topic, 'tasks'), {
-    state: 'dead',
-    order: 'newest',
-    limit: 1,
-    preview: 'true',
-  });
+  const newest = withQuery(path('topics', topic, 'tasks'), { state: 'dead', order: 'newest', limit: 1, preview: 'true' });
   const id = useLive<{ readonly tasks: readonly WireTask[] }>(newest).data?.tasks[0]?.id;
   return id === undefined ? null : <BlockingTask topic={topic} id={id} />;
 }
@@ -89,40 +89,49 @@ function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker:
     case 'paused':
       return <Resume topic={sources?.paused ?? topic} />;
     case 'blocked':
-      return <Change topic={topic} change={{ blockedUntil: null }} title="Unblock" />;
+      return <Change info={info} patch={{ blockedUntil: null }} title="Unblock…" />;
     case 'in-flight-limit': {
       const maxInFlight = (settings.maxInFlight ?? 0) + 1;
-      return <Change topic={topic} change={{ maxInFlight }} title={`Allow ${count(maxInFlight)} at a time`} />;
+      return (
+        <>
+          <SetTimeout info={info} />
+          <Change info={info} patch={{ maxInFlight }} title={`Allow ${count(maxInFlight)} at a time…`} />
+        </>
+      );
     }
     case 'interval':
     case 'cooldown':
     case 'rate':
-      return <Change topic={topic} change={{ [LIMITS[code]]: null }} title="Remove this limit" />;
+      // A limit that lets the next task out soon works as intended.
+      return isSoon(blocker) ? null : <Change info={info} patch={{ [LIMITS[code]]: null }} title="Remove this limit…" />;
     case 'in-order':
-      if (leases.length > 0) return <Cancel topic={topic} id={leases[0]!.id} title="Cancel the first task…" />;
+      if (leases.length > 0)
+        return (
+          <>
+            <SetTimeout info={info} />
+            <Cancel topic={topic} id={leases[0]!.id} title="Cancel the first task…" isOrdered />
+          </>
+        );
       if (until !== null) return <TryNow topic={topic} />;
       return (
-        <div class="buttons">
+        <>
           <Redrive topic={topic} dead={counts.dead} />
-          <Change topic={topic} change={{ stopAtDead: false }} title="Stop waiting for dead letters" />
-        </div>
+          <Change info={info} patch={{ stopAtDead: false }} title="Stop waiting for dead letters…" />
+        </>
       );
     // The page of the task has a button for this.
     case 'not-due':
       return null;
     default:
-      return <p class="quiet">{remedy}</p>;
+      return <p>{remedy}</p>;
   }
 }
 
-function Change(props: { readonly topic: string; readonly change: object; readonly title: string }) {
-  const { topic, change, title } = props;
-  const run = async (): Promise<string> => {
-    await call('PUT', path('topics', topic), change);
-    return `Changed the settings of ${topic}.`;
-  };
-  return <Action run={run}>{title}</Action>;
-}
+const Change = ({ info, patch, title }: { readonly info: TopicInfo; readonly patch: SettingsPatch; readonly title: string }) => (
+  <Action run={() => changeSettings(info, patch)} ask={<Consequences info={info} patch={patch} />}>
+    {title}
+  </Action>
+);
 
 /** A button that retries the task at the head of an ordered topic at once. */
 function TryNow({ topic }: { readonly topic: string }) {

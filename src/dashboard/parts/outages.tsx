@@ -2,7 +2,9 @@
 
 import type { ServerInfo } from '../../api/queue.ts';
 import type { GoneServer } from '../../http/observability/departed-servers.ts';
-import { Ago, count } from '../parts.tsx';
+import { ServerOff } from 'lucide-preact';
+import { count } from '../format.ts';
+import { Ago, Callout } from './basics.tsx';
 
 export interface Cluster {
   readonly servers: readonly ServerInfo[];
@@ -21,7 +23,7 @@ export function Outages({ cluster }: { readonly cluster: Cluster }) {
   const unserved = all - cluster.servers.reduce((sum, { status }) => sum + (status?.shards.owned ?? 0), 0);
   if (countMissing(cluster) === 0 && unserved <= 0) return null;
   return (
-    <section class="why held">
+    <Callout tone="dead" icon={ServerOff} title="Servers are missing">
       {silent(cluster).map(({ name, address }) => (
         <p key={name}>
           The server <b>{address ?? name}</b> does not answer.
@@ -37,6 +39,6 @@ export function Outages({ cluster }: { readonly cluster: Cluster }) {
           ? `No server answers for ${count(unserved)} of ${count(all)} shards. Calls for their topics wait until a server takes over.`
           : `The remaining ${cluster.servers.length === 1 ? 'server serves' : 'servers serve'} all topics now.`}
       </p>
-    </section>
+    </Callout>
   );
 }

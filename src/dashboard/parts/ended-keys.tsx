@@ -1,7 +1,8 @@
 import { useContext } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, mayUse } from '../../core/api-key.ts';
 import { path, useLive } from '../api.ts';
-import { Ago, MeContext, useMay } from '../parts.tsx';
+import { MeContext, useMay } from '../rights.ts';
+import { Ago } from './basics.tsx';
 import { to } from '../route.ts';
 
 /** Lists expired and revoked keys that could consume the topic. They may explain why it has no workers. */

@@ -1,0 +1,23 @@
+/** Formats numbers, durations and the names of tasks. */
+import { isFromKey } from '../core/message-keys.ts';
+import { isFiringId } from '../core/schedule.ts';
+import { shortIdOf } from '../core/short-id.ts';
+import { count, duration } from '../core/text.ts';
+
+export { count, size } from '../core/text.ts';
+
+/** `1 task`, `1,200 tasks`. */
+export const counted = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+
+/** Formats a duration in at most two units. It omits fractions, which would flicker. */
+export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);
+
+/** `0.04`, `0.4`, `17`, `1,204`. */
+export const rate = (value: number): string =>
+  value.toLocaleString('en-US', value < 10 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 });
+
+export const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** The message id that the producer gave, or else the short id. */
+export const taskName = ({ id, messageId }: { readonly id: string; readonly messageId: string | null }): string =>
+  messageId === null || isFromKey(messageId) || isFiringId(messageId) ? shortIdOf(id) : messageId;

@@ -1,0 +1,72 @@
+/** The results of the search box: tasks with the id, topics with the name, and tasks with the text. */
+import { SearchX } from 'lucide-preact';
+import type { FoundTasks, SearchResult } from '../../api/queue.ts';
+import { path, useLive, withQuery } from '../api.ts';
+import { count, counted } from '../format.ts';
+import { Card, Empty, Filter, Missing, PageTitle } from '../parts/basics.tsx';
+import { TaskTable } from '../parts/task-table.tsx';
+import { TopicTable } from '../parts/topic-table.tsx';
+import { withParams } from '../route.ts';
+import { coverage } from './tasks.tsx';
+
+/** A search is costly, so it is seldom repeated. */
+const REPEAT_MS = 300_000;
+/** A shorter text would match almost any payload. The server takes no longer one. */
+const TEXT_LENGTH = { min: 3, max: 1_000 };
+
+export function Search({ query }: { readonly query: URLSearchParams }) {
+  const [text, prefix] = [query.get('q') ?? '', query.get('prefix') ?? ''];
+  const isInContent = text.length >= TEXT_LENGTH.min && text.length <= TEXT_LENGTH.max;
+  const byId = useLive<SearchResult>(withQuery(path('admin', 'search'), { text, prefix }), REPEAT_MS);
+  const byText = useLive<FoundTasks>(isInContent ? withQuery(path('admin', 'tasks'), { contains: text, prefix }) : null, REPEAT_MS);
+  const found = byId.isCurrent ? byId.data : null;
+  const content = byText.isCurrent ? byText.data : null;
+  const others = content?.tasks.filter(({ id }) => !found?.tasks.some((one) => one.id === id)) ?? [];
+  return (
+    <>
+      <PageTitle title={text === '' ? 'Search' : `Results for “${text}”`}>
+        <Filter label="Only topics with the prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
+      </PageTitle>
+      {found === null ? (
+        <Missing live={byId} />
+      ) : (
+        <>
+          {found.tasks.length > 0 && (
+            <Card title="Tasks with this id">
+              <TaskTable key={text} tasks={found.tasks} showsTopics />
+            </Card>
+          )}
+          {found.topics.length > 0 && (
+            <Card title="Topics" aside={<small>{count(found.topics.length)} of {count(found.matchingTopics)}</small>}>
+              <TopicTable topics={found.topics} />
+            </Card>
+          )}
+          {others.length > 0 && (
+            <Card title="Tasks with this text">
+              <TaskTable key={text} tasks={others} showsTopics />
+            </Card>
+          )}
+          {found.tasks.length + found.topics.length + others.length === 0 && (content !== null || !isInContent) && (
+            <Card>
+              <Empty icon={SearchX} title="Nothing found">
+                A completed task is deleted after its topic's retention, by default an hour.
+              </Empty>
+            </Card>
+          )}
+          <Card title="What was searched">
+            <ul class="rows quiet">
+              <li>Names: all {counted(found.activeTopics, 'active topic')}.</li>
+              <li>
+                Task ids and message ids:{' '}
+                {found.searchedTopics < found.activeTopics
+                  ? `the largest ${count(found.searchedTopics)} topics. Enter a prefix to reach the others.`
+                  : 'all these topics.'}
+              </li>
+              {isInContent && <li>Short ids, payloads and errors: {content ? coverage(content) : (byText.error?.message ?? 'searching…')}</li>}
+            </ul>
+          </Card>
+        </>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,144 @@
+/** Buttons that change a task, a topic, or all topics below a prefix. */
+import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } from 'lucide-preact';
+import type { ComponentChildren } from 'preact';
+import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
+import type { SettingName } from '../../core/settings.ts';
+import { call, path, withQuery } from '../api.ts';
+import { count, counted } from '../format.ts';
+import { Action, type Outcome } from './action.tsx';
+
+export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
+
+/** The user must type the name of the topic to purge or redrive more tasks than this. */
+export const MANY = 1_000;
+export const CANCEL_REASON = { reason: 'cancelled on the dashboard' };
+
+export function Pause({ topic, ask }: { readonly topic: string; readonly ask?: ComponentChildren }) {
+  const run = () => call('POST', admin(topic, 'pause')).then(() => `Paused ${topic}.`);
+  return (
+    <Action run={run} ask={ask} icon={PauseIcon}>
+      {ask ? 'Pause…' : 'Pause'}
+    </Action>
+  );
+}
+
+export function Resume({ topic }: { readonly topic: string }) {
+  const run = () => call('POST', admin(topic, 'resume')).then(() => `Resumed ${topic}.`);
+  return (
+    <Action run={run} kind="main" icon={Play}>
+      {topic.endsWith('*') ? `Resume ${topic}` : 'Resume'}
+    </Action>
+  );
+}
+
+const letters = (dead: number): string => counted(dead, 'dead letter');
+
+export function Redrive({ topic, dead }: { readonly topic: string; readonly dead: number }) {
+  const run = async (): Promise<string> => {
+    const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), {});
+    const rest = refused.length === 0 ? '' : ` ${count(refused.length)} stay: ${refused[0]!.detail}`;
+    return `Redrove ${letters(redriven)} of ${topic}.${rest}`;
+  };
+  const ask = (
+    <p>
+      Give {letters(dead)} of <b>{topic}</b> another try, with new attempts?
+    </p>
+  );
+  return (
+    <Action run={run} ask={ask} typed={dead > MANY ? topic : undefined} icon={RotateCcw}>
+      {`Redrive ${letters(dead)}…`}
+    </Action>
+  );
+}
+
+export function Purge(props: { readonly topic: string; readonly counts: TopicCounts; readonly of?: string }) {
+  const { topic, counts, of = topic } = props;
+  const waiting = counts.ready + counts.delayed;
+  const run = () => call('DELETE', path('topics', topic)).then(() => `Purged ${topic}.`);
+  const parts = [
+    counted(waiting, 'waiting task'),
+    ...(counts.leased > 0 ? [counted(counts.leased, 'running task')] : []),
+    ...(counts.dead > 0 ? [letters(counts.dead)] : []),
+  ];
+  const ask = (
+    <p>
+      Cancel <b>{new Intl.ListFormat('en-GB').format(parts)}</b> of <b>{of}</b>? They do not come back.
+    </p>
+  );
+  return (
+    <Action run={run} ask={ask} kind="danger" icon={Trash2} typed={waiting + counts.dead > MANY ? topic : undefined}>
+      Purge…
+    </Action>
+  );
+}
+
+interface OfTask {
+  readonly topic: string;
+  readonly id: string;
+}
+
+export const ORDER_WARNING = <p class="warning">This breaks the order: later tasks will run, although an earlier one has not.</p>;
+
+export function Cancel({ topic, id, title, isOrdered }: OfTask & { readonly title: string; readonly isOrdered: boolean }) {
+  const run = () => call('DELETE', withQuery(path('topics', topic, 'tasks', id), CANCEL_REASON)).then(() => 'Cancelled the task.');
+  const ask = (
+    <>
+      <p>
+        Cancel this task of <b>{topic}</b>? It does not come back.
+      </p>
+      {isOrdered && ORDER_WARNING}
+    </>
+  );
+  return (
+    <Action roles={['produce', 'admin']} run={run} kind="danger" ask={ask} icon={Ban}>
+      {title}
+    </Action>
+  );
+}
+
+export function EndAttempt({ topic, id }: OfTask) {
+  const run = () =>
+    call('POST', path('topics', topic, 'tasks', id, 'end-attempt'), { reason: 'ended on the dashboard' }).then(() => 'Ended the attempt.');
+  const ask = <p>The worker is told to stop, and the attempt counts as failed. The task runs again, unless this was its last attempt.</p>;
+  return (
+    <Action run={run} ask={ask} icon={CircleStop}>
+      End this attempt…
+    </Action>
+  );
+}
+
+export function SetTimeout({ info }: { readonly info: TopicInfo }) {
+  const run = (fields: FormData) => changeSettings(info, { maxRunMs: Math.round(Number(fields.get('minutes')) * 60_000) });
+  const ask = (
+    <>
+      <p>
+        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried. This also applies to running tasks.
+      </p>
+      <label>
+        Time-out in minutes
+        <input name="minutes" type="number" required min="0.1" step="any" defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000} />
+      </label>
+    </>
+  );
+  return (
+    <Action run={run} ask={ask} icon={Timer}>
+      Set a time-out…
+    </Action>
+  );
+}
+
+/** Changes settings. The undo restores the topic's own values, and lets it inherit the others again. */
+export async function changeSettings({ topic, settings, sources }: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
+  const { unset = [], ...values } = patch;
+  const names = [...(Object.keys(values) as SettingName[]), ...unset];
+  const own = names.filter((name) => sources?.[name] === topic);
+  const inverse = {
+    ...Object.fromEntries(own.map((name) => [name, settings[name]])),
+    unset: names.filter((name) => !own.includes(name)),
+  };
+  await call('PUT', path('topics', topic), patch);
+  return {
+    text: `Changed ${names.join(', ')} of ${topic}.`,
+    undo: () => call('PUT', path('topics', topic), inverse).then(() => `Restored the settings of ${topic}.`),
+  };
+}

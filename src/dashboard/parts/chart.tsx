@@ -1,0 +1,119 @@
+/** A line chart over time. Its legend shows the values under the pointer, or else the latest ones. */
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import uPlot from 'uplot';
+import type { Tone } from './basics.tsx';
+
+export interface Line {
+  readonly name: string;
+  readonly tone: Tone;
+  readonly values: readonly (number | null)[];
+}
+
+interface Props {
+  readonly title: string;
+  /** The times of the values, in milliseconds since 1970. */
+  readonly at: readonly number[];
+  readonly lines: readonly Line[];
+  readonly show: (value: number) => string;
+  /** The possible distances between two labels of the y axis. Default: 1, 2 and 5 times a power of ten. */
+  readonly ticks?: readonly number[];
+}
+
+const HEIGHT = 176;
+const DAY_MS = 86_400_000;
+
+export function Chart(props: Props) {
+  const { title, at, lines, show } = props;
+  const box = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot>(null);
+  const [pointer, setPointer] = useState<number | null>(null);
+  // The options hold only what stays the same for the life of a chart.
+  useLayoutEffect(() => {
+    const chart = new uPlot(optionsOf(props, box.current!.clientWidth, setPointer), [[], ...lines.map(() => [])], box.current!);
+    plot.current = chart;
+    const sizes = new ResizeObserver(([entry]) => chart.setSize({ width: entry!.contentRect.width, height: HEIGHT }));
+    sizes.observe(box.current!);
+    const scheme = matchMedia('(prefers-color-scheme: dark)');
+    scheme.onchange = () => chart.redraw(false);
+    return () => {
+      scheme.onchange = null;
+      sizes.disconnect();
+      chart.destroy();
+    };
+  }, []);
+  useLayoutEffect(() => plot.current!.setData([[...at], ...lines.map(({ values }) => [...values])]), [at]);
+  const latest = lines[0]!.values.findLastIndex((value) => value !== null);
+  const index = Math.min(at.length - 1, pointer ?? (latest < 0 ? at.length : latest));
+  return (
+    <figure class="card chart">
+      <figcaption>
+        <h3>{title}</h3>
+        <time>{timeText(at[index]!, at.at(-1)! - at[0]!)}</time>
+        <div>
+          {lines.map(({ name, tone, values }) => (
+            <span key={name} class={`key ${tone}`}>
+              {name} <b>{values[index] === null ? '–' : show(values[index]!)}</b>
+            </span>
+          ))}
+        </div>
+      </figcaption>
+      <div ref={box} class="plot" />
+    </figure>
+  );
+}
+
+const timeText = (at: number, spanMs: number): string =>
+  new Date(at).toLocaleString('en-GB', {
+    ...(spanMs > DAY_MS / 2 ? { weekday: 'short' } : { second: '2-digit' }),
+    ...{ hour: '2-digit', minute: '2-digit' },
+  });
+
+function tickText(at: number, stepMs: number): string {
+  const date = new Date(at);
+  if (stepMs >= DAY_MS) return date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
+  return date.toLocaleTimeString('en-GB', { timeStyle: stepMs < 60_000 ? 'medium' : 'short' });
+}
+
+/** A canvas knows no CSS, so each drawing reads the colour anew. @param alpha two hexadecimal digits */
+const colour =
+  (name: string, alpha = '') =>
+  (): string =>
+    getComputedStyle(document.body).getPropertyValue(`--${name}`).trim() + alpha;
+
+/** The indexes of values without a neighbour. A line would not show them. */
+const isolated = ({ data }: uPlot, series: number): number[] =>
+  [...data[series]!].flatMap((value, at, all) => (value !== null && all[at - 1] == null && all[at + 1] == null ? [at] : []));
+
+function optionsOf({ lines, show, ticks }: Props, width: number, onPointer: (index: number | null) => void): uPlot.Options {
+  const axis = { stroke: colour('quiet'), font: `11px ${getComputedStyle(document.body).fontFamily}`, ticks: { show: false } };
+  return {
+    width,
+    height: HEIGHT,
+    ms: 1,
+    padding: [8, 16, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false }, sync: { key: 'charts' }, points: { size: 7 } },
+    hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },
+    scales: { y: { range: (_, __, max) => [0, max > 0 ? max * 1.12 : 1] } },
+    axes: [
+      { ...axis, size: 26, space: 72, grid: { show: false }, values: (_, times, __, ___, stepMs) => times.map((at) => tickText(at, stepMs)) },
+      {
+        ...axis,
+        size: 58,
+        space: 32,
+        grid: { stroke: colour('line'), width: 1 },
+        values: (_, values) => values.map((value) => (value === 0 ? '0' : show(value))),
+        ...(ticks && { incrs: [...ticks] }),
+      },
+    ],
+    series: [
+      {},
+      ...lines.map(({ tone }, index) => ({
+        stroke: colour(`${tone}-solid`),
+        width: 1.75,
+        ...(index === 0 && { fill: colour(`${tone}-solid`, '1c') }),
+        points: { show: false, filter: isolated, size: 5, fill: colour(`${tone}-solid`) },
+      })),
+    ],
+  };
+}

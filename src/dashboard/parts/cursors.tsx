@@ -1,0 +1,97 @@
+/** Shows the log of each priority of a topic, with its completion cursor and its scan cursor. All bars have one scale. */
+import { ScanSearch } from 'lucide-preact';
+import { useState } from 'preact/hooks';
+import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
+import { scannerText } from '../../core/scanner-text.ts';
+import { brief, counted } from '../format.ts';
+import { toTask } from '../route.ts';
+import { Card, Icon, NumberCell, Table } from './basics.tsx';
+
+/** More priorities are folded, so that the tasks stay in view. */
+const SHOWN = 3;
+/** The server lists at most this many open tasks. */
+const LISTED = 100;
+
+export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly cursors: TopicCursors }) {
+  const [isUnfolded, setUnfolded] = useState(false);
+  const logs = priorities.filter(({ priority }) => priority !== 'dead');
+  if (logs.length === 0) return null;
+  const scale = Math.max(1, ...logs.map(({ nextId, trimmed }) => nextId - trimmed));
+  const unfinishedFirst = logs.toSorted((a, b) => Number(isFinished(a)) - Number(isFinished(b)));
+  const shown = isUnfolded ? logs : logs.filter((log) => unfinishedFirst.indexOf(log) < SHOWN);
+  const legend = (
+    <div class="legend">
+      <span class="key neutral">Ended</span>
+      <span class="key leased">Leased or retried</span>
+      <span class="key ready">Ready</span>
+      {logs.length > SHOWN && (
+        <button type="button" onClick={() => setUnfolded(!isUnfolded)}>
+          {isUnfolded ? 'Show fewer' : `Show all ${logs.length} priorities`}
+        </button>
+      )}
+    </div>
+  );
+  const note = (
+    <>
+      <Icon of={ScanSearch} />
+      <span>
+        Tasks before ▼ have ended, and tasks before ▲ were handed out.{' '}
+        {scannerText(scanner, (at) => new Date(at).toLocaleTimeString('en-GB'))}
+      </span>
+    </>
+  );
+  return (
+    <Card title="Progress by priority" aside={legend} note={note}>
+      <Table heads={['Priority', '', '▼ Completion cursor#', '▲ Scan cursor#', 'Leased#', 'Ready#', 'Longest wait#']}>
+        {shown.map((log) => (
+          <tr key={log.priority}>
+            <th scope="row" data-label="Priority">
+              {log.priority}
+            </th>
+            <td class="wide bar">
+              <Bar of={log} scale={scale} />
+              {log.oldestUnsettled !== null && overtaken(log) > 0 && (
+                <small>
+                  ▼ waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one task</a>, after which {counted(overtaken(log), 'task')} ended.
+                </small>
+              )}
+            </td>
+            <NumberCell label="▼ Completion cursor" of={log.completionCursor} />
+            <NumberCell label="▲ Scan cursor" of={log.scanCursor} />
+            <NumberCell label="Leased" of={log.inFlight} />
+            <NumberCell label="Ready" of={log.ready} />
+            <NumberCell label="Longest wait" of={log.oldestReadyMs === null ? null : brief(log.oldestReadyMs)} />
+          </tr>
+        ))}
+      </Table>
+    </Card>
+  );
+}
+
+const isFinished = ({ completionCursor, nextId }: PriorityCursors): boolean => completionCursor === nextId;
+
+/** How many tasks between the cursors have ended. */
+const overtaken = ({ lag, inFlight, open }: PriorityCursors): number => lag - Math.max(inFlight, open.length);
+
+/** The tasks that a log still keeps, by their ids. The table next to it has the numbers. @param scale the ids of a full width */
+function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: number }) {
+  const { trimmed, completionCursor, scanCursor, nextId, open } = of;
+  const percent = (ids: number): string => `${(100 * ids) / scale}%`;
+  const part = (tone: string, from: number, to: number) =>
+    to > from && <rect key={tone + from} class={tone} x={percent(from - trimmed)} width={percent(to - from)} y="8" height="12" />;
+  return (
+    <svg class="picture marked" aria-hidden="true">
+      {part('neutral', trimmed, scanCursor)}
+      {part('ready', scanCursor, nextId)}
+      {open.map((id) => part('leased', id, id + 1))}
+      {/* After the last listed id, all tasks may be open. */}
+      {open.length === LISTED && part('leased', open.at(-1)! + 1, scanCursor)}
+      <svg x={percent(completionCursor - trimmed)} aria-hidden="true">
+        <path d="M-4 0h8L0 7z" />
+      </svg>
+      <svg x={percent(scanCursor - trimmed)} aria-hidden="true">
+        <path d="M-4 28h8L0 21z" />
+      </svg>
+    </svg>
+  );
+}

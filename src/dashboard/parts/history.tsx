@@ -1,0 +1,78 @@
+/** The charts of all topics, of a prefix, or of one topic. */
+import { ChartLine } from 'lucide-preact';
+import type { History, HistorySpan } from '../../api/queue.ts';
+import { duration } from '../../core/text.ts';
+import { useLive, withQuery } from '../api.ts';
+import { count, rate } from '../format.ts';
+import { withParams } from '../route.ts';
+import { admin } from './actions.tsx';
+import { Card, Empty, Missing, Tabs } from './basics.tsx';
+import { Chart, type Line } from './chart.tsx';
+
+const SPANS: Readonly<Record<HistorySpan, string>> = { '5m': '5 min', '1h': 'Hour', '1d': 'Day', '7d': 'Week' };
+
+const times = (unit: number, factors: readonly number[]) => factors.map((factor) => factor * unit);
+const WHOLE_TICKS = Array.from({ length: 12 }, (_, power) => times(10 ** power, [1, 2, 5])).flat();
+const DURATION_TICKS = [
+  ...WHOLE_TICKS.slice(0, 14),
+  ...times(60_000, [1, 2, 5, 10, 20]),
+  ...times(3_600_000, [1, 2, 6, 24, 48, 240, 2_400]),
+];
+
+export function Charts({ scope, query }: { readonly scope: string; readonly query: URLSearchParams }) {
+  const asked = query.get('span') ?? '';
+  const span = Object.hasOwn(SPANS, asked) ? asked : '1h';
+  const live = useLive<History>(withQuery(admin(scope, 'history'), { span }), span === '5m' || span === '1h' ? 10_000 : 60_000);
+  const tabs = Object.entries(SPANS).map(([name, title]) => ({ title, href: withParams({ span: name }), isCurrent: name === span }));
+  return (
+    <>
+      <div class="heading">
+        <h2>Activity</h2>
+        <Tabs label="Time span" kind="segments" tabs={tabs} />
+      </div>
+      {live.data === null ? <Missing live={live} /> : <Grid history={live.data} isAll={scope === '*'} />}
+    </>
+  );
+}
+
+function Grid({ history, isAll }: { readonly history: History; readonly isAll: boolean }) {
+  const { at, stepMs, until } = history;
+  if (history.ready.every((value) => value === null)) {
+    return (
+      <Card>
+        <Empty icon={ChartLine} title="Nothing was recorded in this time">
+          {isAll ? 'The first values appear within half a minute.' : 'The server keeps charts for its 20 busiest topics and prefixes.'}
+        </Empty>
+      </Card>
+    );
+  }
+  const per = (unitMs: number, counts: History['enqueued']) =>
+    counts.map((value, index) => (value === null ? null : (value * unitMs) / Math.min(stepMs, until - at[index]!)));
+  const percentiles = ({ p50, p95, p99 }: History['runMs']): readonly Line[] => [
+    { name: 'Median', tone: 'ready', values: p50 },
+    { name: 'p95', tone: 'delayed', values: p95 },
+    { name: 'p99', tone: 'leased', values: p99 },
+  ];
+  const throughput: readonly Line[] = [
+    { name: 'Completed', tone: 'done', values: per(1_000, history.completed) },
+    { name: 'Enqueued', tone: 'ready', values: per(1_000, history.enqueued) },
+  ];
+  const backlog: readonly Line[] = [
+    { name: 'Ready', tone: 'ready', values: history.ready },
+    { name: 'Delayed', tone: 'delayed', values: history.delayed },
+    { name: 'Leased', tone: 'leased', values: history.leased },
+  ];
+  const failures: readonly Line[] = [
+    { name: 'Failed attempts', tone: 'leased', values: per(60_000, history.failed) },
+    { name: 'Dead letters', tone: 'dead', values: per(60_000, history.deadLettered) },
+  ];
+  return (
+    <div class="charts">
+      <Chart title="Tasks per second" at={at} lines={throughput} show={rate} />
+      <Chart title="Backlog" at={at} lines={backlog} show={count} ticks={WHOLE_TICKS} />
+      <Chart title="Waiting time" at={at} lines={percentiles(history.waitMs)} show={duration} ticks={DURATION_TICKS} />
+      <Chart title="Running time" at={at} lines={percentiles(history.runMs)} show={duration} ticks={DURATION_TICKS} />
+      <Chart title="Failures per minute" at={at} lines={failures} show={rate} />
+    </div>
+  );
+}

@@ -1,0 +1,96 @@
+/** One control for each type of setting. An empty field stands for null. */
+import { useState } from 'preact/hooks';
+import type { RateSettings, Setting, SettingName, TopicSettings } from '../../core/settings.ts';
+import { duration } from '../../core/text.ts';
+import { count } from '../format.ts';
+
+export type Value = TopicSettings[SettingName];
+
+interface Props<T> {
+  readonly label: string;
+  readonly value: T | null;
+  readonly onChange: (value: T | null) => void;
+}
+
+/** The controls keep the user's typing. To show another value, give the control a new `key`. */
+export function Control({ type, ...props }: Props<Value> & Pick<Setting, 'type'>) {
+  const Input = { boolean: Switch, count: Whole, duration: Duration, rate: Rate, time: Time, bands: Bands }[type];
+  return <Input {...(props as Props<never>)} />;
+}
+
+const Switch = ({ label, value, onChange }: Props<boolean>) => (
+  <input type="checkbox" role="switch" aria-label={label} aria-checked={value!} checked={value!} onChange={({ currentTarget }) => onChange(currentTarget.checked)} />
+);
+
+const Whole = ({ label, value, onChange }: Props<number>) => (
+  <input
+    type="number"
+    step="any"
+    placeholder="none"
+    aria-label={label}
+    defaultValue={value ?? ''}
+    onInput={({ currentTarget }) => onChange(currentTarget.value === '' ? null : currentTarget.valueAsNumber)}
+  />
+);
+
+const UNITS = Object.entries({ ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 });
+
+function Duration({ label, value, onChange }: Props<number>) {
+  const [typed, setTyped] = useState(() => {
+    const unitMs = value ? UNITS.findLast(([, ms]) => value % ms === 0)![1] : 1_000;
+    return { amount: value === null ? null : value / unitMs, unitMs };
+  });
+  const change = (next: typeof typed): void => {
+    setTyped(next);
+    onChange(next.amount === null ? null : Math.round(next.amount * next.unitMs));
+  };
+  return (
+    <span class="joined">
+      <Whole label={label} value={typed.amount} onChange={(amount) => change({ ...typed, amount })} />
+      <select aria-label={`Unit of ${label}`} value={typed.unitMs} onChange={({ currentTarget }) => change({ ...typed, unitMs: Number(currentTarget.value) })}>
+        {UNITS.map(([name, ms]) => (
+          <option key={name} value={ms}>
+            {name}
+          </option>
+        ))}
+      </select>
+    </span>
+  );
+}
+
+function Rate({ label, value, onChange }: Props<RateSettings>) {
+  const [typed, setTyped] = useState<Record<keyof RateSettings, number | null>>(value ?? { tasks: null, perMs: 1_000, burst: 1 });
+  const change = (field: keyof RateSettings) => (number: number | null) => {
+    const next = { ...typed, [field]: number };
+    setTyped(next);
+    onChange(next.tasks === null ? null : { tasks: next.tasks, perMs: next.perMs ?? 1_000, burst: next.burst ?? 1 });
+  };
+  return (
+    <>
+      <Whole label={label} value={typed.tasks} onChange={change('tasks')} /> per
+      <Duration label={`Period of ${label}`} value={typed.perMs} onChange={change('perMs')} /> burst
+      <Whole label={`Burst of ${label}`} value={typed.burst} onChange={change('burst')} />
+    </>
+  );
+}
+
+function Time({ label, value, onChange }: Props<number>) {
+  const local = value === null ? '' : new Date(value - new Date(value).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+  return (
+    <input type="datetime-local" aria-label={label} defaultValue={local} onInput={({ currentTarget }) => onChange(currentTarget.value === '' ? null : Date.parse(currentTarget.value))} />
+  );
+}
+
+const Bands = ({ label, value, onChange }: Props<readonly number[]>) => (
+  <input placeholder="none" aria-label={label} defaultValue={value?.join(', ') ?? ''} onInput={({ currentTarget }) => onChange(currentTarget.value.match(/-?\d+/g)?.map(Number) ?? null)} />
+);
+
+export function readable({ type }: Setting, value: Value): string {
+  if (value === null) return 'none';
+  if (type === 'boolean') return value ? 'on' : 'off';
+  if (type === 'time') return new Date(value as number).toLocaleString();
+  if (type === 'bands') return (value as readonly number[]).join(', ');
+  if (type !== 'rate') return (type === 'duration' ? duration : count)(value as number);
+  const { tasks, perMs, burst } = value as RateSettings;
+  return `${count(tasks)} per ${duration(perMs)}, burst ${count(burst)}`;
+}

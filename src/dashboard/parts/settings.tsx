@@ -1,0 +1,150 @@
+/** The settings of a topic or a prefix, in groups. */
+import { useState } from 'preact/hooks';
+import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
+import { SETTING_NAMES, type SettingName, TOPIC_SETTINGS } from '../../core/settings.ts';
+import { counted } from '../format.ts';
+import { useMay } from '../rights.ts';
+import { Action } from './action.tsx';
+import { changeSettings, ORDER_WARNING } from './actions.tsx';
+import { Badge, Card } from './basics.tsx';
+import { Control, readable, type Value } from './setting-controls.tsx';
+
+type Labels = Partial<Record<SettingName, string>>;
+
+const LIMITS: Labels = {
+  maxInFlight: 'Tasks at a time',
+  rate: 'Rate',
+  minIntervalMs: 'Interval',
+  cooldownMs: 'Cooldown',
+  blockedUntil: 'Blocked until',
+};
+
+const NAMED: Readonly<Record<string, Labels>> = {
+  Attempts: {
+    maxAttempts: 'Attempts',
+    maxRunMs: 'Time-out',
+    leaseMs: 'Lease',
+    backoffMs: 'First back-off',
+    maxBackoffMs: 'Longest back-off',
+  },
+  Limits: LIMITS,
+  'Order and priority': {
+    ordered: 'Keep the order',
+    stopAtDead: 'Stop at a dead letter',
+    weight: 'Weight',
+    tierShare: 'Share of low priorities',
+    bands: 'Priority bands',
+    buckets: 'Buckets',
+  },
+  Storage: {
+    retentionMs: 'Keep ended tasks',
+    deadRetentionMs: 'Keep dead letters',
+    dedupWindowMs: 'Keep message ids',
+    maxWaiting: 'Most waiting tasks',
+    maxWaitingBytes: 'Most waiting bytes',
+  },
+};
+const LABELS: Labels = Object.assign({}, ...Object.values(NAMED));
+const labelOf = (name: SettingName): string => LABELS[name] ?? name;
+
+/** A setting without a label gets a group of its own. The page has a button for `paused`. */
+const GROUPS = [
+  ...Object.entries(NAMED).map(([title, labels]) => ({ title, names: Object.keys(labels) as SettingName[] })),
+  { title: 'Other', names: SETTING_NAMES.filter((name) => !(name in LABELS) && name !== 'paused') },
+].filter(({ names }) => names.length > 0);
+
+/** Says what a change of settings does, and warns if it touches an order or a limit. */
+export function Consequences({ info, patch }: { readonly info: TopicInfo; readonly patch: SettingsPatch }) {
+  const { topic, settings, sources = {} } = info;
+  const { unset = [], ...values } = patch;
+  const names = [...(Object.keys(values) as SettingName[]), ...unset];
+  const inForce = names.filter((name) => settings[name] !== null && settings[name] !== false);
+  return (
+    <>
+      <ul class="changes">
+        {names.map((name) => (
+          <li key={name}>
+            {labelOf(name)}: {readable(TOPIC_SETTINGS[name], settings[name])} →{' '}
+            <b>{unset.includes(name) ? 'inherited' : readable(TOPIC_SETTINGS[name], values[name] as Value)}</b>
+            {(sources[name] ?? topic) !== topic && `, which overrides ${sources[name]} from now on`}
+          </li>
+        ))}
+      </ul>
+      {inForce.some((name) => name === 'ordered' || name === 'stopAtDead') && ORDER_WARNING}
+      {inForce.some((name) => name in LIMITS) && (
+        <p class="warning">This changes a limit of {topic}. It may protect a service that the workers call.</p>
+      )}
+    </>
+  );
+}
+
+/** @param props.topics for a prefix: how many active topics a change concerns */
+export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: number }) {
+  const { topic, settings, sources = {} } = info;
+  const mayChange = useMay('admin');
+  const [edits, setEdits] = useState<Partial<Record<SettingName, Value>>>({});
+  const [discards, setDiscards] = useState(0);
+  const changes = Object.entries(edits).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(settings[name as SettingName]));
+  const patch = Object.fromEntries(changes) as SettingsPatch;
+  const question = (patch: SettingsPatch) => (
+    <>
+      <p>
+        Change the settings of <b>{topic}</b>?{topics !== undefined && ` This concerns ${counted(topics, 'active topic')}, each by itself.`}
+      </p>
+      <Consequences info={info} patch={patch} />
+    </>
+  );
+  const save = async () => {
+    const outcome = await changeSettings(info, patch);
+    setEdits({});
+    return outcome;
+  };
+  const row = (name: SettingName) => (
+    <div key={name} class="setting">
+      <div>
+        <strong>{labelOf(name)}</strong> <code class="quiet">{name}</code>{' '}
+        {sources[name] !== undefined && <Badge tone="ready">{sources[name] === topic ? 'Set here' : `From ${sources[name]}`}</Badge>}
+        <p class="quiet">{TOPIC_SETTINGS[name].about.replaceAll('`', '').replace('Null:', 'Empty:')}</p>
+      </div>
+      <fieldset disabled={!mayChange}>
+        {sources[name] === topic && (
+          <Action run={() => changeSettings(info, { unset: [name] })} ask={question({ unset: [name] })}>
+            Reset…
+          </Action>
+        )}
+        <Control
+          // If the value has changed elsewhere, the control shows the new one.
+          key={`${discards} ${JSON.stringify(settings[name])}`}
+          type={TOPIC_SETTINGS[name].type}
+          label={labelOf(name)}
+          value={name in edits ? edits[name]! : settings[name]}
+          onChange={(value) => setEdits({ ...edits, [name]: value })}
+        />
+      </fieldset>
+    </div>
+  );
+  const discard = (): void => {
+    setEdits({});
+    setDiscards(discards + 1);
+  };
+  return (
+    <>
+      {GROUPS.map(({ title, names }) => (
+        <Card key={title} title={title}>
+          {names.map(row)}
+        </Card>
+      ))}
+      {changes.length > 0 && (
+        <div class="dock">
+          <b>{counted(changes.length, 'unsaved change')}</b>
+          <button type="button" onClick={discard}>
+            Discard
+          </button>
+          <Action run={save} ask={question(patch)} kind="main">
+            Save…
+          </Action>
+        </div>
+      )}
+    </>
+  );
+}

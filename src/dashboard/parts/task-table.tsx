@@ -1,0 +1,135 @@
+/** A table of tasks, with tick boxes to retry, cancel or reprioritise several at once. */
+import { ArrowUpDown, Ban, RotateCcw } from 'lucide-preact';
+import { useState } from 'preact/hooks';
+import type { RedriveResult, TaskState } from '../../api/queue.ts';
+import { type CallError, call, path, type WireTask, withQuery } from '../api.ts';
+import { counted, taskName } from '../format.ts';
+import { useMay } from '../rights.ts';
+import { toTask, toTopic } from '../route.ts';
+import { Action } from './action.tsx';
+import { admin, CANCEL_REASON } from './actions.tsx';
+import { Ago, NumberCell, State, Table } from './basics.tsx';
+
+interface Selection {
+  /** The rows at the first tick. They stay in place, so that a poll cannot move another task under the pointer. */
+  readonly rows: readonly WireTask[];
+  readonly ids: readonly string[];
+}
+
+/** Give the table a new `key` for each list, so that no selection outlives its list. */
+export function TaskTable({ tasks, showsTopics = false }: { readonly tasks: readonly WireTask[]; readonly showsTopics?: boolean }) {
+  const mayChange = useMay('admin');
+  const [selection, setSelection] = useState<Selection | null>(null);
+  const { rows, ids } = selection ?? { rows: tasks, ids: [] };
+  const select = (next: readonly string[]) => setSelection(next.length === 0 ? null : { rows, ids: next });
+  const all = (
+    <input type="checkbox" aria-label="Select all tasks" checked={ids.length === rows.length} onChange={({ currentTarget }) => select(currentTarget.checked ? rows.map(({ id }) => id) : [])} />
+  );
+  return (
+    <>
+      <Table heads={[...(mayChange ? [all] : []), 'Task', 'State', 'Payload', 'Priority#', 'Attempt#', 'When#']}>
+        {rows.map((task) => {
+          const { id, topic } = task;
+          const reason = task.reason ?? (task.state === 'done' ? null : task.attempts.findLast(({ reason }) => reason)?.reason);
+          return (
+            <tr key={id} class={ids.includes(id) ? 'selected' : undefined}>
+              {mayChange && (
+                <td class="tick">
+                  <input type="checkbox" aria-label={`Select ${taskName(task)}`} checked={ids.includes(id)} onChange={({ currentTarget }) => select(currentTarget.checked ? [...ids, id] : ids.filter((one) => one !== id))} />
+                </td>
+              )}
+              <th scope="row" class="task">
+                <a class="id" href={toTask(topic, id)}>
+                  {taskName(task)}
+                </a>
+                {showsTopics && (
+                  <a class="quiet" href={toTopic(topic)}>
+                    {topic}
+                  </a>
+                )}
+              </th>
+              <td>
+                <State state={task.state} />
+              </td>
+              <td class="wide preview">
+                {reason && <div class="error">{reason}</div>}
+                <code>{typeof task.payload === 'string' ? task.payload : JSON.stringify(task.payload)}</code>
+              </td>
+              <NumberCell label="Priority" of={String(task.priority)} />
+              <NumberCell label="Attempt" of={task.attempt === 0 ? null : `${task.attempt} of ${task.maxAttempts}`} />
+              <td class="number quiet">
+                <Ago at={since(task)} />
+              </td>
+            </tr>
+          );
+        })}
+      </Table>
+      {ids.length > 0 && <Bulk tasks={rows.filter(({ id }) => ids.includes(id))} onDone={() => select([])} />}
+    </>
+  );
+}
+
+/** When the task has entered its state. For a delayed task: when it is due. */
+const since = ({ state, settledAt, dueAt, attempts, enqueuedAt }: WireTask): number =>
+  settledAt ?? dueAt ?? (state === 'leased' ? attempts.at(-1)!.leasedAt : enqueuedAt);
+
+const pathOf = ({ topic, id }: WireTask): string => path('topics', topic, 'tasks', id);
+
+/** Makes a dead or a delayed task ready. @throws if the server refuses */
+export async function retry(task: WireTask): Promise<void> {
+  if (task.state !== 'dead') return call('PATCH', pathOf(task), { delayMs: 0 });
+  const { refused } = await call<RedriveResult>('POST', admin(task.topic, 'redrive'), { ids: [task.id] });
+  if (refused[0] !== undefined) throw new Error(refused[0].detail);
+}
+
+export const PriorityField = ({ value }: { readonly value: number }) => (
+  <label>
+    New priority (higher comes first)
+    <input name="priority" type="number" required defaultValue={value} />
+  </label>
+);
+
+function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly onDone: () => void }) {
+  const inState = (...states: readonly TaskState[]) => tasks.filter(({ state }) => states.includes(state));
+  const [retriable, waiting, open] = [inState('dead', 'delayed'), inState('ready', 'delayed'), inState('ready', 'delayed', 'leased', 'dead')];
+  const forEach = (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
+    async (fields: FormData): Promise<string> => {
+      const refusals: string[] = [];
+      // One call at a time, the oldest task first, so that retried tasks keep their order.
+      for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1)))
+        await change(task, fields).catch(({ message }: CallError) => refusals.push(message));
+      onDone();
+      const rest = refusals.length === 0 ? '' : ` ${refusals.length} refused: ${refusals[0]}`;
+      return `${verb} ${counted(some.length - refusals.length, 'task')}.${rest}`;
+    };
+  const prioritize = (task: WireTask, fields: FormData) => call('PATCH', pathOf(task), { priority: Number(fields.get('priority')) });
+  const cancel = (task: WireTask) => call('DELETE', withQuery(pathOf(task), CANCEL_REASON));
+  return (
+    <div class="dock">
+      <b>{tasks.length} selected</b>
+      {retriable.length > 0 && (
+        <Action icon={RotateCcw} kind="main" run={forEach(retriable, 'Retried', retry)}>
+          {`Retry ${retriable.length} now`}
+        </Action>
+      )}
+      {waiting.length > 0 && (
+        <Action icon={ArrowUpDown} run={forEach(waiting, 'Changed the priority of', prioritize)} ask={<PriorityField value={9} />}>
+          {`Change priority of ${waiting.length}…`}
+        </Action>
+      )}
+      {open.length > 0 && (
+        <Action
+          icon={Ban}
+          kind="danger"
+          run={forEach(open, 'Cancelled', cancel)}
+          ask={<p>Cancel {counted(open.length, 'task')}? They do not come back. In an ordered topic, later tasks then run without them.</p>}
+        >
+          {`Cancel ${open.length}…`}
+        </Action>
+      )}
+      <button type="button" onClick={onDone}>
+        Clear
+      </button>
+    </div>
+  );
+}

@@ -1,0 +1,52 @@
+/** Lists the topics and prefixes whose tasks wait or run longer than yesterday. */
+import type { Trends } from '../../api/queue.ts';
+import { duration } from '../../core/text.ts';
+import { path, useLive } from '../api.ts';
+import { rate } from '../format.ts';
+import { toScope } from '../route.ts';
+import { Badge, Card, NumberCell, Table } from './basics.tsx';
+
+/** A duration counts as slower from this factor on. Smaller changes, short durations and few tasks are noise. */
+const SLOWER = { factor: 1.5, ms: 50, attempts: 10 };
+const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
+const SHOWN = 6;
+
+export function Slower() {
+  const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends ?? [];
+  if (trends.length === 0) return null;
+  const slower = trends
+    .filter(({ scope, recent }) => scope !== '*' && recent.completed + recent.failed >= SLOWER.attempts)
+    .flatMap(({ scope, recent, yesterday }) =>
+      (['runMs', 'waitMs'] as const).map((measure) => {
+        const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
+        return { scope, measure, now, before, factor: now / Math.max(1, before) };
+      }),
+    )
+    .filter(({ now, before, factor }) => factor >= SLOWER.factor && now - before >= SLOWER.ms)
+    .sort((a, b) => b.factor - a.factor);
+  return (
+    <Card title="Slower than yesterday" aside={<small>95th percentile, this hour and the last</small>}>
+      {slower.length === 0 ? (
+        <p class="padded quiet">No busy topic waits or runs much longer than yesterday.</p>
+      ) : (
+        <Table heads={['Topic', 'Measure', 'Yesterday#', 'Now#', 'Change#']}>
+          {slower.slice(0, SHOWN).map(({ scope, measure, now, before, factor }) => (
+            <tr key={scope + measure}>
+              <th scope="row">
+                <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>
+                  {scope}
+                </a>
+              </th>
+              <td>{MEASURES[measure]}</td>
+              <NumberCell label="Yesterday" of={duration(before)} />
+              <NumberCell label="Now" of={duration(now)} />
+              <td class="number">
+                <Badge tone="leased">{rate(factor)}×</Badge>
+              </td>
+            </tr>
+          ))}
+        </Table>
+      )}
+    </Card>
+  );
+}
