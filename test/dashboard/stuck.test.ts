@@ -35,8 +35,8 @@ interface Case {
   readonly happens: (queue: Queue, topic: string) => Promise<unknown>;
   readonly says: string;
   readonly button: string | RegExp;
-  /** Whether the button asks first. */
-  readonly asks?: boolean;
+  /** What the button says before it acts. Absent: it acts at once. */
+  readonly asks?: string;
 }
 const limited =
   (patch: SettingsPatch): Case['happens'] =>
@@ -45,34 +45,41 @@ const limited =
     await completeOne(queue, topic);
   };
 
+const LIMIT = 'This changes a limit';
+
 const CASES: Readonly<Record<string, Case>> = {
   'somebody blocked it until a time': {
     happens: (queue, topic) => queue.configure(topic, { blockedUntil: Date.now() + 24 * HOUR }),
     says: 'The topic gives no tasks before a certain time',
     button: 'Unblock',
+    asks: LIMIT,
   },
   'a worker hangs with the only task that may be in flight': {
     happens: async (queue, topic) => {
       await queue.configure(topic, { maxInFlight: 1 });
       await leaseOne(queue, topic);
     },
-    says: 'worker-7 has held the task',
-    button: 'Allow 2 at a time',
+    says: 'The handler may hang.',
+    button: 'End this attempt',
+    asks: 'the attempt counts as failed',
   },
   'it cools down': {
     happens: limited({ cooldownMs: 2 * HOUR }),
     says: 'The topic rests for 2 h after each settled task.',
     button: 'Remove this limit',
+    asks: LIMIT,
   },
   'its tasks go out too seldom': {
     happens: limited({ minIntervalMs: 2 * HOUR }),
     says: 'The topic gives one task every 2 h.',
     button: 'Remove this limit',
+    asks: LIMIT,
   },
   'its rate is used up': {
     happens: limited({ rate: { tasks: 1, perMs: 2 * HOUR, burst: 1 } }),
     says: 'The topic gives 1 task in 2 h',
     button: 'Remove this limit',
+    asks: LIMIT,
   },
   'a dead letter stops an ordered topic': {
     happens: async (queue, topic) => {
@@ -82,16 +89,16 @@ const CASES: Readonly<Record<string, Case>> = {
     },
     says: 'failed: card declined',
     button: 'Redrive 1 dead letter',
-    asks: true,
+    asks: 'another try',
   },
   'a worker holds the first task of an ordered topic': {
     happens: async (queue, topic) => {
       await queue.configure(topic, { ordered: true });
       await leaseOne(queue, topic);
     },
-    says: 'has held the task',
-    button: 'Cancel the first task…',
-    asks: true,
+    says: 'worker-7 has been running',
+    button: 'Cancel the first task',
+    asks: 'This breaks the order',
   },
   'a task of an ordered topic waits for another attempt': {
     happens: async (queue, topic) => {
@@ -115,7 +122,7 @@ describe('a topic is stuck', () => {
   });
   afterAll(() => server.close());
 
-  it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks = false }) => {
+  it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks }) => {
     const { queue } = server;
     await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
     onTestFinished(async () => void (await queue.purge(name)));
@@ -124,14 +131,14 @@ describe('a topic is stuck', () => {
     const page = await open(`${server.url}/ui/`);
     await page.getByRole('heading', { name: '1 topic is stuck' }).waitFor();
     const [blocker] = (await queue.why(name)).blockers;
-    await page.locator('.why', { hasText: blocker!.detail }).getByRole('link', { name }).click();
-    const why = page.locator('.why.held');
+    await page.locator('.callout', { hasText: blocker!.detail }).getByRole('link', { name }).click();
+    const why = page.locator('.callout.dead');
     await why.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
     await why.getByText(says).waitFor();
     await expectAccessible(page);
     await why.getByRole('button', { name: button }).click();
-    if (asks) {
-      await expectAccessible(page);
+    if (asks !== undefined) {
+      await page.getByRole('dialog').getByText(asks).waitFor();
       await page.getByRole('dialog').getByRole('button', { name: button }).click();
     }
     expect(await queue.lease({ topics: [name], waitMs: 20_000 })).toHaveLength(1);
@@ -142,7 +149,7 @@ describe('a topic is stuck', () => {
     aheadMs += 400_000;
     const page = await open(`${server.url}/ui/`);
     await page.getByText('No worker asks for it.').waitFor();
-    await page.getByRole('link', { name: 'Longest wait' }).waitFor();
+    await page.getByRole('heading', { name: 'Longest wait' }).waitFor();
     await expectAccessible(page);
     await page.getByRole('link', { name: 'nobody' }).first().click();
     await page.getByText('1 task is ready, but no worker has asked for this topic within the last minute.').waitFor();
@@ -155,11 +162,11 @@ it('a paused topic is not stuck, and stands in a list of its own', async () => {
   await server.queue.enqueue('mail/a', { payload: 1 });
   await server.queue.pause('mail/*');
   const page = await open(`${server.url}/ui/`);
-  await page.getByRole('heading', { name: '1 topic is active, none is stuck. 1 topic is paused.' }).waitFor();
-  await page.getByRole('link', { name: 'Paused' }).waitFor();
+  await page.getByText('1 topic is active, none is stuck. 1 topic is paused.').waitFor();
+  await page.getByRole('heading', { name: 'Paused' }).waitFor();
   await page.getByRole('link', { name: 'mail/a' }).first().click();
   await page.getByText('All topics of mail/* are paused.').waitFor();
-  await page.locator('.why').getByRole('button', { name: 'Resume mail/*' }).click();
+  await page.locator('.callout').getByRole('button', { name: 'Resume mail/*' }).click();
   expect(await server.queue.lease({ waitMs: 20_000 })).toHaveLength(1);
 });
 
@@ -169,7 +176,7 @@ it('a topic that has just reached its limit is not stuck', async () => {
   await server.queue.configure('polite', { maxInFlight: 1 });
   await leaseOne(server.queue, 'polite');
   const page = await open(`${server.url}/ui/#/topics?sort=stuck`);
-  await page.getByText('No topic matches.').waitFor();
+  await page.getByText('No topic matches').waitFor();
 });
 
 it('the key of the workers has ended: the topic says so, and another key takes its place', async () => {
@@ -198,7 +205,7 @@ it('the key of the workers has ended: the topic says so, and another key takes i
 it('the server dies: the page says from when its numbers are', async () => {
   const server = await startServer();
   const page = await open(`${server.url}/ui/`);
-  await page.getByRole('heading', { name: 'All is quiet' }).waitFor();
+  await page.getByText('All is quiet').waitFor();
   // The page repeats a call only after it has read the answer, so two calls prove one answer.
   for (const _ of [1, 2]) await page.waitForRequest('**/readyz');
   await server.close();

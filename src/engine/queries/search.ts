@@ -4,12 +4,12 @@
  */
 import type { FindTasksRequest, FoundTasks, SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
-import { ANSWER_BYTES, DEAD_TIER, MESSAGE_ID_BYTES } from '../../core/bounds.ts';
+import { ANSWER_BYTES, MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { messageIdKey, uidKey } from '../../core/message-keys.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
-import { STEP } from '../state/steps.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { type AnyTask, parseTaskId } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
@@ -83,7 +83,7 @@ export async function search(
   const tasks: TaskInfo[] = [];
   let searchedTopics = 0;
   while (part !== '' && searchedTopics < largest.topics.length && tasks.length < SEARCH_RESULTS) {
-    const some = largest.topics.slice(searchedTopics, searchedTopics + STEP);
+    const some = largest.topics.slice(searchedTopics, searchedTopics + KNOBS.stepRows);
     const hits = await topicsWithId(
       engine,
       some.filter(({ isHandedOver }) => !isHandedOver),
@@ -99,40 +99,28 @@ export async function search(
 }
 
 /** The topics that have a row for a task id or a message id. It reads the store, so that the cache keeps its rows. */
-async function topicsWithId({ store }: Engine, topics: readonly Topic[], text: string): Promise<readonly string[]> {
+async function topicsWithId({ store, loader }: Engine, topics: readonly Topic[], text: string): Promise<readonly string[]> {
   const id = parseTaskId(text);
   const messageId = id === null ? text : 'messageId' in id ? id.messageId : null;
-  const keys = [
+  const names = [
     ...(messageId === null || messageId.length > MESSAGE_ID_BYTES ? [] : [messageIdKey(messageId)]),
     ...(id === null ? [] : [uidKey(id.uid)]),
   ];
-  const rows: ({ readonly topic: string; readonly uid: string } | null)[] = [
-    ...(await store.read(
-      'message',
-      topics.flatMap(({ name }) => keys.map((key) => ({ topic: name, key }))),
-    )),
-  ];
-  if (id !== null && 'place' in id) {
-    const { uid, place } = id;
-    if ('dueAt' in place) {
-      const delaying = topics.filter((topic) => topic.counts().delayed > 0);
-      rows.push(
-        ...(await store.read(
-          'delayed',
-          delaying.map(({ name }) => ({ topic: name, uid, ...place })),
-        )),
-      );
-    } else if (place.tier <= DEAD_TIER) {
-      const long = topics.filter((topic) => (topic.find(place.tier)?.nextId ?? 0) > place.id);
-      rows.push(
-        ...(await store.read(
-          'task',
-          long.map(({ name }) => ({ topic: name, ...place })),
-        )),
-      );
-    }
-  }
-  return [...new Set(rows.flatMap((row) => (row !== null && (id === null || row.uid === id.uid) ? [row.topic] : [])))];
+  const topicsOf = (rows: readonly (Pick<AnyTask, 'topic' | 'uid'> | null)[]) =>
+    rows.flatMap((row) => (row !== null && (id === null || row.uid === id.uid) ? [row.topic] : []));
+  const keys = topics.flatMap(({ name }) => names.map((key) => ({ topic: name, key })));
+  const pointedTo = topicsOf(await store.read('message', keys));
+  if (id === null || !('place' in id)) return pointedTo;
+  // A task that has never moved has no row in the table `message`.
+  const { uid, place } = id;
+  const atPlace = async (topic: Topic): Promise<readonly string[]> => {
+    if ('dueAt' in place)
+      return topic.counts().delayed === 0 ? [] : topicsOf(await store.read('delayed', [{ topic: topic.name, uid, ...place }]));
+    const log = topic.find(place.tier);
+    if (log === undefined || place.id < log.trimmed || place.id >= log.nextId) return [];
+    return topicsOf((await loader.readTasks(log.toRow(), place.id, 1)).rows);
+  };
+  return [...new Set([...pointedTo, ...(await Promise.all(topics.map(atPlace))).flat()])];
 }
 
 /** A preview of the topic's task with this task id or message id. Empty: the task has gone meanwhile. */
@@ -158,7 +146,7 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
   const largest = await largestTopics(engine, prefix, only, state);
   const topics = largest.topics.slice(0, isFiltered ? TOPICS.filter : TOPICS.list);
   // Each topic gets a share of the budget, so that a large one cannot hide the others.
-  const maxRows = Math.max(STEP, Math.floor(ROWS / Math.max(1, topics.length)));
+  const maxRows = Math.max(KNOBS.stepRows, Math.floor(ROWS / Math.max(1, topics.length)));
   const ofTopic = isFiltered ? limit : Math.min(limit, Math.ceil((4 * limit) / Math.max(1, topics.length)));
   const filters = {
     contains,

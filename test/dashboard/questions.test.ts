@@ -1,0 +1,106 @@
+/** The questions of an ordinary day, answered as a new user would. */
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { tasksOf } from '../support/queue.ts';
+import { expectAccessible } from './support/accessible.ts';
+import { openPage, startBrowser } from './support/browser.ts';
+import { startFilled } from './support/scene.ts';
+
+const HOUR = 3_600_000;
+
+let scene: Awaited<ReturnType<typeof startFilled>>;
+let browser: Browser;
+beforeAll(async () => {
+  const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
+    // Thumbnails took a tenth of a second yesterday, and take five seconds today.
+    for (const runMs of [100, 5_000]) {
+      await queue.enqueue('thumbnails', tasksOf(20));
+      const leased = await queue.lease({ topics: ['thumbnails'], max: 20 });
+      await skip(runMs);
+      await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+      await skip(20_000);
+      // The call waits for the commit of the recorder.
+      await queue.history('thumbnails');
+      if (runMs === 100) await skip(25 * HOUR);
+    }
+    await queue.setSchedule('sync', { topic: 'crm', pattern: '* * * * *', payload: 1 });
+    await skip(60_000);
+    const [run] = await queue.lease({ topics: ['crm'], waitMs: 20_000 });
+    await queue.settle({ nack: [{ leaseId: run!.leaseId, dead: true, reason: 'no login' }] });
+    for (const name of ['ada', 'grace', 'linus']) {
+      await queue.enqueue(`mail/${name}`, { payload: 1, messageId: `welcome-${name}` });
+      const [mail] = await queue.lease({ topics: [`mail/${name}`] });
+      const causes = [{ name: 'SmtpError', message: 'Mailbox is full' }];
+      const error = { name: 'MailError', stack: 'MailError\n    at send (/app/mailer.js:87:13)', causes };
+      await queue.settle({ nack: [{ leaseId: mail!.leaseId, dead: true, reason: `no mail for ${name}`, error }] });
+    }
+  };
+  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 25 * HOUR + 180_000 }), startBrowser()]);
+});
+afterAll(async () => {
+  await browser.close();
+  await scene.close();
+});
+
+async function open(hash: string): Promise<Page> {
+  const { page, faults } = await openPage(browser, `${scene.url}/ui/${hash}`);
+  onTestFinished(async () => {
+    await page.context().close();
+    expect(faults).toEqual([]);
+  });
+  return page;
+}
+
+it('why did the mail to this customer not go out? The message id leads to the error, its cause and its stack', async () => {
+  const page = await open('#/');
+  await page.getByRole('searchbox', { name: 'Search by' }).fill('welcome-grace');
+  await page.getByRole('link', { name: 'welcome-grace' }).click();
+  await page.getByRole('heading', { name: 'This task failed for good after 1 attempt' }).waitFor();
+  await page.getByText('Caused by SmtpError: Mailbox is full').waitFor();
+  await page.getByText('at send (/app/mailer.js:87:13)').waitFor();
+});
+
+it('what got slower since yesterday? The overview names it, and its chart has a value under the pointer', async () => {
+  const page = await open('#/');
+  await page.getByRole('row', { name: 'thumbnails Running time' }).getByRole('link').click();
+  await page.getByRole('heading', { name: 'thumbnails' }).waitFor();
+  const chart = page.locator('figure', { hasText: 'Running time' });
+  await chart.getByText(/Median [45](\.\d)? s/).waitFor();
+  await chart.locator('.u-over').hover({ position: { x: 20, y: 20 } });
+  await chart.getByText('Median –').waitFor();
+  await expectAccessible(page);
+});
+
+it('did the schedule work? Its last run leads to the dead task', async () => {
+  const page = await open('#/schedules');
+  await page.getByRole('link', { name: /^dead, / }).click();
+  await page.getByText('no login').first().waitFor();
+});
+
+it('opens a group of dead letters, retries a ticked one, and discards the rest', async () => {
+  const page = await open('#/dead');
+  await page.getByRole('link', { name: 'MailError at mailer.js:87' }).click();
+  await page.getByLabel('Select welcome-ada').check();
+  await page.getByRole('button', { name: 'Retry 1 now' }).click();
+  await page.getByText('Retried 1 task.').waitFor();
+  await page.getByRole('button', { name: 'Discard' }).click();
+  await expectAccessible(page);
+  await page.getByRole('dialog').getByRole('button', { name: 'Discard' }).click();
+  await page.getByText('Discarded 2 tasks.').waitFor();
+  expect((await scene.queue.topic('mail/*')).counts).toMatchObject({ ready: 1, dead: 0 });
+});
+
+it('changes the priority of tasks of several topics, and cancels them', async () => {
+  for (const topic of ['bulk/a', 'bulk/b']) await scene.queue.enqueue(topic, { payload: 1 });
+  const page = await open('#/tasks?prefix=bulk%2F&state=ready');
+  const act = async (button: string, outcome: string) => {
+    await page.getByLabel('Select all tasks').check();
+    await page.getByRole('button', { name: button }).click();
+    await page.getByRole('dialog').getByRole('button', { name: button }).click();
+    await page.getByText(outcome).waitFor();
+  };
+  await act('Change priority of 2', 'Changed the priority of 2 tasks.');
+  expect((await scene.queue.findTasks({ prefix: 'bulk/' })).tasks).toMatchObject([{ priority: 9 }, { priority: 9 }]);
+  await act('Cancel 2', 'Cancelled 2 tasks.');
+  expect((await scene.queue.topic('bulk/*')).counts.ready).toBe(0);
+});
