@@ -82,7 +82,11 @@ export interface Live<T> {
  * @param path null: read nothing
  */
 export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
-  const [live, setLive] = useState<Omit<Live<T>, 'isCurrent'> & { readonly of?: string }>({ data: null, error: null, at: 0 });
+  const [live, setLive] = useState<Omit<Live<T>, 'isCurrent'> & { readonly of?: string }>({
+    data: null,
+    error: null,
+    at: 0,
+  });
   useEffect(() => {
     if (path === null) return;
     const stop = new AbortController();

@@ -1,5 +1,17 @@
 /** The frame around all pages: the caller's name, the menu, and the current page. */
-import { BookOpen, CalendarClock, Cpu, Gauge, KeyRound, Layers, ListChecks, type LucideIcon, MailX, Search as SearchIcon, Server as ServerIcon } from 'lucide-preact';
+import {
+  BookOpen,
+  CalendarClock,
+  Cpu,
+  Gauge,
+  KeyRound,
+  Layers,
+  ListChecks,
+  type LucideIcon,
+  MailX,
+  Search as SearchIcon,
+  Server as ServerIcon,
+} from 'lucide-preact';
 import { type ComponentType, render } from 'preact';
 import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
@@ -36,9 +48,21 @@ const PAGES: readonly {
   { name: 'topics', title: 'Topics', icon: Layers, Page: Topics, isOpen: () => true },
   { name: 'dead', title: 'Dead letters', icon: MailX, Page: DeadLetters, isOpen: seesTopics },
   { name: 'workers', title: 'Workers', icon: Cpu, Page: Workers, isOpen: seesAll },
-  { name: 'schedules', title: 'Schedules', icon: CalendarClock, Page: Schedules, isOpen: (me) => hasRole(me, 'produce', 'observe', 'admin') },
+  {
+    name: 'schedules',
+    title: 'Schedules',
+    icon: CalendarClock,
+    Page: Schedules,
+    isOpen: (me) => hasRole(me, 'produce', 'observe', 'admin'),
+  },
   { name: 'server', title: 'Servers', icon: ServerIcon, Page: Server, isOpen: seesAll },
-  { name: 'keys', title: 'Keys', icon: KeyRound, Page: Keys, isOpen: (me) => me.requiresKeys && seesAll(me) && hasRole(me, 'admin') },
+  {
+    name: 'keys',
+    title: 'Keys',
+    icon: KeyRound,
+    Page: Keys,
+    isOpen: (me) => me.requiresKeys && seesAll(me) && hasRole(me, 'admin'),
+  },
   { name: 'search', title: 'Search', Page: Search, isOpen: seesTopics },
 ];
 
@@ -137,7 +161,7 @@ function Page({ route }: { readonly route: Route }) {
 }
 
 /** The search waits for this pause in the typing, because each one reads many topics. */
-const TYPING_MS = 250;
+const TYPING_MS = 200;
 
 /** The search on every page. The key `/` moves the focus here. */
 function SearchBox({ route }: { readonly route: Route }) {
@@ -159,7 +183,9 @@ function SearchBox({ route }: { readonly route: Route }) {
   }, [route, isShown]);
   const search = (): void => {
     const text = input.current!.value.trim();
-    const address = mayObserve ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null }) : toPrefix(text);
+    const address = mayObserve
+      ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null })
+      : toPrefix(text);
     // Only the first search makes an entry in the browser's history.
     location[isShown ? 'replace' : 'assign'](address);
   };
@@ -189,9 +215,10 @@ function Login() {
   return (
     <main class="login">
       <h1>
-<Brand />
-</h1>
-      <form class="card"
+        <Brand />
+      </h1>
+      <form
+        class="card"
         onSubmit={(event) => {
           event.preventDefault();
           storeKey(key.trim());
@@ -217,7 +244,8 @@ function Login() {
           Log in
         </button>
         <p class="quiet">
-          The key stays in this tab. An admin can make a read-only one with <code>ebbmark keys create me --role observe</code>.
+          The key stays in this tab. An admin can make a read-only one with{' '}
+          <code>ebbmark keys create me --role observe</code>.
         </p>
       </form>
     </main>

@@ -21,7 +21,10 @@ async function shoot(page: Page, path: string): Promise<void> {
       await page.emulateMedia({ colorScheme });
       // The charts follow the size and the colours with the next frame.
       await page.evaluate('new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))');
-      await page.screenshot({ path: `${path}-${size}-${colorScheme}.png`, fullPage: size === 'wide' && path.endsWith('overview') });
+      await page.screenshot({
+        path: `${path}-${size}-${colorScheme}.png`,
+        fullPage: size === 'wide' && path.endsWith('overview'),
+      });
     }
   }
   await page.setViewportSize(SIZES.wide);
@@ -34,7 +37,8 @@ async function shootPages({ url, key, topic, fail }: LiveScene, path: string): P
     await page.reload({ waitUntil: 'networkidle' });
     await shoot(page, `${path}-${name}`);
   };
-  const follow = async (name: string, link: string) => visit(name, (await page.locator(link).first().getAttribute('href'))!);
+  const follow = async (name: string, link: string) =>
+    visit(name, (await page.locator(link).first().getAttribute('href'))!);
   if (key !== undefined) {
     await visit('login', '#/');
     await page.getByLabel('API key').fill(key);
@@ -61,7 +65,10 @@ async function shootPages({ url, key, topic, fail }: LiveScene, path: string): P
 }
 
 async function shootForReadme({ url }: LiveScene): Promise<void> {
-  const { page } = await openPage(browser, `${url}/ui/`, { viewport: { width: 1280, height: 860 }, deviceScaleFactor: 1.5 });
+  const { page } = await openPage(browser, `${url}/ui/`, {
+    viewport: { width: 1280, height: 860 },
+    deviceScaleFactor: 1.5,
+  });
   await page.reload({ waitUntil: 'networkidle' });
   await page.screenshot({ path: resolve(import.meta.dirname, '../../docs/dashboard.png') });
 }

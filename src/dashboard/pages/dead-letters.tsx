@@ -44,7 +44,10 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
     <>
       <PageTitle
         title={prefix === '' ? 'Dead letters' : `Dead letters of ${prefix}`}
-        about={dead > 0 && `${counted(dead, 'task')} failed for good.${read < dead ? ` The groups cover the newest ${count(read)}.` : ''}`}
+        about={
+          dead > 0 &&
+          `${counted(dead, 'task')} failed for good.${read < dead ? ` The groups cover the newest ${count(read)}.` : ''}`
+        }
       />
       <Card>
         {groups.length === 0 ? (
@@ -88,12 +91,24 @@ function Letters({ prefix, reason }: { readonly prefix: string; readonly reason:
   if (live.data === null) return <Missing live={live} />;
   return (
     <Card note={coverage(live.data)}>
-      {live.data.tasks.length === 0 ? <Empty icon={CircleCheck} title="No dead letter has this error" /> : <TaskTable tasks={live.data.tasks} showsTopics />}
+      {live.data.tasks.length === 0 ? (
+        <Empty icon={CircleCheck} title="No dead letter has this error" />
+      ) : (
+        <TaskTable tasks={live.data.tasks} showsTopics />
+      )}
     </Card>
   );
 }
 
-function Buttons({ prefix, group, isAll }: { readonly prefix: string; readonly group: DeadLetterGroup; readonly isAll: boolean }) {
+function Buttons({
+  prefix,
+  group,
+  isAll,
+}: {
+  readonly prefix: string;
+  readonly group: DeadLetterGroup;
+  readonly isAll: boolean;
+}) {
   const { reason, topicCount, topics } = group;
   const below = `${prefix}*`;
   const typed = group.count > MANY || !isAll ? below : undefined;
@@ -102,7 +117,10 @@ function Buttons({ prefix, group, isAll }: { readonly prefix: string; readonly g
     return `${count(redriven)} ${redriven === 1 ? 'task is' : 'tasks are'} ready again.`;
   };
   const discard = async (): Promise<string> => {
-    const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), { prefix, reason });
+    const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
+      prefix,
+      reason,
+    });
     return `Discarded ${counted(discarded, 'task')}.`;
   };
   const letters = `${isAll ? '' : 'at least '}${counted(group.count, 'task')} of ${topicCount === 1 ? topics[0]!.topic : counted(topicCount, 'topic')}`;
@@ -115,7 +133,12 @@ function Buttons({ prefix, group, isAll }: { readonly prefix: string; readonly g
   return (
     <>
       {useCoversPrefix(prefix) && (
-        <Action run={redrive} icon={RotateCcw} typed={typed} ask={ask(`Give ${letters} another try, with new attempts?`)}>
+        <Action
+          run={redrive}
+          icon={RotateCcw}
+          typed={typed}
+          ask={ask(`Give ${letters} another try, with new attempts?`)}
+        >
           Redrive…
         </Action>
       )}
@@ -124,7 +147,9 @@ function Buttons({ prefix, group, isAll }: { readonly prefix: string; readonly g
         icon={Trash2}
         kind="danger"
         typed={typed}
-        ask={ask(`Discard ${letters}? They do not come back. An ordered topic that waits for one of them goes on without it.`)}
+        ask={ask(
+          `Discard ${letters}? They do not come back. An ordered topic that waits for one of them goes on without it.`,
+        )}
       >
         Discard…
       </Action>

@@ -21,14 +21,18 @@ export function Keys({ query }: { readonly query: URLSearchParams }) {
         <Missing live={live} />
       ) : (
         <>
-          <Card title="New key"><Create onMade={setMade} /></Card>
+          <Card title="New key">
+            <Create onMade={setMade} />
+          </Card>
           {made !== null && (
             <p class="made">
               Copy it now, it is shown only here: <code>{made}</code>
-<CopyButton text={made} what="the key" />
+              <CopyButton text={made} what="the key" />
             </p>
           )}
-          <Card><List keys={live.data.keys} onMade={setMade} /></Card>
+          <Card>
+            <List keys={live.data.keys} onMade={setMade} />
+          </Card>
           {live.data.after !== undefined && <a href={to(['keys'], { after: live.data.after })}>Next page</a>}
         </>
       )}
@@ -41,25 +45,23 @@ type OnMade = (key: string) => void;
 
 const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onMade: OnMade }) => (
   <Table heads={['Key', 'Roles', 'Topics', 'Created', 'Ends', '']}>
-      {keys.map((key) => (
-        <tr key={key.id} class={isUsable(key, Date.now()) ? undefined : 'over'}>
-          <th scope="row">
-            {key.name} <span class="quiet">{key.id}</span>
-          </th>
-          <td>{key.roles.join(', ')}</td>
-          <td data-label="topics">{key.prefixes?.map((prefix) => `${prefix}*`).join(', ') ?? 'all'}</td>
-          <td data-label="created">
-            <Ago at={key.createdAt} />
-          </td>
-          <td data-label="ends">
-            {key.revokedAt !== null && 'revoked '}
-            {endOf(key) === null ? 'never' : <Ago at={endOf(key)!} />}
-          </td>
-          <td class="actions">
-            {isUsable(key, Date.now()) ? <Revoke {...key} /> : <Renew of={key} onMade={onMade} />}
-          </td>
-        </tr>
-      ))}
+    {keys.map((key) => (
+      <tr key={key.id} class={isUsable(key, Date.now()) ? undefined : 'over'}>
+        <th scope="row">
+          {key.name} <span class="quiet">{key.id}</span>
+        </th>
+        <td>{key.roles.join(', ')}</td>
+        <td data-label="topics">{key.prefixes?.map((prefix) => `${prefix}*`).join(', ') ?? 'all'}</td>
+        <td data-label="created">
+          <Ago at={key.createdAt} />
+        </td>
+        <td data-label="ends">
+          {key.revokedAt !== null && 'revoked '}
+          {endOf(key) === null ? 'never' : <Ago at={endOf(key)!} />}
+        </td>
+        <td class="actions">{isUsable(key, Date.now()) ? <Revoke {...key} /> : <Renew of={key} onMade={onMade} />}</td>
+      </tr>
+    ))}
   </Table>
 );
 

@@ -43,7 +43,8 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
     active === 0 ? 'All is quiet.' : `${are(active, 'topic')} active${late.length === 0 ? ', none is stuck' : ''}.`,
     paused?.length && `${listed(paused.length)} paused.`,
   ];
-  const scope = prefixes === null ? '*' : prefixes.length === 1 && prefixes[0]!.endsWith('/') ? `${prefixes[0]}*` : null;
+  const scope =
+    prefixes === null ? '*' : prefixes.length === 1 && prefixes[0]!.endsWith('/') ? `${prefixes[0]}*` : null;
   return (
     <>
       <PageTitle title="Overview" about={summary.filter(Boolean).join(' ')} />
@@ -70,7 +71,8 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-const useTopTopics = (sort: TopicSort) => useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
+const useTopTopics = (sort: TopicSort) =>
+  useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
 
 const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
 /** Formats a count of topics. A full list may be truncated, so its count is a lower bound. */
@@ -80,8 +82,8 @@ const Stuck = ({ topics }: { readonly topics: readonly RankedTopic[] }) => (
   <Callout tone="dead" icon={OctagonAlert} title={`${listed(topics.length)} stuck`}>
     {topics.map(({ topic, counts, stuckMs, blocker }) => (
       <p key={topic}>
-        <TopicLink topic={topic} /> has {counted(counts.ready, 'ready task')}, but workers got none for {brief(stuckMs!)}.{' '}
-        <b>{blocker?.detail ?? 'No worker asks for it.'}</b>
+        <TopicLink topic={topic} /> has {counted(counts.ready, 'ready task')}, but workers got none for{' '}
+        {brief(stuckMs!)}. <b>{blocker?.detail ?? 'No worker asks for it.'}</b>
       </p>
     ))}
     {topics.length === SHOWN && <a href={to(['topics'], { sort: 'stuck' })}>More stuck topics</a>}
@@ -97,7 +99,7 @@ function Top(props: {
   const { title, sort, topics, show } = props;
   if (!topics?.length) return null;
   const all = (
-    <a href={to(['topics'], { sort })} aria-label={`View all: ${title}`}>
+    <a class="more" href={to(['topics'], { sort })} aria-label={`View all: ${title}`}>
       View all
     </a>
   );

@@ -39,7 +39,11 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                   <small class="below">{one.timeZone}</small>
                 </td>
                 <td data-label="Next run">
-                  {one.nextAt === null ? <Badge tone="neutral">{one.paused ? 'Paused' : 'Never'}</Badge> : <Next name={one.name} at={one.nextAt} />}
+                  {one.nextAt === null ? (
+                    <Badge tone="neutral">{one.paused ? 'Paused' : 'Never'}</Badge>
+                  ) : (
+                    <Next name={one.name} at={one.nextAt} />
+                  )}
                 </td>
                 <td>
                   {one.lastFiredFor === null ? <span class="quiet">Not yet</span> : <Runs key={one.fired} of={one} />}
@@ -59,12 +63,21 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-const RUN_ICONS = { done: Check, dead: X, expired: Minus, cancelled: Minus, ready: Ellipsis, delayed: Ellipsis, leased: Ellipsis };
+const RUN_ICONS = {
+  done: Check,
+  dead: X,
+  expired: Minus,
+  cancelled: Minus,
+  ready: Ellipsis,
+  delayed: Ellipsis,
+  leased: Ellipsis,
+};
 
 /** The runs whose tasks the topic still keeps, the oldest first. */
 function Runs({ of: { name, topic, fired, missed, lastFiredFor } }: { readonly of: ScheduleSummary }) {
   const filters = { contains: `schedule:${name}:`, order: 'newest', limit: RUNS_SHOWN, preview: 'true' };
-  const useRuns = (state: 'dead' | null) => useLive<TaskPage>(withQuery(path('topics', topic, 'tasks'), { ...filters, state }), 30_000).data?.tasks ?? [];
+  const useRuns = (state: 'dead' | null) =>
+    useLive<TaskPage>(withQuery(path('topics', topic, 'tasks'), { ...filters, state }), 30_000).data?.tasks ?? [];
   // A list of all states ends with the dead letters, and may never reach them.
   const runs = [...new Map([...useRuns(null), ...useRuns('dead')].map((task) => [task.id, task])).values()]
     .filter(({ metadata }) => metadata[SCHEDULE_METADATA.name] === name)

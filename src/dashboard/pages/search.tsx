@@ -1,6 +1,7 @@
 /** The results of the search box: tasks with the id, topics with the name, and tasks with the text. */
 import { SearchX } from 'lucide-preact';
-import type { FoundTasks, SearchResult } from '../../api/queue.ts';
+import type { FoundTasks, SearchResult, TopicPage } from '../../api/queue.ts';
+import { TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, useLive, withQuery } from '../api.ts';
 import { count, counted } from '../format.ts';
 import { Card, Empty, Filter, Missing, PageTitle } from '../parts/basics.tsx';
@@ -18,17 +19,29 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
   const [text, prefix] = [query.get('q') ?? '', query.get('prefix') ?? ''];
   const isInContent = text.length >= TEXT_LENGTH.min && text.length <= TEXT_LENGTH.max;
   const byId = useLive<SearchResult>(withQuery(path('admin', 'search'), { text, prefix }), REPEAT_MS);
-  const byText = useLive<FoundTasks>(isInContent ? withQuery(path('admin', 'tasks'), { contains: text, prefix }) : null, REPEAT_MS);
+  const byText = useLive<FoundTasks>(
+    isInContent ? withQuery(path('admin', 'tasks'), { contains: text, prefix }) : null,
+    REPEAT_MS,
+  );
   const found = byId.isCurrent ? byId.data : null;
   const content = byText.isCurrent ? byText.data : null;
   const others = content?.tasks.filter(({ id }) => !found?.tasks.some((one) => one.id === id)) ?? [];
+  // The index answers this at once, while the search of a million names takes a moment.
+  const isName = text !== '' && prefix === '' && text.length <= TOPIC_BYTES;
+  const byStart = useLive<TopicPage>(isName ? withQuery(path('topics'), { prefix: text, limit: 20 }) : null, REPEAT_MS);
+  const topics = found?.topics ?? (byStart.isCurrent ? (byStart.data?.topics ?? []) : []);
+  const topicCard = topics.length > 0 && (
+    <Card key="topics" title="Topics" aside={found && <small>{count(topics.length)} of {count(found.matchingTopics)}</small>}>
+      <TopicTable topics={topics} />
+    </Card>
+  );
   return (
     <>
       <PageTitle title={text === '' ? 'Search' : `Results for “${text}”`}>
         <Filter label="Only topics with the prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
       </PageTitle>
       {found === null ? (
-        <Missing live={byId} />
+        <>{topicCard}<Missing live={byId} /></>
       ) : (
         <>
           {found.tasks.length > 0 && (
@@ -36,11 +49,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
               <TaskTable key={text} tasks={found.tasks} showsTopics />
             </Card>
           )}
-          {found.topics.length > 0 && (
-            <Card title="Topics" aside={<small>{count(found.topics.length)} of {count(found.matchingTopics)}</small>}>
-              <TopicTable topics={found.topics} />
-            </Card>
-          )}
+          {topicCard}
           {others.length > 0 && (
             <Card title="Tasks with this text">
               <TaskTable key={text} tasks={others} showsTopics />
@@ -62,7 +71,12 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
                   ? `the largest ${count(found.searchedTopics)} topics. Enter a prefix to reach the others.`
                   : 'all these topics.'}
               </li>
-              {isInContent && <li>Short ids, payloads and errors: {content ? coverage(content) : (byText.error?.message ?? 'searching…')}</li>}
+              {isInContent && (
+                <li>
+                  Short ids, payloads and errors:{' '}
+                  {content ? coverage(content) : (byText.error?.message ?? 'searching…')}
+                </li>
+              )}
             </ul>
           </Card>
         </>

@@ -60,8 +60,17 @@ function Own() {
             <Budget name="Tasks in progress" {...budgets.tasks} />
             <Budget name="Memory for incoming tasks" {...budgets.memory.input} show={size} />
             <Budget name="Memory for other requests" {...budgets.memory.rest} show={size} />
-            <Budget name="Memory for topics" now={queue.topicMemory * 100} limit={100} show={(share) => `${Math.round(share)} %`} />
-            {refused.length > 0 && <p class="error">Refused requests: {refused.map(([reason, times]) => `${reason} ${count(times)}`).join(', ')}</p>}
+            <Budget
+              name="Memory for topics"
+              now={queue.topicMemory * 100}
+              limit={100}
+              show={(share) => `${Math.round(share)} %`}
+            />
+            {refused.length > 0 && (
+              <p class="error">
+                Refused requests: {refused.map(([reason, times]) => `${reason} ${count(times)}`).join(', ')}
+              </p>
+            )}
             {logLinesDropped > 0 && <p class="error">{count(logLinesDropped)} log lines were dropped.</p>}
           </div>
         </Card>

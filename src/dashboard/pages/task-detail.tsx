@@ -21,7 +21,8 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
   if (live.data === null) return <Missing live={live} />;
   const task = live.data;
   const { state } = task;
-  const prioritize = (fields: FormData) => call('PATCH', at, { priority: Number(fields.get('priority')) }).then(() => 'Changed the priority.');
+  const prioritize = (fields: FormData) =>
+    call('PATCH', at, { priority: Number(fields.get('priority')) }).then(() => 'Changed the priority.');
   const runAgain = () => retry(task).then(() => 'The task is ready now.');
   const title = (
     <>
@@ -30,7 +31,14 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
   );
   return (
     <>
-      <PageTitle title={title} about={<>A task of <TopicLink topic={topic} /></>}>
+      <PageTitle
+        title={title}
+        about={
+          <>
+            A task of <TopicLink topic={topic} />
+          </>
+        }
+      >
         {state === 'delayed' && (
           <Action roles={CHANGERS} run={runAgain} icon={Play}>
             Run now
@@ -78,8 +86,14 @@ function Diagnosis({ task, info }: Props) {
     const { worker, leasedAt } = attempts.at(-1)!;
     const runMs = Date.now() - leasedAt;
     return (
-      <Callout tone={runMs > SLOW_MS ? 'leased' : 'neutral'} icon={Hourglass} title={`${worker ?? 'A worker'} has been running this task for ${brief(runMs)}`}>
-        {task.maxRunMs === null && info.settings.maxRunMs === null && <p>It has no time-out, so a handler that hangs keeps it for ever.</p>}
+      <Callout
+        tone={runMs > SLOW_MS ? 'leased' : 'neutral'}
+        icon={Hourglass}
+        title={`${worker ?? 'A worker'} has been running this task for ${brief(runMs)}`}
+      >
+        {task.maxRunMs === null && info.settings.maxRunMs === null && (
+          <p>It has no time-out, so a handler that hangs keeps it for ever.</p>
+        )}
         <div class="buttons">
           <EndAttempt topic={task.topic} id={task.id} />
           <SetTimeout info={info} />
@@ -87,7 +101,11 @@ function Diagnosis({ task, info }: Props) {
       </Callout>
     );
   }
-  const title = { dead: `This task failed for good after ${counted(task.attempt, 'attempt')}`, expired: 'This task has expired', cancelled: 'This task was cancelled' }[state];
+  const title = {
+    dead: `This task failed for good after ${counted(task.attempt, 'attempt')}`,
+    expired: 'This task has expired',
+    cancelled: 'This task was cancelled',
+  }[state];
   return (
     <Callout tone={state === 'dead' ? 'dead' : 'neutral'} icon={OctagonAlert} title={title}>
       {reason !== null && <p class="message">{reason}</p>}
@@ -100,7 +118,11 @@ function Waiting({ task, info }: Props) {
   if (data === null || data.task?.state !== task.state) return null;
   const isNext = data.servable && data.hasWorkers !== false;
   return (
-    <Callout tone={isNext ? 'done' : 'neutral'} icon={isNext ? CircleCheck : Clock} title={isNext ? 'The next worker gets it' : 'Why this task waits'}>
+    <Callout
+      tone={isNext ? 'done' : 'neutral'}
+      icon={isNext ? CircleCheck : Clock}
+      title={isNext ? 'The next worker gets it' : 'Why this task waits'}
+    >
       {data.hasWorkers === false && <p class="error">No worker has asked for this topic within the last minute.</p>}
       <Blockers info={info} blockers={data.blockers} />
     </Callout>
@@ -141,11 +163,22 @@ const Details = ({ task }: { readonly task: WireTask }) => (
   </div>
 );
 
-function Content({ name, value, base64 }: { readonly name: string; readonly value: TaskPayload; readonly base64: string | undefined }) {
+function Content({
+  name,
+  value,
+  base64,
+}: {
+  readonly name: string;
+  readonly value: TaskPayload;
+  readonly base64: string | undefined;
+}) {
   if (base64 === undefined && (value ?? null) === null) return null;
   const text = base64 ?? JSON.stringify(value, null, 2);
   return (
-    <Card title={base64 === undefined ? name : `${name} (bytes, as base64)`} aside={<CopyButton text={text} what={`the ${name.toLowerCase()}`} />}>
+    <Card
+      title={base64 === undefined ? name : `${name} (bytes, as base64)`}
+      aside={<CopyButton text={text} what={`the ${name.toLowerCase()}`} />}
+    >
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users can scroll it */}
       <pre class="content" tabIndex={0}>
         {text}

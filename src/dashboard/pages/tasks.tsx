@@ -11,7 +11,10 @@ import { FIRST_TASK } from './overview.tsx';
 
 /** Says what a list across topics has covered. */
 export function coverage({ searchedTasks, searchedTopics, matchingTopics, isComplete }: FoundTasks): string {
-  const topics = searchedTopics < matchingTopics ? `the largest ${count(searchedTopics)} of ${count(matchingTopics)} topics` : counted(searchedTopics, 'topic');
+  const topics =
+    searchedTopics < matchingTopics
+      ? `the largest ${count(searchedTopics)} of ${count(matchingTopics)} topics`
+      : counted(searchedTopics, 'topic');
   const rest = isComplete ? 'There are no others.' : 'There may be more: enter a prefix, or open a topic.';
   return `Read ${counted(searchedTasks, 'task')} in ${topics}. ${rest}`;
 }
@@ -21,7 +24,11 @@ export function Tasks({ query }: { readonly query: URLSearchParams }) {
   const list = withQuery(path('admin', 'tasks'), { prefix, state, contains: find });
   const live = useLive<FoundTasks>(list, find === '' ? 5_000 : 60_000);
   const found = live.isCurrent ? live.data : null;
-  const tabs = [null, ...STATES].map((one) => ({ title: capitalized(one ?? 'all'), href: withParams({ state: one }), isCurrent: one === state }));
+  const tabs = [null, ...STATES].map((one) => ({
+    title: capitalized(one ?? 'all'),
+    href: withParams({ state: one }),
+    isCurrent: one === state,
+  }));
   return (
     <>
       <PageTitle title="Tasks" about="The latest tasks across topics." />

@@ -16,7 +16,10 @@ import { toTopic } from '../route.ts';
 
 export function TopicPage({ topic, query }: { readonly topic: string; readonly query: URLSearchParams }) {
   const mayObserve = useMayObserve();
-  const live = useLive<TopicSnapshot | TopicInfo>(mayObserve ? path('admin', 'topics', topic) : path('topics', topic), 2_000);
+  const live = useLive<TopicSnapshot | TopicInfo>(
+    mayObserve ? path('admin', 'topics', topic) : path('topics', topic),
+    2_000,
+  );
   if (live.data === null) return <Missing live={live} />;
   const [snapshot, info] = 'info' in live.data ? [live.data, live.data.info] : [null, live.data];
   const { counts, settings, sources } = info;
@@ -56,7 +59,11 @@ function Diagnosis({ info, why }: TopicSnapshot) {
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
   if (blockers.length > 0) {
     const isBlocked = counts.ready > 0 && !blockers.every(isSoon);
-    const title = isBlocked ? 'Workers get no tasks' : counts.ready === 0 ? 'No task is ready' : 'The next task goes out soon';
+    const title = isBlocked
+      ? 'Workers get no tasks'
+      : counts.ready === 0
+        ? 'No task is ready'
+        : 'The next task goes out soon';
     return (
       <Callout tone={isBlocked ? 'dead' : 'neutral'} icon={isBlocked ? OctagonAlert : Clock} title={title}>
         <Blockers info={info} blockers={blockers} />
@@ -67,16 +74,25 @@ function Diagnosis({ info, why }: TopicSnapshot) {
     return (
       <Callout tone="dead" icon={Unplug} title="No worker asks for this topic">
         <p>
-          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this topic within the last minute. Start a worker, or check which topics your workers ask for.
+          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this
+          topic within the last minute. Start a worker, or check which topics your workers ask for.
         </p>
         <EndedKeys topic={topic} />
       </Callout>
     );
   }
-  return <Callout tone="done" icon={CircleCheck} title={why.servable ? 'Workers get tasks' : idle(info, why.blockers[0]!.until)} />;
+  return (
+    <Callout
+      tone="done"
+      icon={CircleCheck}
+      title={why.servable ? 'Workers get tasks' : idle(info, why.blockers[0]!.until)}
+    />
+  );
 }
 
 function idle({ counts: { leased, delayed } }: TopicInfo, until: number | null): string {
   if (leased > 0) return 'Workers keep up: no task is waiting for one';
-  return delayed > 0 ? `The next task is due${until === null ? ' later' : ` in ${brief(until - Date.now())}`}` : 'No task is waiting';
+  return delayed > 0
+    ? `The next task is due${until === null ? ' later' : ` in ${brief(until - Date.now())}`}`
+    : 'No task is waiting';
 }

@@ -64,25 +64,46 @@ function ByName({ prefix, query }: Props) {
 function Ranked({ prefix, query }: Props) {
   const [sort, tab] = [query.get('sort') ?? 'ready', query.get('tab') ?? 'topics'];
   const isPrefix = useCoversPrefix(prefix) && (prefix === '' || prefix.endsWith('/'));
-  const live = useLive<TopTopics>(withQuery(path('admin', 'topics'), { prefix, sort: sort === 'name' ? null : sort, limit: LIMIT }));
+  const live = useLive<TopTopics>(
+    withQuery(path('admin', 'topics'), { prefix, sort: sort === 'name' ? null : sort, limit: LIMIT }),
+  );
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes } = live.data;
   const topics = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
-  const sections = ['topics', 'charts', 'settings'].map((one) => ({ title: capitalized(one), href: toPrefix(prefix, { tab: one }), isCurrent: one === tab }));
-  const sorts = Object.entries(SORTS).map(([name, title]) => ({ title, href: toPrefix(prefix, { sort: name }), isCurrent: name === sort }));
+  const sections = ['topics', 'charts', 'settings'].map((one) => ({
+    title: capitalized(one),
+    href: toPrefix(prefix, { tab: one }),
+    isCurrent: one === tab,
+  }));
+  const sorts = Object.entries(SORTS).map(([name, title]) => ({
+    title,
+    href: toPrefix(prefix, { sort: name }),
+    isCurrent: name === sort,
+  }));
   return (
     <>
       <PageTitle title={<Breadcrumbs name={prefix} />} about={counted(total, 'active topic')}>
         {info !== null && total > 0 && <Buttons prefix={prefix} top={live.data} info={info} />}
       </PageTitle>
-      <Tiles counts={counts} linkTo={(state) => (state === 'dead' ? to(['dead'], { prefix }) : to(['tasks'], { prefix, state }))} />
+      <Tiles
+        counts={counts}
+        linkTo={(state) => (state === 'dead' ? to(['dead'], { prefix }) : to(['tasks'], { prefix, state }))}
+      />
       {isPrefix && <Tabs label="Section" tabs={sections} />}
       {tab === 'charts' && isPrefix && <Charts scope={`${prefix}*`} query={query} />}
       {tab === 'settings' && info !== null && <Settings info={info} topics={total} />}
-      {tab === 'topics' && prefixes.length > 0 && prefixes[0]!.prefix !== prefix && <Folders prefix={prefix} prefixes={prefixes} />}
+      {tab === 'topics' && prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
+        <Folders prefix={prefix} prefixes={prefixes} />
+      )}
       {tab === 'topics' && (
-        <Card note={sort !== 'name' && topics.length === LIMIT && `These are the first ${LIMIT}. The search box finds any other.`}>
+        <Card
+          note={
+            sort !== 'name' &&
+            topics.length === LIMIT &&
+            `These are the first ${LIMIT}. The search box finds any other.`
+          }
+        >
           <div class="toolbar">
             <Tabs label="Order" kind="segments" tabs={sorts} />
           </div>
@@ -120,13 +141,22 @@ const Folders = ({ prefix, prefixes }: { readonly prefix: string } & Pick<TopTop
 );
 
 /** The actions on all topics below a prefix. Each dialog shows how many it affects. */
-function Buttons({ prefix, top, info }: { readonly prefix: string; readonly top: TopTopics; readonly info: TopicInfo }) {
+function Buttons({
+  prefix,
+  top,
+  info,
+}: {
+  readonly prefix: string;
+  readonly top: TopTopics;
+  readonly info: TopicInfo;
+}) {
   const { counts } = top;
   const below = `${prefix}*`;
   const topics = counted(top.count, 'active topic');
   const question = (
     <p>
-      Pause <b>{prefix === '' ? 'all topics' : below}</b>? Workers get none of the {count(counts.ready)} ready tasks of {topics}. New topics with this prefix are paused too.
+      Pause <b>{prefix === '' ? 'all topics' : below}</b>? Workers get none of the {count(counts.ready)} ready tasks of{' '}
+      {topics}. New topics with this prefix are paused too.
     </p>
   );
   return (
@@ -134,7 +164,9 @@ function Buttons({ prefix, top, info }: { readonly prefix: string; readonly top:
       {info.settings.paused ? <Resume topic={info.sources?.paused ?? below} /> : <Pause topic={below} ask={question} />}
       {prefix !== '' && counts.dead > 0 && <Redrive topic={below} dead={counts.dead} />}
       {/* No button purges the whole queue. */}
-      {prefix !== '' && counts.ready + counts.delayed > 0 && <Purge topic={below} counts={counts} of={`${topics}, all of ${below}`} />}
+      {prefix !== '' && counts.ready + counts.delayed > 0 && (
+        <Purge topic={below} counts={counts} of={`${topics}, all of ${below}`} />
+      )}
     </>
   );
 }

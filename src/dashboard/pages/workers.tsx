@@ -19,7 +19,11 @@ export function Workers() {
       <PageTitle title="Workers" about="Who works on what. The rates cover the last minute." />
       <Card>
         {workers.length === 0 ? (
-          <Empty icon={Cpu} title="No worker is connected" command="client.subscriber('mail/*').run(async (task) => { … })">
+          <Empty
+            icon={Cpu}
+            title="No worker is connected"
+            command="client.subscriber('mail/*').run(async (task) => { … })"
+          >
             A worker appears here as soon as it asks for a task.
           </Empty>
         ) : (
@@ -30,7 +34,13 @@ export function Workers() {
                 <tr key={name}>
                   <th scope="row">{name ?? <span class="quiet">Without a name</span>}</th>
                   <td>
-                    {leases > 0 ? <Badge tone="leased">Working</Badge> : waiting > 0 ? <Badge tone="done">Idle</Badge> : <Badge tone="neutral">Seen lately</Badge>}
+                    {leases > 0 ? (
+                      <Badge tone="leased">Working</Badge>
+                    ) : waiting > 0 ? (
+                      <Badge tone="done">Idle</Badge>
+                    ) : (
+                      <Badge tone="neutral">Seen lately</Badge>
+                    )}
                   </td>
                   <td class="chips wrapping">
                     {recentTopics.map((topic) => (
@@ -41,7 +51,10 @@ export function Workers() {
                   </td>
                   <NumberCell label="Running" of={leases} />
                   <NumberCell label="Completed / min" of={completed} />
-                  <NumberCell label="Failed / min" of={failed === 0 ? 0 : `${count(failed)} (${Math.ceil((100 * failed) / (failed + completed))} %)`} />
+                  <NumberCell
+                    label="Failed / min"
+                    of={failed === 0 ? 0 : `${count(failed)} (${Math.ceil((100 * failed) / (failed + completed))} %)`}
+                  />
                 </tr>
               ))}
           </Table>

@@ -73,12 +73,20 @@ export function Action(props: Props) {
         {icon && <Icon of={icon} />}
         {children}
       </button>
-      {stage === 'asking' && <Question {...props} onAnswer={(fields) => (fields === null ? setStage('idle') : act(fields))} />}
+      {stage === 'asking' && (
+        <Question {...props} onAnswer={(fields) => (fields === null ? setStage('idle') : act(fields))} />
+      )}
     </>
   );
 }
 
-function Question({ children, ask, typed, kind, onAnswer }: Props & { readonly onAnswer: (fields: FormData | null) => unknown }) {
+function Question({
+  children,
+  ask,
+  typed,
+  kind,
+  onAnswer,
+}: Props & { readonly onAnswer: (fields: FormData | null) => unknown }) {
   const dialog = useRef<HTMLDialogElement>(null);
   const answer = useRef<FormData | null>(null);
   const [text, setText] = useState('');

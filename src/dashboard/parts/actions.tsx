@@ -77,10 +77,18 @@ interface OfTask {
   readonly id: string;
 }
 
-export const ORDER_WARNING = <p class="warning">This breaks the order: later tasks will run, although an earlier one has not.</p>;
+export const ORDER_WARNING = (
+  <p class="warning">This breaks the order: later tasks will run, although an earlier one has not.</p>
+);
 
-export function Cancel({ topic, id, title, isOrdered }: OfTask & { readonly title: string; readonly isOrdered: boolean }) {
-  const run = () => call('DELETE', withQuery(path('topics', topic, 'tasks', id), CANCEL_REASON)).then(() => 'Cancelled the task.');
+export function Cancel({
+  topic,
+  id,
+  title,
+  isOrdered,
+}: OfTask & { readonly title: string; readonly isOrdered: boolean }) {
+  const run = () =>
+    call('DELETE', withQuery(path('topics', topic, 'tasks', id), CANCEL_REASON)).then(() => 'Cancelled the task.');
   const ask = (
     <>
       <p>
@@ -98,8 +106,15 @@ export function Cancel({ topic, id, title, isOrdered }: OfTask & { readonly titl
 
 export function EndAttempt({ topic, id }: OfTask) {
   const run = () =>
-    call('POST', path('topics', topic, 'tasks', id, 'end-attempt'), { reason: 'ended on the dashboard' }).then(() => 'Ended the attempt.');
-  const ask = <p>The worker is told to stop, and the attempt counts as failed. The task runs again, unless this was its last attempt.</p>;
+    call('POST', path('topics', topic, 'tasks', id, 'end-attempt'), { reason: 'ended on the dashboard' }).then(
+      () => 'Ended the attempt.',
+    );
+  const ask = (
+    <p>
+      The worker is told to stop, and the attempt counts as failed. The task runs again, unless this was its last
+      attempt.
+    </p>
+  );
   return (
     <Action run={run} ask={ask} icon={CircleStop}>
       End this attempt…
@@ -108,15 +123,24 @@ export function EndAttempt({ topic, id }: OfTask) {
 }
 
 export function SetTimeout({ info }: { readonly info: TopicInfo }) {
-  const run = (fields: FormData) => changeSettings(info, { maxRunMs: Math.round(Number(fields.get('minutes')) * 60_000) });
+  const run = (fields: FormData) =>
+    changeSettings(info, { maxRunMs: Math.round(Number(fields.get('minutes')) * 60_000) });
   const ask = (
     <>
       <p>
-        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried. This also applies to running tasks.
+        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried. This also applies to running
+        tasks.
       </p>
       <label>
         Time-out in minutes
-        <input name="minutes" type="number" required min="0.1" step="any" defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000} />
+        <input
+          name="minutes"
+          type="number"
+          required
+          min="0.1"
+          step="any"
+          defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000}
+        />
       </label>
     </>
   );

@@ -29,7 +29,8 @@ export function Attempts({ attempts }: { readonly attempts: readonly AttemptInfo
                 <strong>Attempt {one.attempt}</strong>
                 <Badge tone={tone}>{outcome}</Badge>
                 <span class="quiet">
-                  <Ago at={one.leasedAt} /> · {duration((one.endedAt ?? Date.now()) - one.leasedAt)} on {one.worker ?? 'a worker without a name'}
+                  <Ago at={one.leasedAt} /> · {duration((one.endedAt ?? Date.now()) - one.leasedAt)} on{' '}
+                  {one.worker ?? 'a worker without a name'}
                 </span>
               </div>
               <Failure of={one} isOpen={one === lastFailure} />

@@ -18,7 +18,9 @@ export const COUNTED = ['ready', 'leased', 'delayed', 'dead'] as const;
 
 export const Icon = ({ of: Shape }: { readonly of: LucideIcon }) => <Shape class="icon" aria-hidden="true" />;
 
-export const PageTitle = (props: Parent & { readonly title: ComponentChildren; readonly about?: ComponentChildren }) => (
+export const PageTitle = (
+  props: Parent & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
+) => (
   <div class="title">
     <div>
       <h1>{props.title}</h1>
@@ -28,7 +30,12 @@ export const PageTitle = (props: Parent & { readonly title: ComponentChildren; r
   </div>
 );
 
-export const Card = ({ title, aside, note, children }: Parent & Partial<Record<'title' | 'aside' | 'note', ComponentChildren>>) => (
+export const Card = ({
+  title,
+  aside,
+  note,
+  children,
+}: Parent & Partial<Record<'title' | 'aside' | 'note', ComponentChildren>>) => (
   <section class="card">
     {title && (
       <header>
@@ -52,11 +59,15 @@ export const Callout = (props: Parent & { readonly tone: Tone; readonly icon: Lu
   </section>
 );
 
-export const Badge = ({ tone, children }: Parent & { readonly tone: Tone }) => <span class={`badge ${tone}`}>{children}</span>;
+export const Badge = ({ tone, children }: Parent & { readonly tone: Tone }) => (
+  <span class={`badge ${tone}`}>{children}</span>
+);
 export const State = ({ state }: { readonly state: TaskState }) => <Badge tone={state}>{capitalized(state)}</Badge>;
 
 /** Fills the place of an empty list, and shows the command that would fill it. */
-export const Empty = (props: Parent & { readonly icon: LucideIcon; readonly title: string; readonly command?: string }) => (
+export const Empty = (
+  props: Parent & { readonly icon: LucideIcon; readonly title: string; readonly command?: string },
+) => (
   <div class="empty">
     <Icon of={props.icon} />
     <strong>{props.title}</strong>
@@ -98,7 +109,12 @@ export const Tabs = (props: { readonly label: string; readonly tabs: readonly Ta
   </nav>
 );
 
-const MEANINGS = { ready: 'waiting for a worker', leased: 'running now', delayed: 'due later', dead: 'failed for good' };
+const MEANINGS = {
+  ready: 'waiting for a worker',
+  leased: 'running now',
+  delayed: 'due later',
+  dead: 'failed for good',
+};
 
 /** The number of tasks in each state, each with a link to its list. */
 export const Tiles = (props: { readonly counts: TopicCounts; readonly linkTo: (state: TaskState) => string }) => (
@@ -202,10 +218,23 @@ export function Breadcrumbs({ name }: { readonly name: string }) {
 }
 
 /** A text field whose value is a part of the route. It applies on Enter, and when it loses the focus. */
-export function Filter(props: { readonly label: string; readonly value: string; readonly to: (value: string) => string }) {
+export function Filter(props: {
+  readonly label: string;
+  readonly value: string;
+  readonly to: (value: string) => string;
+}) {
   const apply = ({ currentTarget }: { readonly currentTarget: HTMLInputElement }): void => {
     location.hash = props.to(currentTarget.value);
   };
   // The field is uncontrolled, so a poll does not reset the user's typing.
-  return <input key={props.value} type="search" placeholder={props.label} aria-label={props.label} defaultValue={props.value} onChange={apply} />;
+  return (
+    <input
+      key={props.value}
+      type="search"
+      placeholder={props.label}
+      aria-label={props.label}
+      defaultValue={props.value}
+      onChange={apply}
+    />
+  );
 }

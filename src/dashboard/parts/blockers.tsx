@@ -66,7 +66,12 @@ function BlockingTask({ topic, id }: { readonly topic: string; readonly id: stri
 }
 
 function DeadBlocker({ topic }: { readonly topic: string }) {
-  const newest = withQuery(path('topics', topic, 'tasks'), { state: 'dead', order: 'newest', limit: 1, preview: 'true' });
+  const newest = withQuery(path('topics', topic, 'tasks'), {
+    state: 'dead',
+    order: 'newest',
+    limit: 1,
+    preview: 'true',
+  });
   const id = useLive<{ readonly tasks: readonly WireTask[] }>(newest).data?.tasks[0]?.id;
   return id === undefined ? null : <BlockingTask topic={topic} id={id} />;
 }
@@ -103,7 +108,9 @@ function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker:
     case 'cooldown':
     case 'rate':
       // A limit that lets the next task out soon works as intended.
-      return isSoon(blocker) ? null : <Change info={info} patch={{ [LIMITS[code]]: null }} title="Remove this limit…" />;
+      return isSoon(blocker) ? null : (
+        <Change info={info} patch={{ [LIMITS[code]]: null }} title="Remove this limit…" />
+      );
     case 'in-order':
       if (leases.length > 0)
         return (
@@ -127,7 +134,15 @@ function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker:
   }
 }
 
-const Change = ({ info, patch, title }: { readonly info: TopicInfo; readonly patch: SettingsPatch; readonly title: string }) => (
+const Change = ({
+  info,
+  patch,
+  title,
+}: {
+  readonly info: TopicInfo;
+  readonly patch: SettingsPatch;
+  readonly title: string;
+}) => (
   <Action run={() => changeSettings(info, patch)} ask={<Consequences info={info} patch={patch} />}>
     {title}
   </Action>

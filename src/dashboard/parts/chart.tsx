@@ -29,7 +29,11 @@ export function Chart(props: Props) {
   const [pointer, setPointer] = useState<number | null>(null);
   // The options hold only what stays the same for the life of a chart.
   useLayoutEffect(() => {
-    const chart = new uPlot(optionsOf(props, box.current!.clientWidth, setPointer), [[], ...lines.map(() => [])], box.current!);
+    const chart = new uPlot(
+      optionsOf(props, box.current!.clientWidth, setPointer),
+      [[], ...lines.map(() => [])],
+      box.current!,
+    );
     plot.current = chart;
     const sizes = new ResizeObserver(([entry]) => chart.setSize({ width: entry!.contentRect.width, height: HEIGHT }));
     sizes.observe(box.current!);
@@ -82,10 +86,20 @@ const colour =
 
 /** The indexes of values without a neighbour. A line would not show them. */
 const isolated = ({ data }: uPlot, series: number): number[] =>
-  [...data[series]!].flatMap((value, at, all) => (value !== null && all[at - 1] == null && all[at + 1] == null ? [at] : []));
+  [...data[series]!].flatMap((value, at, all) =>
+    value !== null && all[at - 1] == null && all[at + 1] == null ? [at] : [],
+  );
 
-function optionsOf({ lines, show, ticks }: Props, width: number, onPointer: (index: number | null) => void): uPlot.Options {
-  const axis = { stroke: colour('quiet'), font: `11px ${getComputedStyle(document.body).fontFamily}`, ticks: { show: false } };
+function optionsOf(
+  { lines, show, ticks }: Props,
+  width: number,
+  onPointer: (index: number | null) => void,
+): uPlot.Options {
+  const axis = {
+    stroke: colour('quiet'),
+    font: `11px ${getComputedStyle(document.body).fontFamily}`,
+    ticks: { show: false },
+  };
   return {
     width,
     height: HEIGHT,
@@ -96,7 +110,13 @@ function optionsOf({ lines, show, ticks }: Props, width: number, onPointer: (ind
     hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },
     scales: { y: { range: (_, __, max) => [0, max > 0 ? max * 1.12 : 1] } },
     axes: [
-      { ...axis, size: 26, space: 72, grid: { show: false }, values: (_, times, __, ___, stepMs) => times.map((at) => tickText(at, stepMs)) },
+      {
+        ...axis,
+        size: 26,
+        space: 72,
+        grid: { show: false },
+        values: (_, times, __, ___, stepMs) => times.map((at) => tickText(at, stepMs)),
+      },
       {
         ...axis,
         size: 58,

@@ -52,7 +52,8 @@ export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly 
               <Bar of={log} scale={scale} />
               {log.oldestUnsettled !== null && overtaken(log) > 0 && (
                 <small>
-                  ▼ waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one task</a>, after which {counted(overtaken(log), 'task')} ended.
+                  ▼ waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one task</a>, after which{' '}
+                  {counted(overtaken(log), 'task')} ended.
                 </small>
               )}
             </td>
@@ -78,7 +79,9 @@ function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: numb
   const { trimmed, completionCursor, scanCursor, nextId, open } = of;
   const percent = (ids: number): string => `${(100 * ids) / scale}%`;
   const part = (tone: string, from: number, to: number) =>
-    to > from && <rect key={tone + from} class={tone} x={percent(from - trimmed)} width={percent(to - from)} y="8" height="12" />;
+    to > from && (
+      <rect key={tone + from} class={tone} x={percent(from - trimmed)} width={percent(to - from)} y="8" height="12" />
+    );
   return (
     <svg class="picture marked" aria-hidden="true">
       {part('neutral', trimmed, scanCursor)}

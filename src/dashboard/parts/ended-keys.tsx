@@ -2,8 +2,8 @@ import { useContext } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, mayUse } from '../../core/api-key.ts';
 import { path, useLive } from '../api.ts';
 import { MeContext, useMay } from '../rights.ts';
-import { Ago } from './basics.tsx';
 import { to } from '../route.ts';
+import { Ago } from './basics.tsx';
 
 /** Lists expired and revoked keys that could consume the topic. They may explain why it has no workers. */
 export function EndedKeys({ topic }: { readonly topic: string }) {

@@ -22,8 +22,15 @@ const DURATION_TICKS = [
 export function Charts({ scope, query }: { readonly scope: string; readonly query: URLSearchParams }) {
   const asked = query.get('span') ?? '';
   const span = Object.hasOwn(SPANS, asked) ? asked : '1h';
-  const live = useLive<History>(withQuery(admin(scope, 'history'), { span }), span === '5m' || span === '1h' ? 10_000 : 60_000);
-  const tabs = Object.entries(SPANS).map(([name, title]) => ({ title, href: withParams({ span: name }), isCurrent: name === span }));
+  const live = useLive<History>(
+    withQuery(admin(scope, 'history'), { span }),
+    span === '5m' || span === '1h' ? 10_000 : 60_000,
+  );
+  const tabs = Object.entries(SPANS).map(([name, title]) => ({
+    title,
+    href: withParams({ span: name }),
+    isCurrent: name === span,
+  }));
   return (
     <>
       <div class="heading">
@@ -41,7 +48,9 @@ function Grid({ history, isAll }: { readonly history: History; readonly isAll: b
     return (
       <Card>
         <Empty icon={ChartLine} title="Nothing was recorded in this time">
-          {isAll ? 'The first values appear within half a minute.' : 'The server keeps charts for its 20 busiest topics and prefixes.'}
+          {isAll
+            ? 'The first values appear within half a minute.'
+            : 'The server keeps charts for its 20 busiest topics and prefixes.'}
         </Empty>
       </Card>
     );

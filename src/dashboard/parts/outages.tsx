@@ -1,8 +1,8 @@
 /** Reports unreachable and departed servers, and the effect on their topics. */
 
+import { ServerOff } from 'lucide-preact';
 import type { ServerInfo } from '../../api/queue.ts';
 import type { GoneServer } from '../../http/observability/departed-servers.ts';
-import { ServerOff } from 'lucide-preact';
 import { count } from '../format.ts';
 import { Ago, Callout } from './basics.tsx';
 

@@ -19,7 +19,14 @@ export function Control({ type, ...props }: Props<Value> & Pick<Setting, 'type'>
 }
 
 const Switch = ({ label, value, onChange }: Props<boolean>) => (
-  <input type="checkbox" role="switch" aria-label={label} aria-checked={value!} checked={value!} onChange={({ currentTarget }) => onChange(currentTarget.checked)} />
+  <input
+    type="checkbox"
+    role="switch"
+    aria-label={label}
+    aria-checked={value!}
+    checked={value!}
+    onChange={({ currentTarget }) => onChange(currentTarget.checked)}
+  />
 );
 
 const Whole = ({ label, value, onChange }: Props<number>) => (
@@ -47,7 +54,11 @@ function Duration({ label, value, onChange }: Props<number>) {
   return (
     <span class="joined">
       <Whole label={label} value={typed.amount} onChange={(amount) => change({ ...typed, amount })} />
-      <select aria-label={`Unit of ${label}`} value={typed.unitMs} onChange={({ currentTarget }) => change({ ...typed, unitMs: Number(currentTarget.value) })}>
+      <select
+        aria-label={`Unit of ${label}`}
+        value={typed.unitMs}
+        onChange={({ currentTarget }) => change({ ...typed, unitMs: Number(currentTarget.value) })}
+      >
         {UNITS.map(([name, ms]) => (
           <option key={name} value={ms}>
             {name}
@@ -59,7 +70,9 @@ function Duration({ label, value, onChange }: Props<number>) {
 }
 
 function Rate({ label, value, onChange }: Props<RateSettings>) {
-  const [typed, setTyped] = useState<Record<keyof RateSettings, number | null>>(value ?? { tasks: null, perMs: 1_000, burst: 1 });
+  const [typed, setTyped] = useState<Record<keyof RateSettings, number | null>>(
+    value ?? { tasks: null, perMs: 1_000, burst: 1 },
+  );
   const change = (field: keyof RateSettings) => (number: number | null) => {
     const next = { ...typed, [field]: number };
     setTyped(next);
@@ -75,14 +88,25 @@ function Rate({ label, value, onChange }: Props<RateSettings>) {
 }
 
 function Time({ label, value, onChange }: Props<number>) {
-  const local = value === null ? '' : new Date(value - new Date(value).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+  const local =
+    value === null ? '' : new Date(value - new Date(value).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
   return (
-    <input type="datetime-local" aria-label={label} defaultValue={local} onInput={({ currentTarget }) => onChange(currentTarget.value === '' ? null : Date.parse(currentTarget.value))} />
+    <input
+      type="datetime-local"
+      aria-label={label}
+      defaultValue={local}
+      onInput={({ currentTarget }) => onChange(currentTarget.value === '' ? null : Date.parse(currentTarget.value))}
+    />
   );
 }
 
 const Bands = ({ label, value, onChange }: Props<readonly number[]>) => (
-  <input placeholder="none" aria-label={label} defaultValue={value?.join(', ') ?? ''} onInput={({ currentTarget }) => onChange(currentTarget.value.match(/-?\d+/g)?.map(Number) ?? null)} />
+  <input
+    placeholder="none"
+    aria-label={label}
+    defaultValue={value?.join(', ') ?? ''}
+    onInput={({ currentTarget }) => onChange(currentTarget.value.match(/-?\d+/g)?.map(Number) ?? null)}
+  />
 );
 
 export function readable({ type }: Setting, value: Value): string {

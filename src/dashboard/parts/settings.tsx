@@ -84,12 +84,15 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
   const mayChange = useMay('admin');
   const [edits, setEdits] = useState<Partial<Record<SettingName, Value>>>({});
   const [discards, setDiscards] = useState(0);
-  const changes = Object.entries(edits).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(settings[name as SettingName]));
+  const changes = Object.entries(edits).filter(
+    ([name, value]) => JSON.stringify(value) !== JSON.stringify(settings[name as SettingName]),
+  );
   const patch = Object.fromEntries(changes) as SettingsPatch;
   const question = (patch: SettingsPatch) => (
     <>
       <p>
-        Change the settings of <b>{topic}</b>?{topics !== undefined && ` This concerns ${counted(topics, 'active topic')}, each by itself.`}
+        Change the settings of <b>{topic}</b>?
+        {topics !== undefined && ` This concerns ${counted(topics, 'active topic')}, each by itself.`}
       </p>
       <Consequences info={info} patch={patch} />
     </>
@@ -103,7 +106,9 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
     <div key={name} class="setting">
       <div>
         <strong>{labelOf(name)}</strong> <code class="quiet">{name}</code>{' '}
-        {sources[name] !== undefined && <Badge tone="ready">{sources[name] === topic ? 'Set here' : `From ${sources[name]}`}</Badge>}
+        {sources[name] !== undefined && (
+          <Badge tone="ready">{sources[name] === topic ? 'Set here' : `From ${sources[name]}`}</Badge>
+        )}
         <p class="quiet">{TOPIC_SETTINGS[name].about.replaceAll('`', '').replace('Null:', 'Empty:')}</p>
       </div>
       <fieldset disabled={!mayChange}>

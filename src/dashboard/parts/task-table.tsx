@@ -17,25 +17,44 @@ interface Selection {
 }
 
 /** Give the table a new `key` for each list, so that no selection outlives its list. */
-export function TaskTable({ tasks, showsTopics = false }: { readonly tasks: readonly WireTask[]; readonly showsTopics?: boolean }) {
+export function TaskTable({
+  tasks,
+  showsTopics = false,
+}: {
+  readonly tasks: readonly WireTask[];
+  readonly showsTopics?: boolean;
+}) {
   const mayChange = useMay('admin');
   const [selection, setSelection] = useState<Selection | null>(null);
   const { rows, ids } = selection ?? { rows: tasks, ids: [] };
   const select = (next: readonly string[]) => setSelection(next.length === 0 ? null : { rows, ids: next });
   const all = (
-    <input type="checkbox" aria-label="Select all tasks" checked={ids.length === rows.length} onChange={({ currentTarget }) => select(currentTarget.checked ? rows.map(({ id }) => id) : [])} />
+    <input
+      type="checkbox"
+      aria-label="Select all tasks"
+      checked={ids.length === rows.length}
+      onChange={({ currentTarget }) => select(currentTarget.checked ? rows.map(({ id }) => id) : [])}
+    />
   );
   return (
     <>
       <Table heads={[...(mayChange ? [all] : []), 'Task', 'State', 'Payload', 'Priority#', 'Attempt#', 'When#']}>
         {rows.map((task) => {
           const { id, topic } = task;
-          const reason = task.reason ?? (task.state === 'done' ? null : task.attempts.findLast(({ reason }) => reason)?.reason);
+          const reason =
+            task.reason ?? (task.state === 'done' ? null : task.attempts.findLast(({ reason }) => reason)?.reason);
           return (
             <tr key={id} class={ids.includes(id) ? 'selected' : undefined}>
               {mayChange && (
                 <td class="tick">
-                  <input type="checkbox" aria-label={`Select ${taskName(task)}`} checked={ids.includes(id)} onChange={({ currentTarget }) => select(currentTarget.checked ? [...ids, id] : ids.filter((one) => one !== id))} />
+                  <input
+                    type="checkbox"
+                    aria-label={`Select ${taskName(task)}`}
+                    checked={ids.includes(id)}
+                    onChange={({ currentTarget }) =>
+                      select(currentTarget.checked ? [...ids, id] : ids.filter((one) => one !== id))
+                    }
+                  />
                 </td>
               )}
               <th scope="row" class="task">
@@ -91,8 +110,13 @@ export const PriorityField = ({ value }: { readonly value: number }) => (
 
 function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly onDone: () => void }) {
   const inState = (...states: readonly TaskState[]) => tasks.filter(({ state }) => states.includes(state));
-  const [retriable, waiting, open] = [inState('dead', 'delayed'), inState('ready', 'delayed'), inState('ready', 'delayed', 'leased', 'dead')];
-  const forEach = (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
+  const [retriable, waiting, open] = [
+    inState('dead', 'delayed'),
+    inState('ready', 'delayed'),
+    inState('ready', 'delayed', 'leased', 'dead'),
+  ];
+  const forEach =
+    (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
     async (fields: FormData): Promise<string> => {
       const refusals: string[] = [];
       // One call at a time, the oldest task first, so that retried tasks keep their order.
@@ -102,7 +126,8 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
       const rest = refusals.length === 0 ? '' : ` ${refusals.length} refused: ${refusals[0]}`;
       return `${verb} ${counted(some.length - refusals.length, 'task')}.${rest}`;
     };
-  const prioritize = (task: WireTask, fields: FormData) => call('PATCH', pathOf(task), { priority: Number(fields.get('priority')) });
+  const prioritize = (task: WireTask, fields: FormData) =>
+    call('PATCH', pathOf(task), { priority: Number(fields.get('priority')) });
   const cancel = (task: WireTask) => call('DELETE', withQuery(pathOf(task), CANCEL_REASON));
   return (
     <div class="dock">
@@ -113,7 +138,11 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
         </Action>
       )}
       {waiting.length > 0 && (
-        <Action icon={ArrowUpDown} run={forEach(waiting, 'Changed the priority of', prioritize)} ask={<PriorityField value={9} />}>
+        <Action
+          icon={ArrowUpDown}
+          run={forEach(waiting, 'Changed the priority of', prioritize)}
+          ask={<PriorityField value={9} />}
+        >
           {`Change priority of ${waiting.length}…`}
         </Action>
       )}
@@ -122,7 +151,12 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
           icon={Ban}
           kind="danger"
           run={forEach(open, 'Cancelled', cancel)}
-          ask={<p>Cancel {counted(open.length, 'task')}? They do not come back. In an ordered topic, later tasks then run without them.</p>}
+          ask={
+            <p>
+              Cancel {counted(open.length, 'task')}? They do not come back. In an ordered topic, later tasks then run
+              without them.
+            </p>
+          }
         >
           {`Cancel ${open.length}…`}
         </Action>

@@ -16,7 +16,11 @@ interface Page {
   readonly after?: string;
 }
 
-export function TopicTasks(props: { readonly topic: string; readonly counts: TopicCounts; readonly query: URLSearchParams }) {
+export function TopicTasks(props: {
+  readonly topic: string;
+  readonly counts: TopicCounts;
+  readonly query: URLSearchParams;
+}) {
   const { topic, counts, query } = props;
   const find = query.get('find') || null;
   // A search includes all states. The first state stays, although the counts change.
@@ -25,25 +29,49 @@ export function TopicTasks(props: { readonly topic: string; readonly counts: Top
   const base = path('topics', topic, 'tasks');
   // Ready tasks are listed in lease order, and all others newest first.
   const order = state === 'ready' ? 'oldest' : 'newest';
-  const list = withQuery(base, { state, order, contains: find, after: query.get('after'), limit: LIMIT, preview: 'true' });
+  const list = withQuery(base, {
+    state,
+    order,
+    contains: find,
+    after: query.get('after'),
+    limit: LIMIT,
+    preview: 'true',
+  });
   const live = useLive<Page>(list);
   const byId = useLive<Page>(find === null ? null : withQuery(base, { messageId: find }));
   const exact = byId.isCurrent ? (byId.data?.tasks ?? []) : [];
   const tasks = [...exact, ...(live.data?.tasks ?? []).filter(({ id }) => exact[0]?.id !== id)];
   const after = live.data?.after;
-  const tabs = STATES.map((one) => ({ title: capitalized(one), href: withParams({ state: one, after: null }), isCurrent: one === state }));
+  const tabs = STATES.map((one) => ({
+    title: capitalized(one),
+    href: withParams({ state: one, after: null }),
+    isCurrent: one === state,
+  }));
   return (
-    <Card note={after !== undefined && <a href={withParams({ state, after })}>{tasks.length === 0 ? 'Look further' : 'Next page'}</a>}>
+    <Card
+      note={
+        after !== undefined && (
+          <a href={withParams({ state, after })}>{tasks.length === 0 ? 'Look further' : 'Next page'}</a>
+        )
+      }
+    >
       <div class="toolbar">
         <Tabs label="State" kind="segments" tabs={tabs} />
-        <Filter label="Message id, short id or text" value={find ?? ''} to={(find) => withParams({ find, state: null, after: null })} />
+        <Filter
+          label="Message id, short id or text"
+          value={find ?? ''}
+          to={(find) => withParams({ find, state: null, after: null })}
+        />
       </div>
       {!live.isCurrent ? (
         <Missing live={live} />
       ) : tasks.length > 0 ? (
         <TaskTable key={list} tasks={tasks} />
       ) : (
-        <Empty icon={Inbox} title={`No ${find === null ? state : 'matching'} tasks${after === undefined ? '' : ' so far'}`} />
+        <Empty
+          icon={Inbox}
+          title={`No ${find === null ? state : 'matching'} tasks${after === undefined ? '' : ' so far'}`}
+        />
       )}
     </Card>
   );

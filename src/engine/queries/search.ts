@@ -6,10 +6,10 @@ import type { FindTasksRequest, FoundTasks, SearchResult, TaskInfo, TaskState } 
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { ANSWER_BYTES, MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, uidKey } from '../../core/message-keys.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
-import { KNOBS } from '../../core/knobs.ts';
 import { type AnyTask, parseTaskId } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
@@ -99,7 +99,11 @@ export async function search(
 }
 
 /** The topics that have a row for a task id or a message id. It reads the store, so that the cache keeps its rows. */
-async function topicsWithId({ store, loader }: Engine, topics: readonly Topic[], text: string): Promise<readonly string[]> {
+async function topicsWithId(
+  { store, loader }: Engine,
+  topics: readonly Topic[],
+  text: string,
+): Promise<readonly string[]> {
   const id = parseTaskId(text);
   const messageId = id === null ? text : 'messageId' in id ? id.messageId : null;
   const names = [
@@ -115,7 +119,9 @@ async function topicsWithId({ store, loader }: Engine, topics: readonly Topic[],
   const { uid, place } = id;
   const atPlace = async (topic: Topic): Promise<readonly string[]> => {
     if ('dueAt' in place)
-      return topic.counts().delayed === 0 ? [] : topicsOf(await store.read('delayed', [{ topic: topic.name, uid, ...place }]));
+      return topic.counts().delayed === 0
+        ? []
+        : topicsOf(await store.read('delayed', [{ topic: topic.name, uid, ...place }]));
     const log = topic.find(place.tier);
     if (log === undefined || place.id < log.trimmed || place.id >= log.nextId) return [];
     return topicsOf((await loader.readTasks(log.toRow(), place.id, 1)).rows);

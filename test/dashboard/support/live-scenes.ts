@@ -65,7 +65,12 @@ export const SCENES = {
       for (let step = 0; step < 360; step++) {
         if (step === 90) await addCrawl(queue, 600);
         if (step === 240) await addShop(queue);
-        if (step === 300) await queue.setSchedule('mail-digest', { topic: 'mail/digest', pattern: '*/2 * * * *', payload: { to: 'team@example.org' } });
+        if (step === 300)
+          await queue.setSchedule('mail-digest', {
+            topic: 'mail/digest',
+            pattern: '*/2 * * * *',
+            payload: { to: 'team@example.org' },
+          });
         await runTraffic(queue, skip, 7 + 3 * Math.sin(step / 25) + step / 90, step > 170 ? 6 : 1);
       }
     };
@@ -73,7 +78,8 @@ export const SCENES = {
     const stop = new AbortController();
     const pass = (ms: number) => wait(ms, null, { signal: stop.signal });
     const traffic = (async () => {
-      while (!stop.signal.aborted) await runTraffic(queue, pass, 13, 6).catch((error: unknown) => stop.signal.aborted || Promise.reject(error));
+      while (!stop.signal.aborted)
+        await runTraffic(queue, pass, 13, 6).catch((error: unknown) => stop.signal.aborted || Promise.reject(error));
     })();
     return {
       url,

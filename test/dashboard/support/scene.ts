@@ -42,7 +42,10 @@ function lateEnvironment(agoMs: number): { readonly environment: Environment; re
 }
 
 /** Starts a server. The queue's clock starts `agoMs` behind, and is right after `fill`, so its tasks have an age. */
-export async function startFilled(fill: (queue: Queue, skip: Skip) => Promise<unknown>, { agoMs = 0, needsKeys = false } = {}) {
+export async function startFilled(
+  fill: (queue: Queue, skip: Skip) => Promise<unknown>,
+  { agoMs = 0, needsKeys = false } = {},
+) {
   const { environment, skip } = lateEnvironment(agoMs);
   const queue = await openLocalQueue({ store: 'sqlite::memory:', environment });
   await fill(queue, skip);
