@@ -1,5 +1,7 @@
 /** The kind of a failure is what tasks with the same fault have in common. Dead letters are grouped by it. */
 
+import { parseHistory } from './attempt-history.ts';
+
 /** Matches a URL, a mail address, a host name, or a quoted value. */
 const NAMES =
   /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|[\w.+-]{1,64}@[\w.-]+|\b(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"/g;
@@ -10,19 +12,12 @@ const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:
 const masked = (reason: string): string =>
   reason.replace(NAMES, '…').replace(NUMBERS, (_, status?: string) => status ?? '…');
 
-interface Failure {
-  readonly name: string;
-  readonly code?: string;
-  readonly stack?: string;
-}
-
 /**
  * Returns the kind of a dead letter's last failure. With a stack, that is the class, the code or status, and the place:
  * `HttpError 503 at hooks.js:12`. Otherwise it is the masked reason.
  */
 export function failureKind(task: { readonly reason: string | null; readonly history: string | null }): string {
-  const attempts = JSON.parse(task.history ?? '[]') as readonly { readonly error?: Failure | null }[];
-  const error = attempts.at(-1)?.error;
+  const error = parseHistory(task.history).at(-1)?.error;
   const reason = masked(task.reason ?? '');
   const place = placeIn(error?.stack ?? '');
   if (!error || place === null) return reason;

@@ -1,4 +1,5 @@
 /** One control for each type of setting. An empty field stands for null. */
+import type { ComponentType } from 'preact';
 import { useState } from 'preact/hooks';
 import type { RateSettings, Setting, SettingName, TopicSettings } from '../../core/settings.ts';
 import { duration } from '../../core/text.ts';
@@ -14,8 +15,9 @@ interface Props<T> {
 
 /** The controls keep the user's typing. To show another value, give the control a new `key`. */
 export function Control({ type, ...props }: Props<Value> & Pick<Setting, 'type'>) {
-  const Input = { boolean: Switch, count: Whole, duration: Duration, rate: Rate, time: Time, bands: Bands }[type];
-  return <Input {...(props as Props<never>)} />;
+  const inputs = { boolean: Switch, count: Whole, duration: Duration, rate: Rate, time: Time, bands: Bands };
+  const Input = inputs[type] as ComponentType<Props<Value>>;
+  return <Input {...props} />;
 }
 
 const Switch = ({ label, value, onChange }: Props<boolean>) => (
