@@ -12,6 +12,9 @@ export const counted = (number: number, noun: string): string => `${count(number
 /** Formats a duration in at most two units. It omits fractions, which would flicker. */
 export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);
 
+/** Formats a duration in whole minutes from the first minute on, for columns of times. */
+export const roughly = (ms: number): string => brief(ms < 60_000 ? ms : ms - (ms % 60_000));
+
 /** `0.04`, `0.4`, `17`, `1,204`. */
 export const rate = (value: number): string =>
   value.toLocaleString('en-US', value < 10 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 });

@@ -58,7 +58,9 @@ let made = 0;
 const PATTERN = '0 0 1 1 *';
 const scheduleFor = (topic: string) => ({ topic, pattern: PATTERN, payload: 2 });
 const taskFor = (topic: string) => ({ tasks: [{ topic, payload: 1 }] });
-const ackFor = async (topic: string) => ({ ack: leasesOf(await server.queue.lease({ topics: [topic], leaseMs: 600_000 })) });
+const ackFor = async (topic: string) => ({
+  ack: leasesOf(await server.queue.lease({ topics: [topic], leaseMs: 600_000 })),
+});
 const watchFor = async (topic: string) => ({ leaseIds: (await ackFor(topic)).ack.map(({ leaseId }) => leaseId) });
 const afterLease = (topic: string) => server.queue.lease({ topics: [topic], leaseMs: 600_000 }).then(() => ({}));
 

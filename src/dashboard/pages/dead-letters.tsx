@@ -55,14 +55,19 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
             A task that fails too often is kept here, by default for two weeks.
           </Empty>
         ) : (
-          <Table heads={['Error', 'Tasks#', 'Topics', 'Latest#', '']}>
+          <Table heads={['Error', 'Tasks#', '', 'Topics', 'Latest#', '']}>
             {groups.map((group) => (
               <tr key={group.reason}>
                 <th scope="row" class="wide preview">
-                  <a href={to(['dead'], { prefix, group: 1, reason: group.reason })}>{titleOf(group.reason)}</a>
+                  <a class="link" href={to(['dead'], { prefix, group: 1, reason: group.reason })}>
+                    {titleOf(group.reason)}
+                  </a>
                   {group.last.reason !== group.reason && <code>{group.last.reason}</code>}
                 </th>
                 <NumberCell label="Tasks" of={group.count} />
+                <td class="share">
+                  <progress class="dead" max={read} value={group.count} aria-label="Share of all dead letters" />
+                </td>
                 <td class="chips">
                   {group.topics.slice(0, TOPICS_SHOWN).map(({ topic }) => (
                     <a key={topic} href={toTopic(topic, { state: 'dead' })}>

@@ -1,5 +1,5 @@
 /** Schedules, with their next runs, and how their last runs ended. */
-import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2, X } from 'lucide-preact';
+import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2, X, Zap } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage } from '../../api/queue.ts';
 import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
@@ -146,7 +146,7 @@ function RunNow({ name }: { readonly name: string }) {
     return `Put a task of ${name} into ${topic}.`;
   };
   return (
-    <Action run={run} roles={['produce']}>
+    <Action run={run} roles={['produce']} icon={Zap}>
       Run now
     </Action>
   );

@@ -31,7 +31,17 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
   const byStart = useLive<TopicPage>(isName ? withQuery(path('topics'), { prefix: text, limit: 20 }) : null, REPEAT_MS);
   const topics = found?.topics ?? (byStart.isCurrent ? (byStart.data?.topics ?? []) : []);
   const topicCard = topics.length > 0 && (
-    <Card key="topics" title="Topics" aside={found && <small>{count(topics.length)} of {count(found.matchingTopics)}</small>}>
+    <Card
+      key="topics"
+      title="Topics"
+      aside={
+        found && (
+          <small>
+            {count(topics.length)} of {count(found.matchingTopics)}
+          </small>
+        )
+      }
+    >
       <TopicTable topics={topics} />
     </Card>
   );
@@ -41,7 +51,10 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
         <Filter label="Only topics with the prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
       </PageTitle>
       {found === null ? (
-        <>{topicCard}<Missing live={byId} /></>
+        <>
+          {topicCard}
+          <Missing live={byId} />
+        </>
       ) : (
         <>
           {found.tasks.length > 0 && (

@@ -91,9 +91,7 @@ function Diagnosis({ task, info }: Props) {
         icon={Hourglass}
         title={`${worker ?? 'A worker'} has been running this task for ${brief(runMs)}`}
       >
-        {task.maxRunMs === null && (
-          <p>It has no time-out, so a handler that hangs keeps it for ever.</p>
-        )}
+        {task.maxRunMs === null && <p>It has no time-out, so a handler that hangs keeps it for ever.</p>}
         <div class="buttons">
           <EndAttempt topic={task.topic} id={task.id} />
           <SetTimeout info={info} />

@@ -5,7 +5,7 @@ import { path, useLive } from '../api.ts';
 import { brief, capitalized, count } from '../format.ts';
 import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
 import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
-import { Blockers, isSoon } from '../parts/blockers.tsx';
+import { Blockers, isSoon, useIsSlow } from '../parts/blockers.tsx';
 import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
@@ -44,8 +44,8 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         </Callout>
       )}
       <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
-      {snapshot !== null && <Cursors cursors={snapshot.cursors} />}
       <Tabs label="Section" tabs={tabs} />
+      {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} />}
       {tab === 'tasks' && <TopicTasks topic={topic} counts={counts} query={query} />}
       {tab === 'charts' && mayObserve && <Charts scope={topic} query={query} />}
       {tab === 'settings' && <Settings info={info} />}
@@ -57,13 +57,15 @@ function Diagnosis({ info, why }: TopicSnapshot) {
   const { topic, counts } = info;
   // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
+  // Running tasks block a topic only if they take long. Otherwise its limit or its order works as intended.
+  const isSlow = useIsSlow(topic, blockers.find(({ leases }) => leases.length > 0)?.leases[0]!.id);
   if (blockers.length > 0) {
-    const isBlocked = counts.ready > 0 && !blockers.every(isSoon);
+    const isBlocked = counts.ready > 0 && blockers.some((one) => (one.leases.length > 0 ? isSlow : !isSoon(one)));
     const title = isBlocked
       ? 'Workers get no tasks'
       : counts.ready === 0
         ? 'No task is ready'
-        : 'The next task goes out soon';
+        : 'Tasks go out as fast as the limits allow';
     return (
       <Callout tone={isBlocked ? 'dead' : 'neutral'} icon={isBlocked ? OctagonAlert : Clock} title={title}>
         <Blockers info={info} blockers={blockers} />

@@ -68,9 +68,14 @@ function Ranked({ prefix, query }: Props) {
     withQuery(path('admin', 'topics'), { prefix, sort: sort === 'name' ? null : sort, limit: LIMIT }),
   );
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
+  // The ranking omits topics without ready tasks. They fill up the default list, which a healthy queue would leave empty.
+  const named = useLive<TopicPage>(sort === 'ready' ? withQuery(path('topics'), { prefix, limit: LIMIT }) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes } = live.data;
-  const topics = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
+  const ranked = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
+  const others =
+    sort === 'ready' ? (named?.topics ?? []).filter(({ topic }) => !ranked.some((one) => one.topic === topic)) : [];
+  const topics = [...ranked, ...others].slice(0, LIMIT);
   const sections = ['topics', 'charts', 'settings'].map((one) => ({
     title: capitalized(one),
     href: toPrefix(prefix, { tab: one }),

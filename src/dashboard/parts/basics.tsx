@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
 import type { CallError, Live } from '../api.ts';
-import { brief, capitalized, count } from '../format.ts';
+import { capitalized, count, roughly } from '../format.ts';
 import { toPrefix, toScope } from '../route.ts';
 
 interface Parent {
@@ -185,7 +185,7 @@ export function Ago({ at }: { readonly at: number }) {
   const ms = Date.now() - at;
   return (
     <time dateTime={new Date(at).toISOString()} title={new Date(at).toLocaleString()}>
-      {ms < 0 ? `in ${brief(-ms)}` : ms < 1000 ? 'just now' : `${brief(ms)} ago`}
+      {ms < 0 ? `in ${roughly(-ms)}` : ms < 1000 ? 'just now' : `${roughly(ms)} ago`}
     </time>
   );
 }

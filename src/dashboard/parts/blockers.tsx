@@ -36,12 +36,22 @@ export const Blockers = ({ info, blockers }: { readonly info: TopicInfo; readonl
           one.leases.length === 0 &&
           (one.until === null ? <DeadBlocker topic={info.topic} /> : <RetriedBlocker topic={info.topic} />)}
         <div class="buttons">
+          {one.leases[0] !== undefined && <EndIfSlow topic={info.topic} id={one.leases[0].id} />}
           <Remedy info={info} blocker={one} />
         </div>
       </div>
     ))}
   </>
 );
+
+/** Whether a worker has been running a task for so long that its handler may hang. */
+export function useIsSlow(topic: string, id: string | undefined): boolean {
+  const { data, isCurrent } = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id));
+  return isCurrent && data?.state === 'leased' && Date.now() - data.attempts.at(-1)!.leasedAt > SLOW_MS;
+}
+
+const EndIfSlow = ({ topic, id }: { readonly topic: string; readonly id: string }) =>
+  useIsSlow(topic, id) ? <EndAttempt topic={topic} id={id} /> : null;
 
 /** A task that keeps other tasks waiting: how long its worker has had it, or why it failed. */
 function BlockingTask({ topic, id }: { readonly topic: string; readonly id: string }) {
@@ -51,13 +61,10 @@ function BlockingTask({ topic, id }: { readonly topic: string; readonly id: stri
   const link = <a href={toTask(topic, id)}>{taskName(task)}</a>;
   const runMs = Date.now() - last.leasedAt;
   return task.state === 'leased' ? (
-    <div class="beside">
-      <p>
-        <b>{last.worker ?? 'A worker'}</b> has been running {link} for <b>{brief(runMs)}</b>.
-        {runMs > SLOW_MS && ' The handler may hang.'}
-      </p>
-      {runMs > SLOW_MS && <EndAttempt topic={topic} id={id} />}
-    </div>
+    <p>
+      <b>{last.worker ?? 'A worker'}</b> has been running {link} for <b>{brief(runMs)}</b>.
+      {runMs > SLOW_MS && ' The handler may hang.'}
+    </p>
   ) : (
     <p>
       The task {link} failed: <b>{task.reason ?? last.reason ?? 'no reason given'}</b>

@@ -2,6 +2,7 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import type { Tone } from './basics.tsx';
+import { cutAt, Y_AXES } from './chart-axes.ts';
 
 export interface Line {
   readonly name: string;
@@ -15,8 +16,10 @@ interface Props {
   readonly at: readonly number[];
   readonly lines: readonly Line[];
   readonly show: (value: number) => string;
-  /** The possible distances between two labels of the y axis. Default: 1, 2 and 5 times a power of ten. */
-  readonly ticks?: readonly number[];
+  /** The y axis: whole numbers, rates whose bursts are cut off, or durations on a logarithmic scale. */
+  readonly axis: 'count' | 'rate' | 'duration';
+  /** Draws bars, which suit rare events better than a line. */
+  readonly hasBars?: boolean;
 }
 
 const HEIGHT = 176;
@@ -27,6 +30,9 @@ export function Chart(props: Props) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const [pointer, setPointer] = useState<number | null>(null);
+  // A logarithmic scale has no zero.
+  const drawn = (values: Line['values']) =>
+    values.map((value) => (value === 0 && props.axis === 'duration' ? 1 : value));
   // The options hold only what stays the same for the life of a chart.
   useLayoutEffect(() => {
     const chart = new uPlot(
@@ -45,13 +51,16 @@ export function Chart(props: Props) {
       chart.destroy();
     };
   }, []);
-  useLayoutEffect(() => plot.current!.setData([[...at], ...lines.map(({ values }) => [...values])]), [at]);
+  useLayoutEffect(() => plot.current!.setData([[...at], ...lines.map(({ values }) => drawn(values))]), [at]);
+  const all = lines.flatMap(({ values }) => values.filter((value) => value !== null));
   const latest = lines[0]!.values.findLastIndex((value) => value !== null);
   const index = Math.min(at.length - 1, pointer ?? (latest < 0 ? at.length : latest));
   return (
     <figure class="card chart">
       <figcaption>
-        <h3>{title}</h3>
+        <h3>
+          {title} {props.axis === 'rate' && cutAt(all) !== null && <small>↑ peak {show(Math.max(...all))}</small>}
+        </h3>
         <time>{timeText(at[index]!, at.at(-1)! - at[0]!)}</time>
         <div>
           {lines.map(({ name, tone, values }) => (
@@ -91,7 +100,7 @@ const isolated = ({ data }: uPlot, series: number): number[] =>
   );
 
 function optionsOf(
-  { lines, show, ticks }: Props,
+  { lines, show, axis: kind, hasBars }: Props,
   width: number,
   onPointer: (index: number | null) => void,
 ): uPlot.Options {
@@ -108,7 +117,7 @@ function optionsOf(
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, sync: { key: 'charts' }, points: { size: 7 } },
     hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },
-    scales: { y: { range: (_, __, max) => [0, max > 0 ? max * 1.12 : 1] } },
+    scales: { y: Y_AXES[kind].scale },
     axes: [
       {
         ...axis,
@@ -123,7 +132,7 @@ function optionsOf(
         space: 32,
         grid: { stroke: colour('line'), width: 1 },
         values: (_, values) => values.map((value) => (value === 0 ? '0' : show(value))),
-        ...(ticks && { incrs: [...ticks] }),
+        ...Y_AXES[kind].axis,
       },
     ],
     series: [
@@ -133,6 +142,7 @@ function optionsOf(
         width: 1.75,
         ...(index === 0 && { fill: colour(`${tone}-solid`, '1c') }),
         points: { show: false, filter: isolated, size: 5, fill: colour(`${tone}-solid`) },
+        ...(hasBars && { paths: uPlot.paths.bars!({ size: [0.8] }), width: 0, fill: colour(`${tone}-solid`) }),
       })),
     ],
   };

@@ -11,14 +11,6 @@ import { Chart, type Line } from './chart.tsx';
 
 const SPANS: Readonly<Record<HistorySpan, string>> = { '5m': '5 min', '1h': 'Hour', '1d': 'Day', '7d': 'Week' };
 
-const times = (unit: number, factors: readonly number[]) => factors.map((factor) => factor * unit);
-const WHOLE_TICKS = Array.from({ length: 12 }, (_, power) => times(10 ** power, [1, 2, 5])).flat();
-const DURATION_TICKS = [
-  ...WHOLE_TICKS.slice(0, 14),
-  ...times(60_000, [1, 2, 5, 10, 20]),
-  ...times(3_600_000, [1, 2, 6, 24, 48, 240, 2_400]),
-];
-
 export function Charts({ scope, query }: { readonly scope: string; readonly query: URLSearchParams }) {
   const asked = query.get('span') ?? '';
   const span = Object.hasOwn(SPANS, asked) ? asked : '1h';
@@ -77,11 +69,11 @@ function Grid({ history, isAll }: { readonly history: History; readonly isAll: b
   ];
   return (
     <div class="charts">
-      <Chart title="Tasks per second" at={at} lines={throughput} show={rate} />
-      <Chart title="Backlog" at={at} lines={backlog} show={count} ticks={WHOLE_TICKS} />
-      <Chart title="Waiting time" at={at} lines={percentiles(history.waitMs)} show={duration} ticks={DURATION_TICKS} />
-      <Chart title="Running time" at={at} lines={percentiles(history.runMs)} show={duration} ticks={DURATION_TICKS} />
-      <Chart title="Failures per minute" at={at} lines={failures} show={rate} />
+      <Chart title="Tasks per second" at={at} lines={throughput} show={rate} axis="rate" />
+      <Chart title="Backlog" at={at} lines={backlog} show={count} axis="count" />
+      <Chart title="Waiting time" at={at} lines={percentiles(history.waitMs)} show={duration} axis="duration" />
+      <Chart title="Running time" at={at} lines={percentiles(history.runMs)} show={duration} axis="duration" />
+      <Chart title="Failures per minute" at={at} lines={failures} show={rate} axis="rate" hasBars />
     </div>
   );
 }

@@ -109,7 +109,12 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
         {sources[name] !== undefined && (
           <Badge tone="ready">{sources[name] === topic ? 'Set here' : `From ${sources[name]}`}</Badge>
         )}
-        <p class="quiet">{TOPIC_SETTINGS[name].about.replaceAll('`', '').replace('Null:', 'Empty:')}</p>
+        <p class="quiet">
+          {TOPIC_SETTINGS[name].about
+            .replace('`tasks` in `perMs`', 'this many tasks in each period')
+            .replaceAll('`', '')
+            .replace('Null:', 'Empty:')}
+        </p>
       </div>
       <fieldset disabled={!mayChange}>
         {sources[name] === topic && (

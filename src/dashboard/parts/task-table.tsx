@@ -38,7 +38,18 @@ export function TaskTable({
   );
   return (
     <>
-      <Table heads={[...(mayChange ? [all] : []), 'Task', 'State', 'Payload', 'Priority#', 'Attempt#', 'When#']}>
+      <Table
+        heads={[
+          ...(mayChange ? [all] : []),
+          'Task',
+          ...(showsTopics ? ['Topic'] : []),
+          'State',
+          'Payload',
+          'Priority#',
+          'Attempt#',
+          'When#',
+        ]}
+      >
         {rows.map((task) => {
           const { id, topic } = task;
           const reason =
@@ -61,12 +72,12 @@ export function TaskTable({
                 <a class="id" href={toTask(topic, id)}>
                   {taskName(task)}
                 </a>
-                {showsTopics && (
-                  <a class="quiet" href={toTopic(topic)}>
-                    {topic}
-                  </a>
-                )}
               </th>
+              {showsTopics && (
+                <td class="task">
+                  <a href={toTopic(topic)}>{topic}</a>
+                </td>
+              )}
               <td>
                 <State state={task.state} />
               </td>

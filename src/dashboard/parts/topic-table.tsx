@@ -22,6 +22,7 @@ export function TopicTable({ topics }: { readonly topics: readonly (TopicSummary
           {COUNTED.map((state) => (
             <NumberCell key={state} label={capitalized(state)} of={one.counts[state]} />
           ))}
+          {!('blocker' in one) && ranked.length > 0 && <td colSpan={ranked.length} />}
           {'blocker' in one && (
             <>
               <NumberCell label="Longest wait" of={one.oldestReadyMs === null ? null : brief(one.oldestReadyMs)} />

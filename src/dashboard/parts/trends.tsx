@@ -24,13 +24,19 @@ export function Slower() {
     )
     .filter(({ now, before, factor }) => factor >= SLOWER.factor && now - before >= SLOWER.ms)
     .sort((a, b) => b.factor - a.factor);
+  // A slow topic explains its prefixes.
+  const causes = slower.filter(
+    ({ scope, measure }) =>
+      !scope.endsWith('*') ||
+      !slower.some((one) => one.measure === measure && one.scope !== scope && one.scope.startsWith(scope.slice(0, -1))),
+  );
   return (
     <Card title="Slower than yesterday" aside={<small>95th percentile, this hour and the last</small>}>
       {slower.length === 0 ? (
         <p class="padded quiet">No busy topic waits or runs much longer than yesterday.</p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Now#', 'Change#']}>
-          {slower.slice(0, SHOWN).map(({ scope, measure, now, before, factor }) => (
+          {causes.slice(0, SHOWN).map(({ scope, measure, now, before, factor }) => (
             <tr key={scope + measure}>
               <th scope="row">
                 <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>

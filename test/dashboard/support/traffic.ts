@@ -57,11 +57,14 @@ export async function runTraffic(
     queue.enqueue('mail/receipt', some(load, mail)),
     queue.enqueue(
       `hooks/${any(TENANTS)}`,
-      some(load, () => ({ payload: { event: 'order.paid', order: orders }, maxAttempts: 2 })),
+      some(load, () => ({
+        payload: { event: 'order.paid', order: orders - Math.floor(Math.random() * 20) },
+        maxAttempts: 2,
+      })),
     ),
     queue.enqueue(
       'images/thumbnails',
-      some(load / 2, () => ({ payload: { image: `products/${orders % 977}.jpg` } })),
+      some(load / 2, () => ({ payload: { image: `products/${Math.floor(Math.random() * 9_000)}.jpg` } })),
     ),
   ]);
   const waitMs = 200 + 60 * load + 200 * Math.random();

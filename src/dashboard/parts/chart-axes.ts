@@ -1,0 +1,49 @@
+/** The y axes of charts. */
+import type uPlot from 'uplot';
+
+const times = (unit: number, factors: readonly number[]) => factors.map((factor) => factor * unit);
+
+const WHOLE_STEPS = Array.from({ length: 12 }, (_, power) => times(10 ** power, [1, 2, 5])).flat();
+/** The labels of a logarithmic axis of durations, in milliseconds. */
+const DURATIONS = [
+  ...[1, 3, 10, 30, 100, 300],
+  ...times(1_000, [1, 3, 10, 30]),
+  ...times(60_000, [1, 3, 10, 30]),
+  ...times(3_600_000, [1, 3, 12, 48, 240, 4_800]),
+];
+const MOST_LABELS = 5;
+/** The space above the highest value. */
+const HEADROOM = 1.12;
+/** A peak is a burst if it is this many times as high as nineteen in twenty values. */
+const BURST = 4;
+
+/** The height at which to cut a burst, which would flatten all other values. Null: there is no burst. */
+export function cutAt(values: readonly number[]): number | null {
+  const sorted = values.toSorted((a, b) => a - b);
+  const usual = sorted[Math.floor(0.95 * sorted.length)] ?? 0;
+  return usual > 0 && sorted.at(-1)! > BURST * usual ? 1.6 * usual : null;
+}
+
+const valuesOf = ({ data: [, ...series] }: uPlot): number[] =>
+  series.flatMap((one) => [...one].filter((value) => value != null));
+const fromZero = (max: number): uPlot.Range.MinMax => [0, max > 0 ? max * HEADROOM : 1];
+
+export const Y_AXES: Readonly<
+  Record<'count' | 'rate' | 'duration', { readonly scale: uPlot.Scale; readonly axis: uPlot.Axis }>
+> = {
+  count: { scale: { range: (_, __, max) => fromZero(max) }, axis: { incrs: WHOLE_STEPS } },
+  rate: { scale: { range: (chart, _, max) => fromZero(cutAt(valuesOf(chart)) ?? max) }, axis: {} },
+  duration: {
+    scale: {
+      distr: 3,
+      range: (_, min, max) => [DURATIONS.findLast((ms) => ms < min) ?? 1, DURATIONS.find((ms) => ms > max) ?? 1_000],
+    },
+    axis: {
+      splits(_, __, min, max) {
+        const all = DURATIONS.filter((ms) => ms >= min && ms <= max);
+        return all.filter((_, index) => (all.length - 1 - index) % Math.ceil(all.length / MOST_LABELS) === 0);
+      },
+      filter: (_, splits) => splits,
+    },
+  },
+};
