@@ -58,7 +58,7 @@ function Diagnosis({ info, why }: TopicSnapshot) {
   // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
   // Running tasks block a topic only if they take long. Otherwise its limit or its order works as intended.
-  const isSlow = useIsSlow(topic, blockers.find(({ leases }) => leases.length > 0)?.leases[0]!.id);
+  const isSlow = useIsSlow(topic, blockers.flatMap(({ leases }) => leases)[0]?.id);
   if (blockers.length > 0) {
     const isBlocked = counts.ready > 0 && blockers.some((one) => (one.leases.length > 0 ? isSlow : !isSoon(one)));
     const title = isBlocked

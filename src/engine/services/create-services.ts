@@ -48,10 +48,10 @@ export function createServices(context: ServiceContext) {
   };
   const rescuer = new Rescuer(context, jobs);
   const rescue = env.cluster?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
-  const recorder = new HistoryRecorder(engine);
+  const recorder = new HistoryRecorder(context);
   const periodic = {
     historyRecorder: env.recordsHistory
-      ? every(INTERVAL_MS, 'record the history', () => run(() => recorder.step()))
+      ? every(INTERVAL_MS, 'record the history', () => recorder.step())
       : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:

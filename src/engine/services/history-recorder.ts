@@ -3,12 +3,14 @@
  * table `history`. See docs/adr/0018-history-and-search.md.
  */
 import { HISTORY_SPANS, type Queue, type ScopeEvents } from '../../api/queue.ts';
+import { QueueError } from '../../core/errors.ts';
 import type { HistoryRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
 import { HEARTBEAT_MS, keyOfStep, RINGS, type Sample, samplesOf, stepOf } from '../history/rings.ts';
 import { busiest, countEvents, noEvents, sumByScope } from '../history/scopes.ts';
 import { backlogs } from '../queries/history.ts';
+import type { ServiceContext } from './service.ts';
 
 /** The number of topics, and of prefixes, in a row. */
 const RECORDED = 20;
@@ -19,14 +21,17 @@ const LAG_MS = 500;
 
 export class HistoryRecorder {
   readonly #engine: Engine;
+  /** Only calls to the store use it. A queue that stops must not wait for a call to a dead peer. */
+  readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /** The recorded scopes. A scope stays until a busier one needs its place, so a stuck topic keeps its chart. */
   #scopes: readonly { readonly scope: string; readonly weight: number }[] = [];
   /** The start and the counts of the last recorded interval. */
   #last = { at: Number.NEGATIVE_INFINITY, counts: '' };
 
-  constructor(engine: Engine) {
+  constructor({ engine, run }: ServiceContext) {
     this.#engine = engine;
+    this.#run = run;
     this.#servers = engine.env.cluster ?? {
       recentEvents: async () => engine.activity.recentEvents(engine.env.now()),
       backlogs: async (request) => backlogs(engine, request),
@@ -36,7 +41,7 @@ export class HistoryRecorder {
   /** Records the intervals that have ended. @returns the pause until the next one has ended */
   async step(): Promise<number> {
     const { env } = this.#engine;
-    if (this.#engine.owns('history', {})) await this.#record(stepOf('5m', env.now() - LAG_MS) - INTERVAL_MS);
+    if (this.#engine.owns('history', {})) await this.#record(stepOf('5m', env.now() - LAG_MS) - INTERVAL_MS).catch(ignoreFailover);
     return INTERVAL_MS - ((env.now() - LAG_MS) % INTERVAL_MS);
   }
 
@@ -58,7 +63,7 @@ export class HistoryRecorder {
         ...(sums.find((sum) => sum.scope === scope) ?? noEvents(scope)),
         counts: counts[index]!,
       }));
-      await this.#engine.execute(() => addToRings(this.#engine, at, samples));
+      await this.#run(() => this.#engine.execute(() => addToRings(this.#engine, at, samples)));
       this.#last = { at, counts: JSON.stringify(counts) };
     }
   }
@@ -66,7 +71,7 @@ export class HistoryRecorder {
   /** Goes on with the scopes that an earlier server has recorded within the last two hours. */
   async #restoreScopes(now: number): Promise<void> {
     const keys = [now, now - RINGS['7d'].stepMs].map((at) => keyOfStep('7d', at));
-    const rows = await this.#engine.store.read('history', keys);
+    const rows = await this.#run(() => this.#engine.store.read('history', keys));
     const names = rows.flatMap((row) => (row === null ? [] : samplesOf(row))).map(({ scope }) => scope);
     this.#scopes = [...new Set(['*', ...names])].map((scope) => ({ scope, weight: 0 }));
   }
@@ -78,6 +83,11 @@ export class HistoryRecorder {
     this.#scopes = busiest(weighted, RECORDED, ({ weight }) => weight);
     return this.#scopes.map(({ scope }) => scope);
   }
+}
+
+/** A failover is no fault of the recorder. The servers keep their intervals for a minute, so the next step catches up. */
+function ignoreFailover(error: unknown): void {
+  if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;
 }
 
 /** Adds one interval to each ring. It skips a row that has the interval, because the former owner may have recorded it. */
