@@ -12,7 +12,9 @@ export async function expectAccessible(page: Page): Promise<void> {
   await page.evaluate(AXE);
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme });
-    const { violations } = (await page.evaluate(`axe.run({ runOnly: ${JSON.stringify(WCAG)} })`)) as AxeResults;
+    // Without `resultTypes`, axe spends most of its time on describing the elements that pass.
+    const options = { runOnly: WCAG, resultTypes: ['violations'] };
+    const { violations } = (await page.evaluate(`axe.run(${JSON.stringify(options)})`)) as AxeResults;
     expect(
       violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)),
       colorScheme,
