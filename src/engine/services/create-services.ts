@@ -50,9 +50,7 @@ export function createServices(context: ServiceContext) {
   const rescue = env.cluster?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
   const recorder = new HistoryRecorder(context);
   const periodic = {
-    historyRecorder: env.recordsHistory
-      ? every(INTERVAL_MS, 'record the history', () => recorder.step())
-      : null,
+    historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:
       store.shards > 1

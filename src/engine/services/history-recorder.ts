@@ -41,7 +41,8 @@ export class HistoryRecorder {
   /** Records the intervals that have ended. @returns the pause until the next one has ended */
   async step(): Promise<number> {
     const { env } = this.#engine;
-    if (this.#engine.owns('history', {})) await this.#record(stepOf('5m', env.now() - LAG_MS) - INTERVAL_MS).catch(ignoreFailover);
+    if (this.#engine.owns('history', {}))
+      await this.#record(stepOf('5m', env.now() - LAG_MS) - INTERVAL_MS).catch(ignoreFailover);
     return INTERVAL_MS - ((env.now() - LAG_MS) % INTERVAL_MS);
   }
 

@@ -2,7 +2,10 @@ import { type Browser, chromium, type Page } from 'playwright-core';
 
 /** Starts the Chromium of the system. CHROMIUM names another one. */
 export const startBrowser = (): Promise<Browser> =>
-  chromium.launch({ executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', args: ['--no-sandbox', '--disable-gpu'] });
+  chromium.launch({
+    executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
+    args: ['--no-sandbox', '--disable-gpu'],
+  });
 
 /** Opens a page that keeps all that went wrong in it: errors, and violations of its Content-Security-Policy. */
 export async function openPage(browser: Browser, url: string, options = {}): Promise<{ page: Page; faults: string[] }> {
