@@ -98,7 +98,7 @@ async function buildCommonJs(): Promise<void> {
 }
 
 /** The pages at `/ui/`: one script and one style sheet. */
-export async function buildDashboard(): Promise<void> {
+async function buildDashboard(): Promise<void> {
   const { build: bundle } = await import('esbuild');
   const [from, to] = [join(root, 'src/dashboard'), join(root, 'dist/dashboard')];
   const entryPoints = [join(from, 'main.tsx'), join(from, 'style.css')];

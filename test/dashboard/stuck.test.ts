@@ -1,11 +1,11 @@
 /** Things that go wrong: the dashboard leads to the cause, says it, and its button helps. */
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { systemEnvironment } from '../../src/api/environment.ts';
 import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
-import { serverForTest, startServer, type TestServer } from '../http/support/server.ts';
+import { serverForTest, startServer } from '../http/support/server.ts';
 import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
+import { startFilled } from './support/scene.ts';
 
 const HOUR = 3_600_000;
 
@@ -112,22 +112,19 @@ const CASES: Readonly<Record<string, Case>> = {
 };
 
 describe('a topic is stuck', () => {
-  let server: TestServer;
-  let aheadMs = 0;
-  beforeAll(async () => {
-    const { now, monotonic, ...environment } = systemEnvironment();
-    server = await startServer({
-      environment: { ...environment, now: () => now() + aheadMs, monotonic: () => monotonic() + aheadMs },
-    });
-  });
-  afterAll(() => server.close());
+  /** Starts a server on which something has happened more than five minutes ago. */
+  async function after(happens: (queue: Queue) => Promise<unknown>) {
+    const server = await startFilled(happens, { agoMs: 400_000 });
+    onTestFinished(server.close);
+    return server;
+  }
 
   it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks }) => {
+    const server = await after(async (queue) => {
+      await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+      await happens(queue, name);
+    });
     const { queue } = server;
-    await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
-    onTestFinished(async () => void (await queue.purge(name)));
-    await happens(queue, name);
-    aheadMs += 400_000;
     const page = await open(`${server.url}/ui/`);
     await page.getByRole('heading', { name: '1 topic is stuck' }).waitFor();
     const [blocker] = (await queue.why(name)).blockers;
@@ -145,15 +142,13 @@ describe('a topic is stuck', () => {
   });
 
   it('since no worker asks for it', async () => {
-    await server.queue.enqueue('nobody', { payload: 1 });
-    aheadMs += 400_000;
+    const server = await after((queue) => queue.enqueue('nobody', { payload: 1 }));
     const page = await open(`${server.url}/ui/`);
     await page.getByText('No worker asks for it.').waitFor();
     await page.getByRole('heading', { name: 'Longest wait' }).waitFor();
     await expectAccessible(page);
     await page.getByRole('link', { name: 'nobody' }).first().click();
     await page.getByText('1 task is ready, but no worker has asked for this topic within the last minute.').waitFor();
-    await server.queue.purge('nobody');
   });
 });
 
