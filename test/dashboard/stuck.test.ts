@@ -113,14 +113,14 @@ const CASES: Readonly<Record<string, Case>> = {
 
 describe('a topic is stuck', () => {
   /** Starts a server on which something has happened more than five minutes ago. */
-  async function after(happens: (queue: Queue) => Promise<unknown>) {
+  async function longAfter(happens: (queue: Queue) => Promise<unknown>) {
     const server = await startFilled(happens, { agoMs: 400_000 });
     onTestFinished(server.close);
     return server;
   }
 
   it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks }) => {
-    const server = await after(async (queue) => {
+    const server = await longAfter(async (queue) => {
       await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
       await happens(queue, name);
     });
@@ -142,7 +142,7 @@ describe('a topic is stuck', () => {
   });
 
   it('since no worker asks for it', async () => {
-    const server = await after((queue) => queue.enqueue('nobody', { payload: 1 }));
+    const server = await longAfter((queue) => queue.enqueue('nobody', { payload: 1 }));
     const page = await open(`${server.url}/ui/`);
     await page.getByText('No worker asks for it.').waitFor();
     await page.getByRole('heading', { name: 'Longest wait' }).waitFor();
