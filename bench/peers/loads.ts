@@ -45,6 +45,14 @@ export const LOADS: Readonly<Record<string, Load>> = {
     topics: 1,
     measure: (queue, [topic]) => callsPerSecond(CALLERS, () => queue.enqueue(topic!, { text: PAYLOAD })),
   },
+  'enqueue one by one, 2,000 topics': {
+    unit: 'tasks/s',
+    topics: 2_000,
+    measure(queue, topics) {
+      let sent = 0;
+      return callsPerSecond(CALLERS, () => queue.enqueue(topics[sent++ % topics.length]!, { text: PAYLOAD }));
+    },
+  },
   'work off, one topic': { unit: 'tasks/s', topics: 1, measure: workOff },
   'work off, 2,000 topics': { unit: 'tasks/s', topics: 2_000, measure: workOff },
   'enqueue to handler, p50 at 100/s': { unit: 'ms', topics: 1, measure: untilHandled },

@@ -13,7 +13,7 @@ import { median } from '../support/rounds.ts';
 import { LOADS } from './loads.ts';
 import type { MeasureRequest, Servers } from './measure.ts';
 
-const QUEUES = ['bullmq', 'pg-boss', 'graphile-worker', 'ebbmark', 'ebbmark-http'];
+const QUEUES = ['bullmq', 'bullmq-always', 'pg-boss', 'graphile-worker', 'ebbmark', 'ebbmark-http'];
 
 const { queues, rounds } = new Command('npm run bench:peers --')
   .description('Measures other queues beside Ebbmark, and prints the medians. It starts its own Redis and PostgreSQL.')
@@ -22,7 +22,7 @@ const { queues, rounds } = new Command('npm run bench:peers --')
   .parse()
   .opts<{ queues: string[]; rounds: string }>();
 
-/** Starts Redis as BullMQ's production guide advises, with one sync a second. Returns a function that stops it. */
+/** Starts Redis with an append-only file. Each contender sets how often Redis syncs it. Returns a function that stops it. */
 async function startRedis({ folder, redis }: Servers): Promise<() => Promise<unknown>> {
   const flags = ['--port', '0', '--unixsocket', redis, '--dir', folder, '--save', '', '--appendonly', 'yes'];
   const server = spawn('redis-server', flags, { stdio: ['ignore', 'pipe', 'inherit'] });

@@ -2,10 +2,12 @@
 import { Queue, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 
-export async function open({ redis }, topics) {
+/** @param appendfsync `everysec` is the advice of BullMQ's production guide */
+export async function open({ redis }, topics, appendfsync = 'everysec') {
   const connection = new Redis({ path: redis, maxRetriesPerRequest: null });
   connection.setMaxListeners(0);
   await connection.flushall();
+  await connection.config('SET', 'appendfsync', appendfsync);
   const options = { connection, defaultJobOptions: { removeOnComplete: true } };
   const queues = new Map(topics.map((topic) => [topic, new Queue(topic, options)]));
   return {
