@@ -1,0 +1,38 @@
+/**
+ * Builds the package `ebbmark-client` into `clients/node/dist`: the code of `ebbmark/client`, and the declarations that it needs.
+ * The code is one CommonJS file, which `import`, `require` and Jest can all load. So no process has two copies.
+ */
+import { cpSync, readFileSync, rmSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { build as bundle } from 'rolldown';
+import manifest from '../clients/node/package.json' with { type: 'json' };
+import { build } from './build.ts';
+
+const root = dirname(import.meta.dirname);
+const target = join(root, 'clients/node/dist');
+const isInstalled = (name: string): boolean => name.startsWith('node:') || name in manifest.dependencies;
+
+/** Copies a declaration file, and all that it imports. @throws if one of them needs a package of the server */
+function copyDeclarations(entry: string): void {
+  const files = new Set([entry]);
+  for (const file of files) {
+    const from = join(root, 'dist', file);
+    cpSync(from, join(target, file));
+    const code = readFileSync(from, 'utf8').replace(/\/\*\*.*?\*\//gs, '');
+    for (const [, name = ''] of code.matchAll(/(?:\bfrom |\bimport\()['"]([^'"]+)['"]/g)) {
+      if (name.startsWith('.')) files.add(join(dirname(file), name.replace(/\.[jt]s$/, '.d.ts')));
+      else if (!isInstalled(name)) throw new Error(`failed to build the client: ${file} imports the package ${name}`);
+    }
+  }
+}
+
+await build();
+rmSync(target, { recursive: true, force: true });
+copyDeclarations('client/index.d.ts');
+await bundle({
+  cwd: root,
+  input: 'src/client/index.ts',
+  platform: 'node',
+  external: isInstalled,
+  output: { file: join(target, 'index.js'), format: 'cjs', sourcemap: true },
+});
