@@ -21,7 +21,7 @@ await early.result({ timeoutMs: 50 }).catch((error: unknown) => {
   if (error instanceof ResultTimeoutError) console.log('no worker yet');
 });
 
-void client.subscriber('sum').run((task) => (task.payload as number[]).reduce((sum, n) => sum + n, 0), {
+void client.subscriber('sum').run((task) => task.payload.reduce((sum: number, n: number) => sum + n, 0), {
   concurrency: 4,
 });
 

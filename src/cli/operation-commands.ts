@@ -72,4 +72,4 @@ function optionOf(field: string, schema: Schema): Option {
     : option(' <json>').argParser(json);
 }
 
-const plain = (description = ''): string => description.replaceAll('`', '');
+const plain = (description = ''): string => description.replaceAll('`', '').replace(/, in milliseconds(?=\.)/, '');

@@ -61,7 +61,8 @@ const INPUTS: ReadonlySet<string> = new Set<keyof InputsRequest>(['state', 'afte
  *     });
  *     await pipeline.run({ signal });
  */
-export class Pipeline<R, T, Q = never> {
+// biome-ignore lint/suspicious/noExplicitAny: as with JSON.parse, a pipeline that declares no record type must compile without casts
+export class Pipeline<R = any, T = unknown, Q = never> {
   readonly #context: Context<R, T>;
   readonly #reader: Reader<R, Q> | undefined;
   readonly #messages: PipelineOptions<R, T, Q>['messages'];

@@ -1,4 +1,4 @@
-import type { JsonValue, TaskPayload } from '../api/queue.ts';
+import type { TaskPayload } from '../api/queue.ts';
 import { Connection } from '../client/connection.ts';
 import { type BackendOptions, openBackend, type QueueSource } from '../client/open-backend.ts';
 import type { Task } from '../client/task.ts';
@@ -87,19 +87,19 @@ export class Outbox<T, W = unknown> {
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */
-  once<K extends Pick<Task, 'topic' | 'id'>>(
-    handler: (task: K, transaction: T) => unknown,
+  once<K extends Pick<Task, 'topic' | 'id'>, R>(
+    handler: (task: K, transaction: T) => R,
     options: OnceOptions = {},
-  ): (task: K) => Promise<JsonValue> {
+  ): (task: K) => Promise<Awaited<R>> {
     checkFields(options, '', 'the options of once', new Set(['timeoutMs']), '{"timeoutMs": 60000}');
     const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
-    return async (task) => {
+    return async (task): Promise<Awaited<R>> => {
       const result = await this.#database.once(`${task.topic} ${task.id}`, timeoutMs, async (transaction) => {
         const answer = await handler(task, transaction);
         return answer === undefined ? 'null' : jsonText(answer, '/result');
       });
       await this.#prune();
-      return JSON.parse(result) as JsonValue;
+      return JSON.parse(result);
     };
   }
 

@@ -9,7 +9,7 @@ class MailWorker implements OnApplicationBootstrap {
 
   onApplicationBootstrap(): void {
     const subscriber = this.queue.client.subscriber('mail/*');
-    void subscriber.run(({ payload }) => this.send(payload as { to: string }), { concurrency: 10 });
+    void subscriber.run(({ payload }) => this.send(payload), { concurrency: 10 });
   }
 
   async send(mail: { to: string }): Promise<void> {
