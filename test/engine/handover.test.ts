@@ -1,6 +1,7 @@
 /** A server that hands over a shard stops serving its topics at once, and evicts them in steps (Q10). */
 import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
+import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { Server } from './support/server.ts';
@@ -30,4 +31,27 @@ test('a handover hides all topics at once, evicts them in steps, and can be reve
   await server.settle();
   expect(queue.status()).toMatchObject({ ready: TOPICS, activeTopics: TOPICS });
   expect(await queue.lease({ max: 1_000 })).toHaveLength(1_000);
+});
+
+test("a call on several shards caches no row of another server's shard", async () => {
+  const { tables, clock } = new Server();
+  const topicIn = (shard: number): string => [...'abcdef'].find((topic) => shardOf(topic, 2) === shard)!;
+  const task = (shard: number) => ({ topic: topicIn(shard), payload: 1, messageId: 'm' });
+  const start = async (owns: (shard: number) => boolean) => {
+    const store = Object.assign(new MemoryStore(tables, clock.environment.now), { shards: 2, owns });
+    return {
+      store,
+      queue: await EngineQueue.start(store, { ...clock.environment, soon: queueMicrotask }, silentLogger),
+    };
+  };
+  const owned = new Set([0]);
+  const first = await start((shard) => owned.has(shard));
+  await expect(first.queue.enqueueMany([task(0), task(1)])).rejects.toMatchObject({ code: 'not-owner' });
+  const second = await start((shard) => shard === 1);
+  await second.queue.enqueueMany([task(1)]);
+
+  tables.owner = first.store;
+  owned.add(1);
+  await first.queue.loadShards([1]);
+  expect(await first.queue.enqueueMany([task(1)])).toMatchObject([{ deduplicated: true }]);
 });

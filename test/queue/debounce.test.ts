@@ -97,3 +97,22 @@ describe('a task that is published while it runs', () => {
     expect(payloads(await leaseAll(world))).toEqual([3]);
   });
 });
+
+test('a held task runs, although a purge has freed its id and a third task has taken it', async () => {
+  const world = await testQueue();
+  const { queue } = world;
+  await queue.enqueue(
+    'other',
+    Array.from({ length: 1_000 }, () => ({ payload: 0 })),
+  );
+  // The purge lists its topics first, and frees the ids last. So it spares the tasks that arrive in between.
+  const purged = queue.purge('*', { forget: true });
+  await queue.topic('other');
+  await debounce(world, 1);
+  const running = await queue.lease({ topics: ['t'] });
+  await debounce(world, 2);
+  await purged;
+  expect(await debounce(world, 3)).toMatchObject({ deduplicated: false });
+  await ackAll(queue, running);
+  expect(payloads(await leaseAll(world))).toEqual([2, 3]);
+});

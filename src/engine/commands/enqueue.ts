@@ -20,6 +20,7 @@ import { taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import {
   end,
+  endHold,
   expire,
   HELD,
   isPastRetention,
@@ -217,7 +218,12 @@ function insert(
 /** Returns the row of a message id. Null: no task has used the id. */
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
-  const row = state.get('message', key);
+  let row = state.get('message', key);
+  // A purge has freed the id, so a new task will take its row. A held task that has survived the purge must not wait for ever.
+  if (row?.heldBy != null && row.generation < topic.generation) {
+    endHold(state, row, now);
+    row = state.get('message', key);
+  }
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
   // The earlier task may be expired or purged although its row is still ready. The other modes must see it as ended.
   const task = resolvePointer(state, topic, row.key, row.uid);

@@ -223,8 +223,12 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (ended.messageId === null) return;
   const message = state.get('message', { topic: ended.topic, key: messageIdKey(ended.messageId) });
-  if (message?.heldBy !== ended.uid) return;
-  const topic = state.topic(ended.topic);
+  if (message?.heldBy === ended.uid) endHold(state, message, now);
+}
+
+/** Gives the held task of a message id its own due time. */
+export function endHold(state: State, message: MessageRow, now: number): void {
+  const topic = state.topic(message.topic);
   const held = message.settledAt === null ? resolvePointer(state, topic, message.key, message.uid) : null;
   state.put('message', message, changed(message, { heldBy: null, heldDueAt: null }));
   // A purge cancels a task of an earlier era where it is.
