@@ -1,31 +1,15 @@
 /** The chunks of large content, on the simulator's database in memory. */
-import { expect, onTestFinished, test } from 'vitest';
-import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
-import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
-import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
-import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
+import { expect, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import type { DelayedRow } from '../../src/storage/tables.ts';
-import { allOf, MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
-import { delayed } from '../storage/rows.ts';
+import { delayed, put } from '../storage/rows.ts';
+import { memoryKeyspace } from './memory-keyspace.ts';
 
 async function start() {
-  const data = new MemoryDatabase(Date.now);
-  const database: WideColumnDatabase = {
-    ...{ name: 'memory', isClosed: false, warn() {}, close: async () => {} },
-    read: async (query) => allOf(data.read(query)),
-    readRange: async (query) => allOf(data.readRange(query)),
-    scan: async (query) => allOf(data.scan(query)),
-    write: async (mutations) => void data.write(mutations),
-    writeIf: async (mutations) => ({ kind: data.writeIf(mutations) ? 'applied' : 'refused' }),
-    readClocks: async () => [{ theirs: Date.now(), sentAt: performance.now(), answeredAt: performance.now() }],
-  };
-  const connection = { database, runtime: systemRuntime, log: { info() {}, warn() {} } };
-  const keyspace = await startKeyspace(connection, { shards: 2, consistency: 'global', isNew: true });
-  const store = await takeKeyspace(keyspace);
-  onTestFinished(() => store.close());
+  const { data, keyspace, store } = await memoryKeyspace();
   let row: DelayedRow | null = null;
   return {
+    store,
     change: async (after: DelayedRow | null) => {
       await store.commit([{ table: 'delayed', before: row, after }], []);
       row = after;
@@ -34,7 +18,10 @@ async function start() {
     stored: async () => {
       await store.scan('apiKey', null, 1);
       const [found = null] = await keyspace.reader.find('delayed', [delayed('t')]);
-      return [found, data.rowsOf(wideTableOf('delayed')).filter(({ part }) => part !== '').length];
+      return [
+        found,
+        data.rowsOf(wideTableOf('delayed')).filter(({ part, version }) => part !== '' && version !== 0).length,
+      ];
     },
   };
 }
@@ -70,4 +57,28 @@ test('a row that is deleted and stored again between two flushes is whole', asyn
   await change(null);
   await change(large('a', 1));
   expect(await stored()).toEqual([large('a', 1), 1]);
+});
+
+test('a value that comes back inline survives the deletion of its former chunks', async () => {
+  const { store, stored } = await start();
+  const row = { ...delayed('t'), payload: `"${'a'.repeat(2_000)}"` };
+  // In a large commit, even small values go into chunks.
+  const others = Array.from({ length: 600 }, (_, index) => put('delayed', null, { ...row, topic: `other/${index}` }));
+  await store.commit([put('delayed', null, row), ...others], []);
+  expect(await stored()).toEqual([row, 601]);
+  const [between, back] = [
+    { ...row, version: 2, payload: '1' },
+    { ...row, version: 3 },
+  ];
+  await store.commit([put('delayed', row, between)], []);
+  await store.commit([put('delayed', between, back)], []);
+  expect(await stored()).toEqual([back, 600]);
+});
+
+test('chunks that were written ahead go if their commit brings another value', async () => {
+  const { store, change, stored } = await start();
+  await store.writeAhead([put('delayed', null, { ...delayed('t'), payload: `"${'a'.repeat(200_000)}"` })]);
+  expect(await stored()).toEqual([null, 4]);
+  await change(delayed('t'));
+  await vi.waitFor(async () => expect(await stored()).toEqual([delayed('t'), 0]));
 });

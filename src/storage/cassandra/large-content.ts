@@ -3,7 +3,8 @@
  * journal record holds only their name. So Cassandra stores the content once, and records stay small.
  *
  * The chunks are stored under their task's key. They are deleted with the task, or when their column gets a new value
- * (`chunk-deletions.ts`). If a delayed task is never committed, its chunks remain unread in the table.
+ * (`chunk-deletions.ts`). Chunks that were written ahead are also deleted if no commit uses them. Only a crash or a refused
+ * commit can leave unread chunks behind.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
@@ -20,8 +21,10 @@ interface Ahead {
   readonly content: Content;
   /** Null: the write has not finished. */
   chunks: Chunks | null;
-  /** Cancels the timer that evicts this entry. */
-  readonly cancelTimer: () => void;
+  /** Whether a row has taken over the chunks. */
+  isUsed: boolean;
+  /** Runs when the entry leaves the cache. */
+  dispose(): void;
 }
 
 const cellOf = (table: Table, key: object, column: string): string =>
@@ -33,7 +36,7 @@ export class LargeContent {
   readonly #ahead = new LRUCache<string, Ahead>({
     maxSize: WRITTEN_AHEAD_CACHE.maxSize,
     sizeCalculation: WRITTEN_AHEAD_CACHE.sizeCalculation,
-    dispose: ({ cancelTimer }) => cancelTimer(),
+    dispose: (ahead) => ahead.dispose(),
   });
 
   constructor(writer: TableWriter, runtime: Runtime) {
@@ -48,13 +51,7 @@ export class LargeContent {
       const [old, task] = [before as Task | null, after as Task];
       const isNewAndLarge = (column: ContentColumn): boolean =>
         (task[column]?.length ?? 0) >= KNOBS.writeAheadBytes && task[column] !== old?.[column];
-      return CONTENTS.filter(isNewAndLarge).map(async (column) => {
-        const cell = cellOf(table, task, column);
-        const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
-        const ahead: Ahead = { content: task[column]!, chunks: null, cancelTimer };
-        this.#ahead.set(cell, ahead);
-        ahead.chunks = await this.#write(table, task, column, nextTime());
-      });
+      return CONTENTS.filter(isNewAndLarge).map((column) => this.#writeAhead(table, task, column, nextTime()));
     });
     return writes.length === 0 ? null : Promise.allSettled(writes);
   }
@@ -73,13 +70,11 @@ export class LargeContent {
       for (const column of CONTENTS) {
         const content = (after as Task | null)?.[column] ?? null;
         if (after !== null && content === ((entry.durable as Task | null)?.[column] ?? null)) continue;
-        const ahead = this.#takeAhead(entry, column);
+        const ahead = this.#takeAhead(entry, column, content);
         const keep = (chunks: Chunks): void => {
           entry.chunks = [...entry.chunks, chunks];
         };
-        // A deleted row keeps the chunks that were written ahead, so that its deletion reaches the tables.
-        if (ahead !== null && after === null) keep(ahead);
-        else if (ahead !== null && isDeepStrictEqual(ahead.content, content)) keep({ ...ahead, content: content! });
+        if (ahead !== null) keep(ahead);
         else if (content !== null && content.length >= bytes) {
           writes.push(this.#write(entry.table, after as Task, column, time).then(keep));
         }
@@ -93,13 +88,30 @@ export class LargeContent {
     this.#ahead.clear();
   }
 
-  /** Removes the content that was written ahead for a column that changes now. The change may delete those chunks. */
-  #takeAhead({ table, key }: Entry, column: ContentColumn): Chunks | null {
-    if (this.#ahead.size === 0) return null;
-    const cell = cellOf(table, key, column);
-    const chunks = this.#ahead.get(cell)?.chunks ?? null;
+  async #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): Promise<void> {
+    const cell = cellOf(table, task, column);
+    const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
+    const written = this.#write(table, task, column, time);
+    const ahead: Ahead = {
+      ...{ content: task[column]!, chunks: null, isUsed: false },
+      dispose: () => {
+        cancelTimer();
+        // No row refers to these chunks, so their deletion needs no journal. If it fails, they only waste space.
+        if (!ahead.isUsed) written.then(({ name }) => this.#writer.deletePart(table, task, name, time)).catch(() => {});
+      },
+    };
+    this.#ahead.set(cell, ahead);
+    ahead.chunks = await written;
+  }
+
+  /** Takes the chunks that were written ahead for the new value of a column. Those of another value are dropped. */
+  #takeAhead({ table, key }: Entry, column: ContentColumn, content: Content | null): Chunks | null {
+    const cell = this.#ahead.size === 0 ? '' : cellOf(table, key, column);
+    const ahead = this.#ahead.get(cell);
+    if (ahead === undefined) return null;
+    ahead.isUsed = ahead.chunks !== null && isDeepStrictEqual(ahead.content, content);
     this.#ahead.delete(cell);
-    return chunks;
+    return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
   }
 
   async #write(table: Table, task: Task, column: ContentColumn, time: number): Promise<Chunks> {

@@ -2,7 +2,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import { type CheckpointRow, type Content, isActive, type Table, type Task } from '../tables.ts';
-import type { ContentColumn, Row } from './layout.ts';
+import { CONTENTS, type ContentColumn, type Row } from './layout.ts';
 import { type Deletion, difference, keyOf, pointerOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
@@ -120,6 +120,18 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
 /** The key of a deletion in `Partition.chunkDeletions`. */
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
+/** What remains of a written row after the pending deletions of its chunks. A value that has come back must be written again. */
+function afterDeletions(
+  { partition: { chunkDeletions }, table, key, durable }: Entry,
+  written: Row | null,
+): Row | null {
+  if (chunkDeletions.size === 0 || written === null || durable === null) return written;
+  const cells = keyOf(table, key);
+  if (chunkDeletions.has(deletionName(cells))) return null;
+  const replaced = CONTENTS.filter((column) => chunkDeletions.has(deletionName({ ...cells, column })));
+  return { ...written, ...Object.fromEntries(replaced.map((column) => [column, undefined])) };
+}
+
 /** The durable changes of a partition that are neither written nor in flight, and the row states that they lead to. */
 export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partition) {
   const writes = [...chunkDeletions.values()];
@@ -130,9 +142,7 @@ export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partiti
     const before = writing?.states.has(entry) ? writing.states.get(entry)! : entry.written;
     if (entry.durable === before) continue;
     states.set(entry, entry.durable);
-    // A row that was deleted with its chunks, and then stored again, must be written whole.
-    const isDeletedFirst = chunkDeletions.size > 0 && chunkDeletions.has(deletionName(keyOf(entry.table, entry.key)));
-    addWrites(writes, entry, isDeletedFirst ? null : before, entry.durable, entry.time);
+    addWrites(writes, entry, afterDeletions(entry, before), entry.durable, entry.time);
   }
   return { writes, states, trims: late };
 }

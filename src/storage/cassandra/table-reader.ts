@@ -152,7 +152,7 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
   const parts = new Map<string, string>();
   for (const row of found) {
     const name = (row.part as string).replace(/\/\d+$/, '');
-    if (name !== '') parts.set(name, (parts.get(name) ?? '') + (row.payload as string));
+    if (name !== '' && !isPlaceholder(row)) parts.set(name, (parts.get(name) ?? '') + (row.payload as string));
   }
   return found.flatMap((row) => {
     if (row.part !== '' || isPlaceholder(row)) return [];

@@ -85,6 +85,15 @@ export class TableWriter {
     while (chunks.length > 0) await this.#database.write(chunks.splice(0, WRITE_BYTES / KNOBS.chunkCharacters));
   }
 
+  /** Deletes the chunks that `writePart` has written with this name and timestamp. */
+  deletePart(table: Table, task: object, name: string, time: number): Promise<void> {
+    const key = primaryKeyOf(table, task);
+    return this.#database.write([
+      { kind: 'delete', table: wideTableOf(table), key, range: partsOf(name), time },
+      placeholder(table, { ...key, part: name }, time),
+    ]);
+  }
+
   /** Writes rows of any number of partitions. */
   async writeAll(writes: readonly Write[]): Promise<void> {
     const partitions = new Map<string, Write[]>();
@@ -111,8 +120,7 @@ export class TableWriter {
     }
     const table = wideTableOf(write.table);
     if (write.kind === 'replaced') {
-      // In the order of text, «0» follows «/».
-      const range = { from: `${write.cells.column}/`, to: `${write.cells.column}0` };
+      const range = partsOf(write.cells.column as string);
       return [{ kind: 'delete', table, key: primaryKeyOf(write.table, write.cells), range, time }];
     }
     if (write.kind === 'gone') {
@@ -136,10 +144,13 @@ export class TableWriter {
 
 const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
 
+/** The range of the parts that begin with a name and a slash. In the order of text, «0» follows «/». */
+const partsOf = (name: string) => ({ from: `${name}/`, to: `${name}0` });
+
 const placeholder = (table: Table, key: Cells, time: number): Mutation => ({
   kind: 'put',
   table: wideTableOf(table),
-  cells: { ...key, ...partOf(table), version: 0 },
+  cells: { ...partOf(table), ...key, version: 0 },
   time,
   ttlS: MIN_TTL_S,
 });

@@ -98,7 +98,9 @@ export class Ledger {
     });
     for (const table of ['task', 'delayed'] as const) {
       const rows = database.rowsOf(wideTableOf(table));
-      const stored = new Set(rows.flatMap(({ part }) => (part ? (part as string).replace(/\/\d+$/, '') : [])));
+      const stored = new Set(
+        rows.flatMap(({ part, version }) => (part && version !== 0 ? (part as string).replace(/\/\d+$/, '') : [])),
+      );
       for (const name of rows.flatMap(chunkNames))
         if (!stored.delete(name)) faults.push(`the content ${name} is missing`);
       for (const name of stored) if (this.#committedChunks.has(name)) faults.push(`the former content ${name} remains`);

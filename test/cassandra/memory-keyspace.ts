@@ -1,0 +1,25 @@
+/** The Cassandra store on the simulator's database in memory, in real time and without faults. */
+import { onTestFinished } from 'vitest';
+import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
+import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
+import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
+import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
+import { allOf, MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
+
+export async function memoryKeyspace() {
+  const data = new MemoryDatabase(Date.now);
+  const database: WideColumnDatabase = {
+    ...{ name: 'memory', isClosed: false, warn() {}, close: async () => {} },
+    read: async (query) => allOf(data.read(query)),
+    readRange: async (query) => allOf(data.readRange(query)),
+    scan: async (query) => allOf(data.scan(query)),
+    write: async (mutations) => void data.write(mutations),
+    writeIf: async (mutations) => ({ kind: data.writeIf(mutations) ? 'applied' : 'refused' }),
+    readClocks: async () => [{ theirs: Date.now(), sentAt: performance.now(), answeredAt: performance.now() }],
+  };
+  const connection = { database, runtime: systemRuntime, log: { info() {}, warn() {} } };
+  const keyspace = await startKeyspace(connection, { shards: 2, consistency: 'global', isNew: true });
+  const store = await takeKeyspace(keyspace);
+  onTestFinished(() => store.close());
+  return { data, keyspace, store };
+}
