@@ -17,6 +17,7 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
+import { inlineBytesOf } from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
@@ -143,12 +144,18 @@ export class Engine {
     let [reservedBytes, loadedBytes] = [0, 0];
     try {
       for (let loads = 1; ; loads++) {
-        const answer = state.attempt(() => this.writeAhead.guard(decide, state));
+        let writtenBytes = 0;
+        const answer = state.attempt(() => {
+          const decided = this.writeAhead.guard(decide, state);
+          if (commits.isRemote) writtenBytes = inlineBytesOf(state.changedRows);
+          if (writtenBytes > maxBytes) throw new DecisionTooLargeError(`a decision writes more than ${maxBytes} bytes`);
+          return decided;
+        });
         if (!(answer instanceof CacheMiss)) {
           unpin?.();
           this.writeAhead.end(decide);
-          if (needsCommit(answer) || !commits.isRemote) await commits.join();
-          else if (state.hasChanges) void commits.join();
+          if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
+          else if (state.hasChanges) void commits.join(writtenBytes);
           return answer;
         }
         // The call may now wait for another call's write. It releases its memory reservation, which that call may need.

@@ -7,6 +7,7 @@
 import assert from 'node:assert';
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
+import { KNOBS } from '../core/knobs.ts';
 import type { Store } from '../storage/store.ts';
 import type { Commit, State } from './state/state.ts';
 import { type Deferred, deferred } from './util/deferred.ts';
@@ -45,6 +46,7 @@ export class GroupCommit {
   readonly #on: CommitEvents;
   /** Settles with the commit that is collecting changes. Null: no commit is scheduled. */
   #next: Deferred<void> | null = null;
+  #nextBytes = 0;
   /** The commits that are not durable yet, the oldest first. */
   readonly #sent: SentCommit[] = [];
 
@@ -66,14 +68,21 @@ export class GroupCommit {
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
   }
 
-  /** Schedules a commit. The promise resolves when all decisions so far are durable. The caller may ignore it. */
-  join(): Promise<void> {
+  /**
+   * Schedules a commit. The promise resolves when all decisions so far are durable. The caller may ignore it.
+   * @param bytes the size of the caller's changes. A full commit is sent at once, so that many calls cannot add up to an
+   * oversized one
+   */
+  join(bytes = 0): Promise<void> {
     if (this.#next === null) {
       this.#next = deferred();
       this.#next.promise.catch(() => {});
       this.#env.soon(() => this.#send());
     }
-    return this.#next.promise;
+    const { promise } = this.#next;
+    this.#nextBytes += bytes;
+    if (bytes > 0 && this.#nextBytes > KNOBS.recordBytes) this.#send();
+    return promise;
   }
 
   /** Sends all changes now, so that a direct read of the store sees them. */
@@ -85,8 +94,11 @@ export class GroupCommit {
   #send(): void {
     const durable = this.#next;
     if (durable === null) return;
+    // The decisions of `beforeSend` join this commit, however full it is.
+    this.#nextBytes = Number.NEGATIVE_INFINITY;
     this.#on.beforeSend();
     this.#next = null;
+    this.#nextBytes = 0;
     const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable };
     this.#sent.push(sent);
     const timeOut = (): void => durable.reject(new QueueError('outcome-unknown'));

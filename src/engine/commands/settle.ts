@@ -93,11 +93,17 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   return results;
 }
 
+/** The most that a nack or a release writes besides large rows: a new attempt with its error, after a short history. */
+const HISTORY_BYTES = 10 * 1024;
+
 /** Applies as many items as one decision may load. That is all of them, unless their tasks are large. */
 function settleStep(engine: Engine, items: readonly Item[]) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
-  const step = withinBytes(sorted, (item) => bytesToLoad(state, item));
+  const step = withinBytes(
+    sorted,
+    (item) => bytesToLoad(state, item) + (item.kind === 'nack' || item.kind === 'release' ? HISTORY_BYTES : 0),
+  );
   state.need(
     'task',
     step.map(({ token }) => token.place),

@@ -89,8 +89,9 @@ export class RecordBatcher {
     );
     const draft = this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
-    if (record !== null && record.length > MAX_RECORD_BYTES) {
-      throw new StoreUnavailableError(`failed to commit ${record.length} bytes; the limit is ${MAX_RECORD_BYTES}`);
+    const recordBytes = Buffer.byteLength(record ?? '');
+    if (recordBytes > MAX_RECORD_BYTES) {
+      throw new StoreUnavailableError(`failed to commit ${recordBytes} bytes; the limit is ${MAX_RECORD_BYTES}`);
     }
     await this.#journal.append(record, time, this.#buffer.oldestRecord);
     return draft;

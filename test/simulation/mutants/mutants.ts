@@ -7,7 +7,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'answer-before-commit',
     'a call is answered before its change is durable',
-    'if (needsCommit(answer) || !commits.isRemote) await commits.join();',
+    'if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);',
     'if (needsCommit(answer)) void commits.join();',
   ),
   one(

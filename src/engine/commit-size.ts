@@ -1,0 +1,28 @@
+/** A remote store limits the size of a commit. This file estimates the part of that size which the store cannot write ahead. */
+import { KNOBS } from '../core/knobs.ts';
+import type { Change } from '../storage/store.ts';
+
+/** The short columns of a row, and its key. */
+const ROW_BYTES = 300;
+const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'key'] as const;
+const CONTENTS = ['payload', 'result', 'progress'] as const;
+
+type Columns = Readonly<Partial<Record<string, string | Uint8Array | null>>>;
+
+/** The size of the changed values. Escaping in the store's format can double it. */
+export function inlineBytesOf(changes: readonly Change[]): number {
+  let bytes = changes.length * ROW_BYTES;
+  for (const change of changes) {
+    const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
+    if (after === null) continue;
+    for (const column of TEXTS) {
+      const text = after[column];
+      if (text && text !== before?.[column]) bytes += Buffer.byteLength(text);
+    }
+    for (const column of CONTENTS) {
+      const content = after[column];
+      if (content && content !== before?.[column]) bytes += Math.min(content.length, KNOBS.largeInLargeRecordBytes);
+    }
+  }
+  return bytes;
+}

@@ -1,0 +1,40 @@
+/** No call can make a commit larger than a journal record, which would fail the calls of all other tenants (Q10). */
+import { expect, onTestFinished, test } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
+import { silentLogger } from '../../src/api/logger.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { memoryKeyspace } from './memory-keyspace.ts';
+
+/** JSON escapes each quote, and the record escapes it again. */
+const QUOTES = '"'.repeat(4_000);
+
+async function start(): Promise<EngineQueue> {
+  const { store } = await memoryKeyspace();
+  const queue = await EngineQueue.start(store, { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+  onTestFinished(() => queue.stop());
+  return queue;
+}
+
+const many = <T>(count: number, item: T): T[] => Array.from({ length: count }, () => item);
+
+test.each([
+  [1, 900],
+  [9, 100],
+])('%i enqueues of %i tasks with large metadata succeed, and so does a small one beside them', async (calls, count) => {
+  const queue = await start();
+  for (const topic of ['large', 'small']) await queue.resume(topic);
+  const large = many(calls, many(count, { payload: 1, metadata: { k: QUOTES } }));
+  await Promise.all([...large.map((tasks) => queue.enqueue('large', tasks)), queue.enqueue('small', { payload: 1 })]);
+  expect((await queue.topic('*')).counts.ready).toBe(901);
+});
+
+test('a thousand nacks with large errors succeed', async () => {
+  const queue = await start();
+  await queue.enqueue('t', many(1_000, { payload: 1 }));
+  const error = { name: 'Error', stack: QUOTES, causes: many(4, { name: QUOTES, message: QUOTES }) };
+  const tasks = await queue.lease({ max: 1_000, maxPerTopic: 1_000 });
+  const { nack } = await queue.settle({
+    nack: tasks.map(({ leaseId }) => ({ leaseId, error, reason: QUOTES.slice(0, 1_000) })),
+  });
+  expect(nack.filter(({ ok }) => ok)).toHaveLength(1_000);
+});
