@@ -3,7 +3,6 @@ import type { SettingsPatch } from '../../src/api/queue.ts';
 import type { Knobs } from '../../src/core/knobs.ts';
 import type { Random } from './random.ts';
 import { type FaultRates, NO_FAULTS } from './world/faults.ts';
-import type { KeyspaceFault } from './world/keyspace/nemesis.ts';
 import { drawKnobs } from './world/knobs.ts';
 
 export const STORES = ['sqlite', 'cassandra'] as const;
@@ -25,6 +24,21 @@ export const PROFILES = [
   'schedules',
 ] as const;
 export type Profile = (typeof PROFILES)[number];
+
+/** The faults of `world/keyspace/nemesis.ts`. */
+export type KeyspaceFault =
+  | 'kill'
+  | 'power cut'
+  | 'stop'
+  | 'join'
+  | 'isolate'
+  | 'outage'
+  | 'no quorum'
+  | 'link'
+  | 'partition'
+  | 'flap'
+  | 'database clock'
+  | 'suspend';
 
 export interface Scenario {
   readonly store: StoreKind;

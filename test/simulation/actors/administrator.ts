@@ -1,5 +1,5 @@
 import type { SettingsPatch } from '../../../src/api/queue.ts';
-import type { ServerQueue } from '../world/deployment.ts';
+import type { ServerQueue } from '../world/servers.ts';
 import { Client } from './client.ts';
 
 /** Each server refuses a revoked key after this time. The documentation promises five seconds. */

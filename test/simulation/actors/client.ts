@@ -3,9 +3,8 @@ import type { LeaseRequest, SettingsPatch, SettleRequest, TaskInfo, TaskState } 
 import type { Answer, CallKind, Calls } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
-import type { ServerQueue } from '../world/deployment.ts';
 import type { EventLoop } from '../world/event-loop.ts';
-import type { Servers } from '../world/servers.ts';
+import type { ServerQueue, Servers } from '../world/servers.ts';
 
 /** The state that all actors share. */
 export interface World {

@@ -1,35 +1,17 @@
 /** A deployment is the system under test: a database, and the production code of its servers. */
-import type { Keyring } from '../../../src/api/keys.ts';
-import type { QueueLogger } from '../../../src/api/logger.ts';
 import type { Queue } from '../../../src/api/queue.ts';
 import type { MemoryTables } from '../../../src/storage/memory.ts';
 import type { AnyCall } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
-import type { EventLoop } from './event-loop.ts';
-import type { Faults, Trace } from './faults.ts';
-import type { ServerProcess } from './server-process.ts';
-import type { Servers } from './servers.ts';
-
-export interface DeploymentContext {
-  readonly loop: EventLoop;
-  readonly faults: Faults;
-  readonly scenario: Scenario;
-  readonly trace: Trace;
-}
-
-export type ServerQueue = Queue & { readonly keys: Keyring };
+import type { ServerCode, Servers } from './servers.ts';
 
 /** Each check returns the violations that it has found. */
-export interface Deployment {
+export interface Deployment extends ServerCode {
   /** The rows that are durable. */
   readonly tables: MemoryTables;
   /** The maximum difference between the clocks of two servers so far. */
   readonly clockErrorMs: number;
-  /** Starts the queue in a process. */
-  boot(process: ServerProcess, log: QueueLogger): Promise<ServerQueue>;
-  /** The time that a server should report, in milliseconds since 1970. */
-  clockOf(process: ServerProcess): number;
   /** Injects one fault that only this kind of deployment has. Resolves when that fault has ended. */
   injectFault?(servers: Servers, random: Random): Promise<void>;
   /** Checks the durable rows, and the servers' memory. It may run at any moment. */

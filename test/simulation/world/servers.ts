@@ -1,11 +1,14 @@
 /** Starts simulated servers, replaces those that end, and carries the clients' calls. It records each call in the history. */
+
+import type { Keyring } from '../../../src/api/keys.ts';
 import type { QueueLogger } from '../../../src/api/logger.ts';
+import type { Queue } from '../../../src/api/queue.ts';
 import { PeerUnreachableError } from '../../../src/cluster/peer-client.ts';
 import { QueueError } from '../../../src/core/errors.ts';
 import { FencedError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import type { Answer, AnyCall, Call, CallKind, Calls, Moment } from '../history.ts';
 import type { Random } from '../random.ts';
-import type { Deployment, DeploymentContext, ServerQueue } from './deployment.ts';
+import type { DeploymentContext } from './context.ts';
 import type { EventLoop } from './event-loop.ts';
 import type { Trace } from './faults.ts';
 import { EPOCH, ServerProcess } from './server-process.ts';
@@ -21,6 +24,16 @@ const EXIT_MS = 5_000;
 
 /** The calls that the server aborts when the client disconnects. */
 const ABORTABLE: ReadonlySet<CallKind> = new Set(['lease', 'drained']);
+
+export type ServerQueue = Queue & { readonly keys: Keyring };
+
+/** The program that each server runs. */
+export interface ServerCode {
+  /** Starts the queue in a process. */
+  boot(process: ServerProcess, log: QueueLogger): Promise<ServerQueue>;
+  /** The time that a server should report, in milliseconds since 1970. */
+  clockOf(process: ServerProcess): number;
+}
 
 export interface Running {
   readonly process: ServerProcess;
@@ -38,7 +51,7 @@ export class Servers {
   mostWanted = 0;
   restarts = 0;
   readonly #context: DeploymentContext;
-  readonly #deployment: Deployment;
+  readonly #deployment: ServerCode;
   readonly #loop: EventLoop;
   readonly #random: Random;
   readonly #trace: Trace;
@@ -46,7 +59,7 @@ export class Servers {
   /** The processes that get a replacement when they end. */
   readonly #supervised = new Set<ServerProcess>();
 
-  constructor(context: DeploymentContext, deployment: Deployment, random: Random) {
+  constructor(context: DeploymentContext, deployment: ServerCode, random: Random) {
     this.#context = context;
     this.#deployment = deployment;
     this.#loop = context.loop;

@@ -1,23 +1,10 @@
 /** The nemesis injects the faults that only several servers on a shared database can have. The name is Jepsen's. */
 import type { Random } from '../../random.ts';
-import type { DeploymentContext } from '../deployment.ts';
+import type { KeyspaceFault } from '../../scenario.ts';
+import type { DeploymentContext } from '../context.ts';
 import type { Running, Servers } from '../servers.ts';
 import type { SimulatedCassandra } from './cassandra.ts';
 import type { LinkFault, Network } from './network.ts';
-
-export type KeyspaceFault =
-  | 'kill'
-  | 'power cut'
-  | 'stop'
-  | 'join'
-  | 'isolate'
-  | 'outage'
-  | 'no quorum'
-  | 'link'
-  | 'partition'
-  | 'flap'
-  | 'database clock'
-  | 'suspend';
 
 /** The mean lengths of a fault. The longest outlasts each time-out of a server. */
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
