@@ -13,12 +13,15 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
+
+from ebbmark import Client
 
 REPOSITORY = Path(__file__).parents[3]
 PATIENCE = 120.0
@@ -182,6 +185,7 @@ class Proxy:
         self._answers.set()
 
     def close(self) -> None:
+        _shut(self._listener)  # Closing alone does not end an `accept` that is under way.
         self._listener.close()
         self.release()
         self.cut()
@@ -244,6 +248,18 @@ def running(text: str, *arguments: str) -> Iterator[Program]:
     finally:
         program.process.kill()
         program.process.communicate()
+
+
+@contextmanager
+def in_background(client: Client, run: Callable[..., None], *arguments: Any) -> Iterator[None]:
+    """Runs a worker of the client in a thread, and drains the client at the end."""
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(run, *arguments)
+        try:
+            yield
+        finally:
+            client.start_draining(timeout=5)
+            worker.result(PATIENCE)
 
 
 def eventually(look: Callable[[], Any]) -> Any:

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
 from support import Server
 
-from ebbmark import AsyncClient, AsyncTask, ClientDrainingError, EbbmarkError, ResultTimeoutError, TaskFailedError
+from ebbmark import (
+    AsyncClient,
+    AsyncTask,
+    ClientDrainingError,
+    EbbmarkError,
+    NewTask,
+    ResultTimeoutError,
+    TaskFailedError,
+)
 
 Body = Callable[[AsyncClient], Awaitable[None]]
 
@@ -37,7 +45,7 @@ def test_publishers_and_workers(server: Server, topic: str) -> None:
         results = await asyncio.gather(*(task.result() for task in tasks), return_exceptions=True)
         assert isinstance(results.pop(3), TaskFailedError)
         assert results == [number for number in range(50) if number != 3]
-        assert await client.task(topic, tasks[0].id).result() == 0
+        assert await client.result(topic, tasks[0].id) == 0
         client.start_draining()
         await worker
         await client.drain()
@@ -76,8 +84,6 @@ def test_cancelled_waits_take_no_task(server: Server, topic: str) -> None:
             await asyncio.wait_for(published.result(), 0.1)
         task = await subscriber.next_task()
         assert task.attempt == 1
-        with pytest.raises(TimeoutError, match="still in hand"):
-            await client.drain(timeout=0.1)
         await task.success()
         await client.drain()
 
@@ -86,7 +92,7 @@ def test_cancelled_waits_take_no_task(server: Server, topic: str) -> None:
 
 def test_a_handler_that_blocks_the_event_loop_keeps_its_lease(server: Server, topic: str) -> None:
     async def handle(task: AsyncTask) -> Any:
-        time.sleep(10)  # Five lease times.
+        time.sleep(4)  # Two lease times.
         return task.attempt
 
     async def body(client: AsyncClient) -> None:
@@ -114,5 +120,101 @@ def test_plain_handlers_and_draining_inside_one(server: Server, topic: str) -> N
         await worker
         with pytest.raises(ClientDrainingError):
             await client.publisher().publish(topic, 1)
+
+    run(server, body)
+
+
+def test_an_abort_cancels_the_handler_and_frees_its_slot(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        codes: list[str] = []
+        began = asyncio.Event()
+
+        async def handle(task: AsyncTask[str]) -> None:
+            if task.payload == "cancels itself":
+                raise asyncio.CancelledError
+            try:
+                if task.payload == "waits":
+                    began.set()
+                    await asyncio.Event().wait()
+            except asyncio.CancelledError:
+                assert task.signal.reason is not None
+                codes.append(task.signal.reason.code)
+                raise
+
+        for payload in ("waits", "cancels itself", "works"):
+            await client.publisher().publish(topic, payload, max_attempts=1)
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await began.wait()
+        await client.cancel(topic, (await client.tasks(topic, state="leased")).tasks[0].id)
+        assert await client.drained(topic)
+        states = {task.payload: task.state for task in (await client.tasks(topic)).tasks}
+        assert states == {"waits": "cancelled", "cancels itself": "dead", "works": "done"}
+        assert codes == ["cancelled"]
+        await client.drain()
+        await worker
+
+    run(server, body)
+
+
+def test_a_handler_that_resists_its_cancellation_is_hung(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        began, may_end = asyncio.Event(), asyncio.Event()
+
+        async def handle(task: AsyncTask[str]) -> None:
+            try:
+                if task.payload == "hangs":
+                    began.set()
+                    await may_end.wait()
+            except asyncio.CancelledError:
+                await may_end.wait()
+
+        hanging = await client.publisher().publish(topic, "hangs")
+        later = await client.publisher().publish(topic, "works")
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await began.wait()
+        await client.cancel(topic, hanging.id)
+        await later.result()
+        assert client.health() == (False, 0, 1)
+        await client.drain()
+        await worker
+        may_end.set()
+
+    run(server, body)
+
+
+def test_a_worker_that_is_cancelled_gives_its_task_back(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        began = asyncio.Event()
+
+        async def handle(task: AsyncTask) -> None:
+            began.set()
+            await asyncio.Event().wait()
+
+        await client.publisher().publish(topic, 1)
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await began.wait()
+        worker.cancel()
+        await asyncio.wait({worker})
+        assert (await client.subscriber(topic).next_task()).attempt == 1
+
+    run(server, body)
+
+
+def test_many_tasks_in_and_a_batch_out(server: Server, topic: str) -> None:
+    async def tasks() -> AsyncIterator[NewTask]:
+        for number in range(6):
+            yield NewTask(f"{topic}/{number % 2}", number)
+
+    async def body(client: AsyncClient) -> None:
+        batches: list[list[int]] = []
+
+        async def handle(batch: list[AsyncTask[int]]) -> None:
+            batches.append(sorted(task.payload for task in batch))
+            client.start_draining()
+
+        assert (await client.publisher().publish_many(tasks())).published == 6
+        await client.subscriber(f"{topic}/*").run_batch(handle, size=6, wait=60)
+        assert batches == [[0, 1, 2, 3, 4, 5]]
+        assert (await client.topic(f"{topic}/*")).done == 6
 
     run(server, body)

@@ -14,7 +14,8 @@ import trustme
 from support import REPOSITORY, server_of_its_own
 
 from ebbmark import Client, QueueError, ServerUnreachableError
-from ebbmark._http import Answer, parse_address, read_answer
+from ebbmark._address import parse_address
+from ebbmark._http_parser import Answer, read_answer
 
 
 def test_every_cut_of_an_answer_is_read_alike() -> None:

@@ -1,71 +1,66 @@
-"""The client keeps in step with the server's OpenAPI document."""
+"""The client keeps in step with the server: with its table of operations, and with its OpenAPI document."""
 
 from __future__ import annotations
 
 import inspect
-import sys
+import re
+import subprocess
 from pathlib import Path
+from typing import Any
 
-from support import Server
+import pytest
+from support import PATIENCE, REPOSITORY, Server
 
-from ebbmark import AsyncPublisher, Client, Publisher
+import ebbmark
+from ebbmark import AsyncClient, Client, PublishOptions, Subscriber
+from ebbmark._base import SubscriberOptions
 
-sys.path.append(str(Path(__file__).parent.parent / "tools"))
-import wire_types
-
-CALLS = {
-    "enqueue": "Publisher.publish",
-    "task": "PublishedTask.result",
-    "lease": "Subscriber",
-    "presence": "Subscriber",
-    "settle": "Task",
-}
-"""Operations that the client makes."""
-ELSEWHERE = """
-    tasks cancel cancelTasks reschedule topics topic configure purge
-    schedules schedule setSchedule deleteSchedule cursors why pause resume redrive
-    createKey listKeys revokeKey backup health ready metrics errors status me
-    topTopics deadLetterSummary workers servers history trends
-    inspect search findTasks discardDeadLetters
-""".split()
-"""Operations for people and their tools."""
-IN_PYTHON = {
-    "payloadBase64": "payload",
-    "messageId": "message_id",
-    "delayMs": "delay",
-    "runAt": "run_at",
-    "ttlMs": "ttl",
-    "maxAttempts": "max_attempts",
-    "onDuplicate": "on_duplicate",
-    "maxPerTopic": "max_per_topic",
-    "leaseMs": "lease_time",
-}
-CLIENT_S_OWN = {"waitMs", "max", "ahead"}
+BATCHED = {"enqueueMany", "lease", "presence", "settle", "watchLeases"}
+"""Publishers and subscribers make these calls."""
+UNUSED = {"enqueue", "backup", "health", "ready", "metrics", "errors", "status"}
+"""`enqueueMany` does the work of `enqueue`. The others are routes for the tools that run a server."""
 
 
-def test_wire_types_are_as_the_server_describes_them(server: Server) -> None:
-    assert wire_types.TARGET.read_text() == wire_types.generate(server.url), (
-        "the API has changed; run tools/wire_types.py with the address of a server, and look at what changes"
-    )
+def python_name(name: str) -> str:
+    if name == "leaseMs":
+        return "lease_time"
+    return re.sub(r"[A-Z]", lambda letter: f"_{letter[0].lower()}", re.sub(r"(Ms|Base64)$", "", name))
 
 
-def test_each_operation_has_a_method_or_is_listed(server: Server) -> None:
-    document = server.call("GET", "/docs/json")
-    operations = [operation["operationId"] for path in document["paths"].values() for operation in path.values()]
-    assert sorted(operations) == sorted([*CALLS, *ELSEWHERE])
+@pytest.fixture(scope="module")
+def document(server: Server) -> Any:
+    return server.call("GET", "/docs/json")
 
 
-def test_each_field_has_a_parameter(server: Server) -> None:
-    document = server.call("GET", "/docs/json")
+def test_generated_files_follow_the_table_of_operations(tmp_path: Path) -> None:
+    command = ["npm", "run", "--silent", "generate:python", "--", str(tmp_path)]
+    subprocess.run(command, check=True, cwd=REPOSITORY, timeout=PATIENCE)
+    package = Path(ebbmark.__file__).parent
+    generated = sorted(tmp_path.iterdir())
+    stale = [path.name for path in generated if path.read_text() != (package / path.name).read_text()]
+    assert generated and not stale, "the API has changed; run `npm run generate:python`"
+
+
+def test_each_operation_has_a_method_or_is_listed(document: Any) -> None:
+    operations = {operation["operationId"] for path in document["paths"].values() for operation in path.values()}
+    assert BATCHED | UNUSED <= operations
+    for client in (Client, AsyncClient):
+        assert [name for name in operations - BATCHED - UNUSED if not hasattr(client, python_name(name))] == []
+
+
+def test_each_field_has_an_option(document: Any) -> None:
     task = document["components"]["schemas"]["TaskInput"]["properties"]
-    body = document["paths"]["/v1/leases"]["post"]["requestBody"]["content"]["application/json"]
-    lease = body["schema"]["properties"]
-    publish = inspect.signature(Publisher.publish).parameters
-    assert {IN_PYTHON.get(name, name) for name in task} == set(publish) - {"self", "topic"}
-    assert inspect.signature(AsyncPublisher.publish).parameters.keys() == publish.keys()
-    subscriber = inspect.signature(Client.subscriber).parameters
-    assert {IN_PYTHON.get(name, name) for name in set(lease) - CLIENT_S_OWN} == set(subscriber) - {
-        "self",
-        "prefetch",
-        "return_after",
-    }
+    assert set(map(python_name, task)) == {"payload", *PublishOptions.__annotations__}
+    lease = document["paths"]["/v1/leases"]["post"]["requestBody"]["content"]["application/json"]["schema"]
+    options = set(SubscriberOptions.__annotations__)
+    assert options == set(inspect.signature(Subscriber.__init__).parameters) - {"self", "client", "topics"}
+    fields = set(lease["properties"]) - {"topics", "waitMs", "max", "ahead"}
+    assert set(map(python_name, fields)) == options - {"prefetch", "return_after", "max_run"}
+
+
+def test_both_clients_have_the_same_methods() -> None:
+    for name in ("Client", "Publisher", "PublishedTask", "Subscriber", "Task"):
+        plain, twin = (
+            {one for one in dir(getattr(ebbmark, kind)) if not one.startswith("_")} for kind in (name, f"Async{name}")
+        )
+        assert plain == twin

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import Server, eventually
+from support import PATIENCE, Proxy, Server, eventually, server_of_its_own
 
-from ebbmark import Client, ClientClosedError, ClientDrainingError, EbbmarkError, Task
+from ebbmark import AttemptEndedError, Client, ClientClosedError, ClientDrainingError, EbbmarkError, Task
 
 
 def test_draining_ends_a_worker_after_the_task_in_hand(client: Client, server: Server, topic: str) -> None:
@@ -25,8 +26,7 @@ def test_draining_ends_a_worker_after_the_task_in_hand(client: Client, server: S
     worker = threading.Thread(target=client.subscriber(topic, prefetch=1).run, args=(handle,))
     worker.start()
     began.wait()
-    with pytest.raises(TimeoutError, match="tasks are still in hand"):
-        client.drain(timeout=0.1)
+    client.start_draining()
     may_end.set()
     client.drain()
     worker.join()
@@ -71,16 +71,83 @@ def test_draining_waits_for_results(client: Client, server: Server, topic: str) 
     assert results == ["late"]
 
 
-def test_closing_ends_a_drain(client: Client, topic: str) -> None:
+def test_a_closed_client_cannot_drain(client: Client, topic: str) -> None:
     client.publisher().publish(topic, 1)
     task = client.subscriber(topic).next_task()
-    with pytest.raises(TimeoutError):
-        client.drain(timeout=0.1)
     client.close()
     with pytest.raises(ClientClosedError):
         client.drain()
-    with pytest.raises(EbbmarkError):
+    with pytest.raises(AttemptEndedError, match="closed"):
         task.success()
+
+
+def test_a_drain_in_a_loop_gives_the_task_back_at_its_deadline(client: Client, server: Server, topic: str) -> None:
+    client.publisher().publish(topic, 1)
+    for task in client.subscriber(topic):
+        client.drain(timeout=0.1)
+        with pytest.raises(AttemptEndedError, match="drained"):
+            task.success()
+    (stored,) = server.tasks(topic)
+    assert (stored["state"], stored["attempt"], stored["attempts"][0]["outcome"]) == ("ready", 0, "released")
+
+
+@pytest.mark.parametrize("waits_for", ["a result", "a drain", "nothing that ends"])
+def test_the_deadline_ends_a_worker_whose_handler_waits(
+    client: Client, server: Server, topic: str, waits_for: str
+) -> None:
+    def handle(task: Task) -> None:
+        follower = client.publisher().publish(f"{topic}/next", 1)
+        client.start_draining(timeout=0.1)
+        if waits_for == "a result":
+            follower.result()
+        elif waits_for == "a drain":
+            with ThreadPoolExecutor() as pool:
+                pool.submit(client.drain, None).result()
+        else:
+            threading.Event().wait()
+
+    client.publisher().publish(topic, 1)
+    client.subscriber(topic).run(handle)
+    client.drain()
+    (stored,) = server.tasks(topic)
+    assert (stored["state"], stored["attempt"]) == ("ready", 0)
+
+
+def test_a_drain_outlasts_a_restart_of_the_server() -> None:
+    with server_of_its_own() as server, Client(server.url) as client, ThreadPoolExecutor() as pool:
+        for number in range(2):
+            client.publisher().publish("a", number)
+        subscriber = client.subscriber("a", lease_time=600)
+        quick, slow = subscriber.next_task(), subscriber.next_task()
+        drained = pool.submit(client.drain, PATIENCE)
+        server.stop(kill=True)
+        settled = pool.submit(quick.success)
+        server.start()
+        settled.result()
+        slow.success()
+        drained.result()
+        assert [(task["state"], task["attempt"]) for task in server.tasks("a")] == [("done", 1)] * 2
+
+
+def test_a_drain_says_that_it_could_not_give_tasks_back(proxy: Proxy, topic: str) -> None:
+    with Client(proxy.url) as client:
+        client.publisher().publish(topic, 1)
+        task = client.subscriber(topic).next_task()
+        proxy.close()
+        with pytest.raises(TimeoutError, match="failed to settle or give back 1 tasks"):
+            client.drain(timeout=0)
+        assert task.signal.aborted
+
+
+def test_a_handler_may_publish_after_it_has_settled_its_task(client: Client, server: Server, topic: str) -> None:
+    def handle(task: Task) -> None:
+        client.start_draining()
+        task.success()
+        client.publisher().publish(f"{topic}/next", 1)
+
+    client.publisher().publish(topic, 1)
+    client.subscriber(topic).run(handle)
+    assert len(server.tasks(f"{topic}/next")) == 1
 
 
 def test_closing_cuts_waits_short(client: Client, topic: str) -> None:

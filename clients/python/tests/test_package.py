@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import venv
@@ -14,9 +15,29 @@ PACKAGE = Path(__file__).parent.parent
 PROGRAM = """
 import asyncio
 import sys
+from dataclasses import dataclass
 from datetime import timedelta
+from typing import TypedDict
 
-from ebbmark import AsyncClient, AsyncTask, Client, QueueError, Task
+from ebbmark import AsyncClient, AsyncTask, Client, QueueError, Task, Topic
+
+
+@dataclass
+class Mail:
+    to: str
+
+
+class Receipt(TypedDict):
+    sent: bool
+
+
+WELCOME = Topic("mail/welcome", payload=Mail, result=Receipt)
+
+
+def typed(client: Client) -> bool:
+    client.subscriber(WELCOME).run(lambda task: {"sent": task.payload.to != ""})
+    waiting: int = client.topic(WELCOME).counts.ready
+    return client.publisher().publish(WELCOME, Mail("ada"), priority=waiting).result()["sent"]
 
 
 def handle(task: Task) -> dict[str, int]:
@@ -52,10 +73,16 @@ if __name__ == "__main__":
         asyncio.run(later(sys.argv[1]))
 """
 WRONG = """
-from ebbmark import Client
+from ebbmark import Client, Topic
 
 Client().publisher().publish("mail/welcome", 1, priorty=9)
 Client().publisher().publish("mail/welcome", 1, on_duplicate="ignore")
+squares = Topic("math/square", payload=int, result=int)
+Client().publisher().publish(squares, "seven")
+Client().publisher().publish(squares, 7).result().upper()
+Client().subscriber(squares).run(lambda task: task.payload.lower())
+Client().subscriber(squares).run(lambda task: "forty-nine")
+Client().configure("mail/*", max_in_flight="two")
 """
 
 
@@ -87,5 +114,5 @@ def test_strict_type_checks_of_a_user_s_program(tmp_path: Path) -> None:
         right = run(*checker, "program.py", cwd=tmp_path)
         assert right.returncode == 0, right.stdout
         wrong = run(*checker, "wrong.py", cwd=tmp_path)
-        assert "priorty" in wrong.stdout
-        assert "on_duplicate" in wrong.stdout or '"ignore"' in wrong.stdout
+        lines = {int(line) for line in re.findall(r"wrong.py:(\d+):.* error", wrong.stdout)}
+        assert lines == {4, 5, 7, 8, 9, 10, 11}, wrong.stdout

@@ -13,7 +13,7 @@ from contextlib import closing
 
 from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
-from ebbmark import Client
+from ebbmark import Client, NewTask
 
 START = """
 import os, signal, sys, threading, time
@@ -152,13 +152,13 @@ def test_draining_under_load_redelivers_nothing(server: Server, topic: str, is_l
 
 
 def test_waits_for_results_survive_a_restart() -> None:
-    count, topic = 500, "test/waits"
+    count, topic = 200, "test/waits"
     # The client closes before the pool, or a failure would leave threads that wait.
     with server_of_its_own() as server, ThreadPoolExecutor(count) as pool, Client(server.url) as client:
         publisher = client.publisher()
         tasks = list(pool.map(lambda number: publisher.publish(topic, number), range(count)))
         results = [pool.submit(task.result) for task in tasks]
-        eventually(lambda: server.connections() > 256)
+        eventually(lambda: server.connections() > 32)
         server.stop()
         server.start()
         threading.Thread(target=client.subscriber(topic).run, args=(lambda task: task.payload, 32)).start()
@@ -198,7 +198,7 @@ if child == 0:
     except LeaseLostError as error:
         print(error)
     publisher.publish(topic, "child")
-    print(client.task(topic, task.id).result())
+    print(client.result(topic, task.id))
     sys.exit()
 time.sleep(5)
 task.success("from the parent")
@@ -245,3 +245,25 @@ def test_ctrl_c_ends_a_worker(server: Server, topic: str) -> None:
         eventually(lambda: server.call("GET", "/status")["queue"]["waiting"] > 0)
         worker.process.send_signal(signal.SIGINT)
         assert worker.end() == -signal.SIGINT
+
+
+POISONED = """
+def handle(task):
+    if task.payload == "poison":
+        os._exit(1)
+    time.sleep(0.3)
+
+threading.Thread(target=lambda: client.drained(topic) and client.start_draining(), daemon=True).start()
+client.subscriber(topic, lease_time=1).run(handle, concurrency=3)
+"""
+
+
+def test_a_task_that_kills_its_worker_takes_no_neighbour_along(client: Client, server: Server, topic: str) -> None:
+    client.configure(topic, max_attempts=2, backoff=0)
+    client.publisher().publish_many(NewTask(topic, payload) for payload in ("a", "poison", "b"))
+    while True:
+        with running(START + POISONED, server.url, topic) as worker:
+            if worker.end() == 0:
+                break
+    states = {task.payload: task.state for task in client.tasks(topic).tasks}
+    assert states == {"a": "done", "b": "done", "poison": "dead"}

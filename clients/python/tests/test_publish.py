@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import threading
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from support import Proxy, Server, eventually
+from support import Proxy, Server, eventually, server_of_its_own
 
 from ebbmark import (
     BrokerBusyError,
     Client,
     ClientClosedError,
     ClientDrainingError,
+    NewTask,
+    PublishOptions,
+    PublishSummary,
     QueueError,
     ResultTimeoutError,
     ServerUnreachableError,
@@ -31,7 +37,7 @@ def test_a_result_reaches_its_publisher(client: Client, topic: str) -> None:
     task.success({"sent": True})
     assert published.result(timeout=60) == {"sent": True}
     # Any process that knows the id can ask.
-    assert client.task(topic, published.id).result() == {"sent": True}
+    assert client.result(topic, published.id) == {"sent": True}
 
 
 def test_every_option_reaches_the_server(client: Client, server: Server, topic: str) -> None:
@@ -80,6 +86,7 @@ def test_bytes_and_objects_as_payload(client: Client, topic: str) -> None:
         (Mail("ada", ["é"]), {"to": "ada", "parts": ["é"]}),
         ([Model()], [{"mode": "json"}]),
         (2**53, 2**53),
+        (10**18, 10**18),
         (None, None),
     ]:
         publisher.publish(topic, payload)
@@ -123,6 +130,8 @@ def test_bad_options_are_refused(client: Client, topic: str) -> None:
         publisher.publish(topic, 1, run_at=5)  # type: ignore[arg-type]
     with pytest.raises(QueueError, match="priority: 99 is not"):
         publisher.publish(topic, 1, priority=99)
+    with pytest.raises(TypeError, match="'priorty' is no option of a task"):
+        publisher.publish(topic, 1, priorty=9)  # type: ignore[call-arg]
     for name in ("", "mail/*", 5):
         with pytest.raises(QueueError, match="topic: .* is not the name of one topic"):
             publisher.publish(name, 1)  # type: ignore[arg-type]
@@ -172,43 +181,65 @@ def test_a_task_without_a_result_says_why(client: Client, server: Server, topic:
         published.result()
     assert (caught.value.topic, caught.value.state, caught.value.reason) == (topic, "cancelled", "no need")
     with pytest.raises(QueueError) as unknown:
-        client.task(topic, "none").result()
+        client.result(topic, "none")
     assert unknown.value.code == "task-not-found"
 
 
-def test_a_publish_whose_answer_is_lost_is_stored_once(server: Server, proxy: Proxy, topic: str) -> None:
-    with Client(proxy.url) as client:
+@pytest.mark.parametrize("options", [{}, {"message_id": "m", "on_duplicate": "again"}])
+def test_a_publish_whose_answer_is_lost_is_stored_once(
+    client: Client, server: Server, proxy: Proxy, topic: str, options: PublishOptions
+) -> None:
+    with Client(proxy.url) as behind_proxy, ThreadPoolExecutor() as pool:
         proxy.hold()
-        outcome: list[bool] = []
-        thread = threading.Thread(
-            target=lambda: outcome.append(client.publisher().publish(topic, 1).deduplicated), daemon=True
-        )
-        thread.start()
-        eventually(lambda: server.tasks(topic))
+        published = pool.submit(lambda: behind_proxy.publisher().publish(topic, 1, **options))
+        client.subscriber(topic).next_task().success()
         proxy.cut()
         proxy.release()
-        thread.join()
-        assert outcome == [False]
-        assert len(server.tasks(topic)) == 1
+        assert not published.result().deduplicated
+        assert [task["messageId"] for task in server.tasks(topic)] == [options.get("message_id")]
 
 
-def test_a_publish_again_is_not_repeated(server: Server, proxy: Proxy, topic: str) -> None:
-    with Client(proxy.url) as client:
-        proxy.hold()
-        caught: list[Exception] = []
+def test_a_debounced_task_runs_once_more(client: Client, topic: str) -> None:
+    publisher, subscriber = client.publisher(), client.subscriber(topic)
+    publisher.publish(topic, 1, message_id="m", on_duplicate="debounce", delay=3600, max_delay=0.1)
+    running = subscriber.next_task()
+    for payload in (2, 3):
+        publisher.publish(topic, payload, message_id="m", on_duplicate="debounce")
+    running.success()
+    assert subscriber.next_task().payload == 3
 
-        def publish() -> None:
-            try:
-                client.publisher().publish(topic, 1, message_id="m", on_duplicate="again")
-            except ServerUnreachableError as error:
-                caught.append(error)
 
-        thread = threading.Thread(target=publish, daemon=True)
-        thread.start()
-        eventually(lambda: server.tasks(topic))
-        proxy.cut()
-        thread.join()
-        assert len(caught) == 1
+def test_many_tasks_keep_their_order_in_each_topic(client: Client, server: Server, topic: str) -> None:
+    def tasks() -> Iterator[NewTask]:
+        for number in range(4500):
+            # The reader stays within its window.
+            assert number != 4400 or client.topic(f"{topic}/*").counts.ready >= 400
+            padding = "x" * 400_000 if number % 700 == 0 else ""
+            yield NewTask(f"{topic}/{number % 3}", [number, padding])
+
+    assert client.publisher().publish_many(tasks()) == PublishSummary(published=4500)
+    for rest in range(3):
+        assert [task["payload"][0] for task in server.tasks(f"{topic}/{rest}")] == list(range(rest, 4500, 3))
+
+
+def test_many_tasks_with_bad_ones_among_them(client: Client, server: Server, topic: str) -> None:
+    bad = [NewTask(topic, float("nan")), NewTask(topic, 0, max_attempts=-1), NewTask("a\nb", 0)]
+    tasks = [NewTask(topic, 1, message_id="m"), *bad, NewTask(topic, 2), NewTask(topic, 3, message_id="m")]
+    refused: list[tuple[str, NewTask]] = []
+    summary = client.publisher().publish_many(tasks, on_refused=lambda error, task: refused.append((error.code, task)))
+    assert summary == PublishSummary(published=2, deduplicated=1, refused=3)
+    assert refused == list(zip(["invalid-input", "invalid-input", "topic-invalid"], bad, strict=True))
+    assert [task["payload"] for task in server.tasks(topic)] == [1, 2]
+    with pytest.raises(QueueError, match="nan is not"):
+        client.publisher().publish_many(NewTask(topic, float("nan")) for _ in itertools.count())
+
+
+def test_a_client_needs_few_connections() -> None:
+    with server_of_its_own() as server, ThreadPoolExecutor(100) as pool, Client(server.url) as client:
+        client.publisher().publish_many(NewTask(f"t/{number}", 1) for number in range(2000))
+        assert server.connections() <= 4 + 1, "one is that of this question"
+        list(pool.map(lambda number: client.topic(f"t/{number}"), range(100)))
+        eventually(lambda: server.connections() <= 8 + 1)
 
 
 def test_no_server() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -31,10 +32,10 @@ def folder(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> P
     return tmp_path
 
 
-def output_of(name: str) -> list[str]:
+def output_of(name: str, log: str = "") -> list[str]:
     command = [sys.executable, name]
     ended = subprocess.run(command, check=False, capture_output=True, text=True, timeout=PATIENCE)
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert ended.returncode == 0 and re.fullmatch(log, ended.stderr), ended.stderr
     return ended.stdout.splitlines()
 
 
@@ -78,6 +79,11 @@ def test_the_programs_that_end_by_themselves(server: Server) -> None:
     assert output_of("later.py")[-1] == "no worker has printed it yet"
     assert output_of("loop.py") == []
     assert {task["state"] for task in server.tasks("import/pages")} == {"done"}
+    assert output_of("typed.py") == ["Receipt(sent_to='ada@example.org')"]
+    assert output_of("manage.py") == ["1000 tasks, 1000 ready", "cancelled", "['paused']", "True"]
+    assert output_of("batch.py") == ["10 rows in one insert"]
+    printed = output_of("render.py", log=r"timed out task \S+ of math/sum after 1 s\n")
+    assert printed == ["499500", "the attempt ran for longer than its time-out of 1 s"]
     assert output_of("both.py") == ["[0, 1, 4, 9, 16]"]
 
 

@@ -42,9 +42,13 @@ class Price:
     tags: list[str] = field(init=False, default_factory=list)
 
 
+def one_more(count: int) -> int:
+    return count + 1
+
+
 @attrs.define
 class Stock:
-    _count: int = attrs.field(converter=(1).__add__)
+    _count: int = attrs.field(converter=one_more)
 
 
 class Seller(BaseModel):

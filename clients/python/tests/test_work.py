@@ -11,7 +11,6 @@ from support import Proxy, Server, eventually
 
 from ebbmark import (
     Client,
-    LeaseLostError,
     QueueError,
     RetryAfterError,
     Task,
@@ -38,10 +37,10 @@ def test_a_failed_task_comes_back_with_its_progress(client: Client, server: Serv
     assert third.attempt == 2, "a release does not count"
     assert (third.payload, third.priority) == ([2], 9)
     third.fail(UnrecoverableError("gone"))
-    with pytest.raises(TaskFailedError, match="is dead: gone"):
+    with pytest.raises(TaskFailedError, match="is dead: UnrecoverableError: gone"):
         published.result()
     (task_seen,) = server.tasks(topic)
-    assert task_seen["attempts"][0]["reason"] == "ValueError: no such page"
+    assert task_seen["attempts"][0]["reason"] == "no such page"
 
 
 def test_a_task_is_settled_once(client: Client, topic: str) -> None:
@@ -103,12 +102,12 @@ def test_what_a_handler_raises_fails_its_task(client: Client, server: Server, to
 
     published = [client.publisher().publish(topic, payload) for payload in ("dies", "lives")]
     threading.Thread(target=client.subscriber(topic).run, args=(handle,), daemon=True).start()
-    with pytest.raises(TaskFailedError, match="is dead: bad address"):
+    with pytest.raises(TaskFailedError, match="is dead: UnrecoverableError: bad address"):
         published[0].result()
     assert published[1].result() == "by hand"
     assert sorted(seen) == [1, 1, 2, 2, 3, 3]
     attempts = server.tasks(topic)[0]["attempts"]
-    assert [one["reason"] for one in attempts[:2]] == ["KeyError: 'to'", "to be tried again in 0.001 s"]
+    assert [one["reason"] for one in attempts[:2]] == ["'to'", "to be tried again in 0.001 s"]
 
 
 def test_a_coroutine_function_needs_the_other_client(client: Client, topic: str) -> None:
@@ -125,17 +124,8 @@ def test_a_lease_lives_as_long_as_its_worker(client: Client, topic: str) -> None
     task = subscriber.next_task()
     with pytest.raises(TimeoutError):
         client.subscriber(topic).next_task(timeout=5)
-    assert not task.lost
+    assert not task.signal.aborted
     task.success()
-
-
-def test_a_cancelled_task_is_lost(client: Client, server: Server, topic: str) -> None:
-    published = client.publisher().publish(topic, 1)
-    task = client.subscriber(topic, lease_time=0.5).next_task()
-    server.call("DELETE", f"/v1/topics/{topic.replace('/', '%2F')}/tasks/{published.id}")
-    eventually(lambda: task.lost)
-    with pytest.raises(LeaseLostError):
-        task.success()
 
 
 def test_a_task_that_is_let_go_fails(client: Client, server: Server, topic: str) -> None:

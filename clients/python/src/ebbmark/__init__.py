@@ -5,9 +5,11 @@ from ebbmark import Client
 client = Client("http://127.0.0.1:8080")
 """
 
-from ._async_client import AsyncClient, AsyncPublishedTask, AsyncPublisher, AsyncSubscriber, AsyncTask
-from ._client import Client, PublishedTask, Publisher, Subscriber, Task
+from . import models
+from ._async_client import AsyncClient, AsyncPublishedTask, AsyncPublisher, AsyncSubscriber
+from ._client import Client, PublishedTask, Publisher, Subscriber
 from ._errors import (
+    AttemptEndedError,
     BrokerBusyError,
     ClientClosedError,
     ClientDrainingError,
@@ -21,20 +23,31 @@ from ._errors import (
     TaskFailedError,
     UnrecoverableError,
 )
+from ._lease import AbortSignal
+from ._publishing import NewTask, PublishOptions, PublishSummary
+from ._task import AsyncTask, Task
+from ._topic import Topic
+from ._worker import Health
 
 __all__ = [
+    "AbortSignal",
     "AsyncClient",
     "AsyncPublishedTask",
     "AsyncPublisher",
     "AsyncSubscriber",
     "AsyncTask",
+    "AttemptEndedError",
     "BrokerBusyError",
     "Client",
     "ClientClosedError",
     "ClientDrainingError",
     "EbbmarkError",
+    "Health",
     "Issue",
     "LeaseLostError",
+    "NewTask",
+    "PublishOptions",
+    "PublishSummary",
     "PublishedTask",
     "Publisher",
     "QueueError",
@@ -44,5 +57,7 @@ __all__ = [
     "Subscriber",
     "Task",
     "TaskFailedError",
+    "Topic",
     "UnrecoverableError",
+    "models",
 ]

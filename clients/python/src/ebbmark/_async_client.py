@@ -3,26 +3,36 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
-from collections.abc import AsyncIterator, Callable, Sequence
-from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any
+import threading
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _base as base
-from ._base import Order
+from ._async_operations import AsyncOperations
+from ._async_slots import run_in_tasks
+from ._batcher import answer_to_come
+from ._call import Call
 from ._engine import awaited
-from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError
-from ._log import log
-from ._publishing import Duration, OnDuplicate, id_of, publish
+from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, QueueError
+from ._json import Duration
+from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
+from ._task import AsyncTask, Task
+from ._topic import AnyTopic, Payload, Result, Topic
+from .models import TaskInfo
 
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
+
+T = TypeVar("T")
 
 
-class AsyncClient(base.BaseClient):
-    """Publishers and subscribers of one server, for asyncio.
+class AsyncClient(base.BaseClient, AsyncOperations):
+    """Publishers, subscribers and all other calls of one server, for asyncio.
 
     async with AsyncClient("http://127.0.0.1:8080") as client:
         task = await client.publisher().publish("mail/welcome", {"to": "ada@example.org"})
@@ -33,39 +43,35 @@ class AsyncClient(base.BaseClient):
         return AsyncPublisher(self)
 
     def subscriber(
-        self,
-        topics: str | Sequence[str],
-        *,
-        lease_time: Duration = 30.0,
-        prefetch: int = 0,
-        max_per_topic: int | None = None,
-        priorities: Sequence[int] | None = None,
-        order: Order | None = None,
-        worker: str | None = None,
-        return_after: Duration | None = None,
-    ) -> AsyncSubscriber:
+        self, topics: str | Topic[Payload, Result] | Sequence[AnyTopic], **options: Unpack[base.SubscriberOptions]
+    ) -> AsyncSubscriber[Payload, Result]:
         """See `Client.subscriber`."""
-        return AsyncSubscriber(
-            self, topics, lease_time, prefetch, max_per_topic, priorities, order, worker, return_after
-        )
+        return AsyncSubscriber(self, topics, **options)
 
-    def task(self, topic: str, id: str) -> AsyncPublishedTask:
-        """See `Client.task`."""
-        return AsyncPublishedTask(self, topic, id)
+    async def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
+        """See `Client.result`."""
+        result: Result = await awaited(self._result(topic, id, timeout))
+        return result
 
-    async def drain(self, timeout: Duration | None = None) -> None:
+    async def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
+        """See `Client.task_by_message_id`."""
+        return await awaited(self._start(lambda calls: calls.task_by_message_id(topic, message_id)))
+
+    async def drained(self, topic: AnyTopic, timeout: Duration | None = None) -> bool:
+        """See `Client.drained`."""
+        return await awaited(self._drained(topic, timeout))
+
+    async def drain(self, timeout: Duration | None = base.DRAIN_SECONDS) -> None:
         """See `Client.drain`."""
-        drained = asyncio.wrap_future(self._begin_drain())
-        seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
-        done, _ = await asyncio.wait({drained}, timeout=seconds)
-        if not done:
-            raise TimeoutError(f"tasks are still in hand after {timeout} s")
-        drained.result()
+        await awaited(self._begin_drain(timeout))
 
     async def close(self) -> None:
         """See `Client.close`."""
         if (future := self._begin_close()) is not None:
             await awaited(future)
+
+    async def _call(self, call: Call, output: type[T]) -> T:
+        return await awaited(self._start(lambda calls: calls.perform(call, output)))
 
     async def __aenter__(self) -> Self:
         return self
@@ -76,10 +82,11 @@ class AsyncClient(base.BaseClient):
         await self.close()
 
 
-class AsyncPublishedTask(base.BasePublishedTask):
-    async def result(self, timeout: Duration | None = None) -> Any:
+class AsyncPublishedTask(base.BasePublishedTask, Generic[Result]):
+    async def result(self, timeout: Duration | None = None) -> Result:
         """See `PublishedTask.result`."""
-        return await awaited(self._result(timeout))
+        result: Result = await awaited(self._client._result(self._topic, self.id, timeout))
+        return result
 
 
 class AsyncPublisher:
@@ -87,58 +94,35 @@ class AsyncPublisher:
         self._client = client
 
     async def publish(
-        self,
-        topic: str,
-        payload: object,
-        *,
-        metadata: dict[str, str] | None = None,
-        priority: int | None = None,
-        message_id: str | None = None,
-        delay: Duration | None = None,
-        run_at: datetime | None = None,
-        ttl: Duration | None = None,
-        max_attempts: int | None = None,
-        on_duplicate: OnDuplicate | None = None,
-    ) -> AsyncPublishedTask:
+        self, topic: str | Topic[Payload, Result], payload: Payload, **options: Unpack[PublishOptions]
+    ) -> AsyncPublishedTask[Result]:
         """See `Publisher.publish`."""
-        answer = await awaited(
-            publish(
-                self._client._use(),
-                topic,
-                payload,
-                metadata=metadata,
-                priority=priority,
-                message_id=message_id,
-                delay=delay,
-                run_at=run_at,
-                ttl=ttl,
-                max_attempts=max_attempts,
-                on_duplicate=on_duplicate,
-            )
-        )
-        return AsyncPublishedTask(self._client, topic, id_of(answer), answer if message_id is not None else None)
+        answer = await awaited(publish(self._client._use(), topic, payload, **options))
+        return AsyncPublishedTask(self._client, topic, answer)
+
+    async def publish_many(
+        self,
+        tasks: Iterable[NewTask] | AsyncIterable[NewTask],
+        *,
+        on_refused: Callable[[QueueError, NewTask], object] | None = None,
+    ) -> PublishSummary:
+        """See `Publisher.publish_many`."""
+        bulk = BulkPublish(self._client._use(), on_refused)
+
+        async def catch_up(is_last: bool = False) -> None:
+            while answer := bulk.blocker(is_last=is_last):
+                with contextlib.suppress(EbbmarkError):  # `blocker` deals with it.
+                    await awaited(answer)
+
+        async for task in tasks if isinstance(tasks, AsyncIterable) else _each(tasks):
+            bulk.add(task)
+            await catch_up()
+        await catch_up(is_last=True)
+        return bulk.summary
 
 
-class AsyncTask(base.BaseTask):
-    async def success(self, result: object = None) -> None:
-        """See `Task.success`."""
-        await awaited(self._success(result))
-
-    async def fail(self, reason: object, *, payload: object = base.KEEP, priority: int | None = None) -> None:
-        """See `Task.fail`."""
-        await awaited(self._fail(reason, payload, priority))
-
-    async def release(self, *, payload: object = base.KEEP, priority: int | None = None) -> None:
-        """See `Task.release`."""
-        await awaited(self._release(payload, priority))
-
-    async def save_progress(self, position: object) -> None:
-        """See `Task.save_progress`."""
-        await awaited(self._save_progress(position))
-
-
-class AsyncSubscriber(base.BaseSubscriber):
-    async def next_task(self) -> AsyncTask:
+class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
+    async def next_task(self) -> AsyncTask[Payload]:
         """See `Subscriber.next_task`. For a time limit, use `asyncio.wait_for`: no task is lost."""
         taker = self._take()
         try:
@@ -146,9 +130,9 @@ class AsyncSubscriber(base.BaseSubscriber):
         except asyncio.CancelledError:
             self._leave(taker)
             raise
-        return AsyncTask(self, self._use(), lease)
+        return AsyncTask(*self._begin(self._use(), lease))
 
-    async def __aiter__(self) -> AsyncIterator[AsyncTask]:
+    async def __aiter__(self) -> AsyncIterator[AsyncTask[Payload]]:
         """See `Subscriber.__iter__`."""
         try:
             while True:
@@ -158,32 +142,51 @@ class AsyncSubscriber(base.BaseSubscriber):
         finally:
             self._give_back()
 
-    async def run(self, handler: Callable[[AsyncTask], object], concurrency: int = 1) -> None:
-        """See `Subscriber.run`. The handler is a coroutine function, or a plain one."""
-        await asyncio.gather(*(self._work(handler) for _ in range(base.concurrency_of(concurrency))))
+    async def run(
+        self, handler: Callable[[AsyncTask[Payload]], Awaitable[Result | None] | Result | None], concurrency: int = 1
+    ) -> None:
+        """See `Subscriber.run`. The handler is a coroutine function, or a plain one that does not block.
 
-    async def _work(self, handler: Callable[[AsyncTask], object]) -> None:
-        async for task in self:
-            reason = await self._attempt(task, handler)
-            if reason is not None and not task.settled:
-                try:
-                    await task.fail(reason)
-                except EbbmarkError as error:
-                    log.warning("failed to settle %r: %s", task, error)
+        When `task.signal` aborts, the handler is cancelled. Cancelling `run` gives the running tasks back.
+        """
 
-    async def _attempt(self, task: AsyncTask, handler: Callable[[AsyncTask], object]) -> Exception | None:
-        """Returns why the task fails."""
+        async def handle(tasks: list[AsyncTask[Payload]]) -> list[object]:
+            result = handler(tasks[0])
+            return [await result if inspect.isawaitable(result) else result]
+
+        await run_in_tasks(self._worker(concurrency), handle)
+
+    async def run_batch(
+        self,
+        handler: Callable[[list[AsyncTask[Payload]]], Awaitable[Sequence[Result | BaseException | None] | None]],
+        *,
+        size: int = 100,
+        wait: Duration = 0,
+        concurrency: int = 1,
+    ) -> None:
+        """See `Subscriber.run_batch`. An aborted signal cancels the handler only if no other task is still open."""
+        await run_in_tasks(self._worker(concurrency, size, wait), handler)
+
+    async def run_in_processes(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
+        """See `Subscriber.run_in_processes`. The handler is a plain function."""
+        worker = self._worker(concurrency)
+        ended: Future[None] = answer_to_come()
+
+        def supervise() -> None:
+            try:
+                self._run_in_processes(worker, handler)
+                ended.set_result(None)
+            except Exception as error:
+                ended.set_exception(error)
+
+        # Not `to_thread`: its executor has few threads, and this one is busy for as long as the worker lives.
+        threading.Thread(target=supervise, name="ebbmark-supervisor", daemon=True).start()
         try:
-            with base.in_handler(self._client):
-                result = handler(task)
-                if inspect.isawaitable(result):
-                    result = await result
-        except Exception as error:
-            base.handler_failed(task, error)
-            return error
-        try:
-            if not task.settled:
-                await task.success(result)
-        except EbbmarkError as error:
-            return base.after_refused_result(task, error)
-        return None
+            await awaited(ended)
+        finally:
+            worker.stop()
+
+
+async def _each(tasks: Iterable[NewTask]) -> AsyncIterator[NewTask]:
+    for task in tasks:
+        yield task

@@ -1,14 +1,15 @@
-"""Makes one call of what comes up within a few milliseconds."""
+"""Makes one call of the settlements that come up within a few milliseconds, and splits a call that is refused."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from ._errors import ClientClosedError, is_refusal, is_true_of_all
+from ._errors import ClientClosedError, is_about_an_item
 
 T = TypeVar("T")
 
@@ -16,15 +17,18 @@ _LINGER_SECONDS = 0.003
 _CALLS = 4
 """Calls under way at the same time. More of them would only slow down a slow server."""
 _ITEMS = 200
-_BYTES = 1024 * 1024
+CALL_BYTES = 1_000_000
+"""Leaves room for the rest of the body within 1 MiB, the default limit of nginx."""
 
 
 @dataclass(frozen=True)
 class Item(Generic[T]):
     kind: str
+    """The list of the settle call, or the topic of a task."""
     text: bytes
     """JSON."""
     answer: Future[T]
+    added_at: float = field(default_factory=time.monotonic)
 
 
 def answer_to_come() -> Future[Any]:
@@ -34,12 +38,37 @@ def answer_to_come() -> Future[Any]:
     return future
 
 
+async def deliver(
+    items: Sequence[Item[T]], send: Callable[[Sequence[Item[T]], int], Awaitable[Sequence[T]]], offset: int = 0
+) -> None:
+    """Sends the items, and gives each its answer or its error. If it is cancelled, the caller answers the rest.
+
+    A call that is refused as a whole has done nothing. Its halves then go one after the other, so that a bad or a large
+    item harms no other.
+
+    send: also gets the position of its first item among all items.
+    """
+    try:
+        answers = list(zip(items, await send(items, offset), strict=True))
+    except Exception as error:
+        if len(items) == 1 or not is_about_an_item(error):
+            for item in items:
+                item.answer.set_exception(error)
+            return
+    else:
+        for item, answer in answers:
+            item.answer.set_result(answer)
+        return
+    half = len(items) // 2
+    await deliver(items[:half], send, offset)
+    await deliver(items[half:], send, offset + half)
+
+
 class Batcher(Generic[T]):
     """The first item goes out at once, with all that the program adds in the same moment.
 
     While a call is under way, further items wait for 3 ms, for the end of the call, or until there are enough for
-    another one. If the server refuses a call of several items as a whole, it has done nothing. Each item then goes
-    again alone, so that a bad one harms no other.
+    another one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, send: Callable[[Sequence[Item[T]]], Awaitable[Sequence[T]]]):
@@ -48,12 +77,8 @@ class Batcher(Generic[T]):
         self._waiting: list[Item[T]] = []
         self._bytes = 0
         self._timer: asyncio.Handle | None = None
-        self._calls: set[asyncio.Task[None]] = set()
+        self._calls: dict[asyncio.Task[None], list[Item[T]]] = {}
         self._is_closed = False
-
-    @property
-    def is_idle(self) -> bool:
-        return not self._waiting and not self._calls
 
     def close(self) -> None:
         """Ends the calls that are under way. Their items get a ClientClosedError."""
@@ -72,7 +97,7 @@ class Batcher(Generic[T]):
         self._bytes += len(item.text)
         if len(self._calls) >= _CALLS:
             return
-        if len(self._waiting) >= _ITEMS or self._bytes >= _BYTES:
+        if len(self._waiting) >= _ITEMS or self._bytes >= CALL_BYTES:
             self._flush()
         elif self._timer is None:
             soon = not self._calls
@@ -85,39 +110,25 @@ class Batcher(Generic[T]):
             self._timer.cancel()
             self._timer = None
         while self._waiting and len(self._calls) < _CALLS:
-            call = self._loop.create_task(self._carry(self._next_batch()))
-            self._calls.add(call)
+            batch = self._next_batch()
+            call = self._loop.create_task(deliver(batch, lambda items, _: self._send(items)))
+            self._calls[call] = batch
             call.add_done_callback(self._called)
 
     def _called(self, call: asyncio.Task[None]) -> None:
-        self._calls.discard(call)
+        for item in self._calls.pop(call):
+            if not item.answer.done():
+                item.answer.set_exception(ClientClosedError())
         self._flush()
 
     def _next_batch(self) -> list[Item[T]]:
         count = size = 0
         for item in self._waiting:
             # An item that is larger than a call should be goes alone.
-            if count >= _ITEMS or (count > 0 and size + len(item.text) > _BYTES):
+            if count >= _ITEMS or (count > 0 and size + len(item.text) > CALL_BYTES):
                 break
             count += 1
             size += len(item.text)
         self._bytes -= size
         batch, self._waiting = self._waiting[:count], self._waiting[count:]
         return batch
-
-    async def _carry(self, batch: list[Item[T]]) -> None:
-        try:
-            answers = await self._send(batch)
-        except asyncio.CancelledError:
-            for item in batch:
-                item.answer.set_exception(ClientClosedError())
-            raise
-        except Exception as error:
-            if len(batch) > 1 and is_refusal(error) and not is_true_of_all(error):
-                await asyncio.gather(*(self._carry([item]) for item in batch))
-            else:
-                for item in batch:
-                    item.answer.set_exception(error)
-        else:
-            for item, answer in zip(batch, answers, strict=True):
-                item.answer.set_result(answer)

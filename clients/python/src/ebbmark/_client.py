@@ -3,27 +3,32 @@
 from __future__ import annotations
 
 import concurrent.futures
-import inspect
-import threading
-from collections.abc import Callable, Iterator, Sequence
-from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _base as base
-from ._base import Order
+from ._call import Call
 from ._engine import wait_for
-from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, invalid
-from ._log import log
-from ._publishing import Duration, OnDuplicate, id_of, publish
+from ._errors import ClientClosedError, ClientDrainingError, QueueError
+from ._json import Duration
+from ._operations import Operations
+from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
+from ._task import Task
+from ._thread_slots import run_in_threads
+from ._topic import AnyTopic, Payload, Result, Topic
+from .models import TaskInfo
 
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
+
+T = TypeVar("T")
 
 
-class Client(base.BaseClient):
-    """Publishers and subscribers of one server. All threads of a program may share a client.
+class Client(base.BaseClient, Operations):
+    """Publishers, subscribers and all other calls of one server. All threads of a program may share a client.
 
     with Client("http://127.0.0.1:8080") as client:
         task = client.publisher().publish("mail/welcome", {"to": "ada@example.org"})
@@ -34,23 +39,16 @@ class Client(base.BaseClient):
         return Publisher(self)
 
     def subscriber(
-        self,
-        topics: str | Sequence[str],
-        *,
-        lease_time: Duration = 30.0,
-        prefetch: int = 0,
-        max_per_topic: int | None = None,
-        priorities: Sequence[int] | None = None,
-        order: Order | None = None,
-        worker: str | None = None,
-        return_after: Duration | None = None,
-    ) -> Subscriber:
+        self, topics: str | Topic[Payload, Result] | Sequence[AnyTopic], **options: Unpack[base.SubscriberOptions]
+    ) -> Subscriber[Payload, Result]:
         """Takes tasks of these topics.
 
         topics: names, or prefixes that end with `*`.
-        lease_time: after so many seconds other workers get the task of a worker that died. The client extends the lease
-            of a worker that lives.
-        prefetch: how many tasks the client leases ahead, so that the worker need not wait for the next one.
+        lease_time: after so many seconds (30) other workers get the task of a worker that died. The client extends the
+            lease of a worker that lives.
+        max_run: an attempt fails after so many seconds, and its signal aborts. A shorter time-out of the task or its
+            topic goes first.
+        prefetch: how many tasks the client may lease ahead (0). It gives them back if they wait for a second.
         max_per_topic: how many tasks of one topic a call may lease.
         priorities: leases only tasks of these priorities.
         order: `fair` goes round the topics; `priority` takes the highest priority of all topics first.
@@ -58,27 +56,35 @@ class Client(base.BaseClient):
         return_after: if this process dies or is disconnected for so many seconds, the server takes back its tasks, and
             their attempts count. Without it, they return when their leases end.
         """
-        return Subscriber(self, topics, lease_time, prefetch, max_per_topic, priorities, order, worker, return_after)
+        return Subscriber(self, topics, **options)
 
-    def task(self, topic: str, id: str) -> PublishedTask:
-        """A task that any process has published, to wait for its result."""
-        return PublishedTask(self, topic, id)
+    def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
+        """Like `PublishedTask.result`, for a task that any process has published."""
+        result: Result = wait_for(self._result(topic, id, timeout))
+        return result
 
-    def drain(self, timeout: Duration | None = None) -> None:
-        """Starts draining, waits until nothing is in hand, and closes the client.
+    def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
+        """Read the task that has a message id. Raises QueueError `task-not-found` or `topic-not-found`."""
+        return wait_for(self._start(lambda calls: calls.task_by_message_id(topic, message_id)))
 
-        Raises TimeoutError if that takes longer. The client goes on draining; `close()` ends it.
+    def drained(self, topic: AnyTopic, timeout: Duration | None = None) -> bool:
+        """Wait until a topic or a prefix has no ready, delayed or leased tasks. False: the time-out came first."""
+        return wait_for(self._drained(topic, timeout))
+
+    def drain(self, timeout: Duration | None = base.DRAIN_SECONDS) -> None:
+        """Starts draining, waits until nothing is in hand, and closes the client. See `start_draining`.
+
+        Raises TimeoutError if tasks could be neither settled nor given back, because the server did not answer.
         """
-        future = self._begin_drain()
-        try:
-            wait_for(future, timeout)
-        except concurrent.futures.TimeoutError:
-            raise TimeoutError(f"tasks are still in hand after {timeout} s") from None
+        wait_for(self._begin_drain(timeout))
 
     def close(self) -> None:
         """Cuts short what is under way. Tasks in hand fail, so that other workers get them soon."""
         if (future := self._begin_close()) is not None:
             wait_for(future)
+
+    def _call(self, call: Call, output: type[T]) -> T:
+        return wait_for(self._start(lambda calls: calls.perform(call, output)))
 
     def __enter__(self) -> Self:
         return self
@@ -87,14 +93,15 @@ class Client(base.BaseClient):
         self.close()
 
 
-class PublishedTask(base.BasePublishedTask):
-    def result(self, timeout: Duration | None = None) -> Any:
+class PublishedTask(base.BasePublishedTask, Generic[Result]):
+    def result(self, timeout: Duration | None = None) -> Result:
         """Waits until the task is settled, and returns what its worker answered.
 
         Raises TaskFailedError if the task is dead, expired or cancelled.
         Raises ResultTimeoutError after `timeout` seconds.
         """
-        return wait_for(self._result(timeout))
+        result: Result = wait_for(self._client._result(self._topic, self.id, timeout))
+        return result
 
 
 class Publisher:
@@ -102,19 +109,8 @@ class Publisher:
         self._client = client
 
     def publish(
-        self,
-        topic: str,
-        payload: object,
-        *,
-        metadata: dict[str, str] | None = None,
-        priority: int | None = None,
-        message_id: str | None = None,
-        delay: Duration | None = None,
-        run_at: datetime | None = None,
-        ttl: Duration | None = None,
-        max_attempts: int | None = None,
-        on_duplicate: OnDuplicate | None = None,
-    ) -> PublishedTask:
+        self, topic: str | Topic[Payload, Result], payload: Payload, **options: Unpack[PublishOptions]
+    ) -> PublishedTask[Result]:
         """Puts a task into a topic, which needs no creation. Returns once the task is on disk.
 
         payload: a JSON value, a dataclass, a pydantic model, a msgspec struct, or bytes.
@@ -123,63 +119,39 @@ class Publisher:
         message_id: your own id for the task. The topic has at most one task with this id.
         delay, run_at: when the task is due, as seconds from now or as a datetime.
         ttl: the task expires if no worker has completed it after so many seconds.
-        max_attempts: how often workers get the task before it goes to the dead letters.
+        max_attempts: after so many failures the task goes to the dead letters.
+        max_run: an attempt fails after so many seconds.
         on_duplicate: what happens if the topic has a task with this message id: `keep` it (the default), publish it
-            `again` if it is settled, or `replace` its payload if it still waits.
+            `again` if it is settled, or `replace` it if it still waits. `debounce` does both, and runs the task once
+            more if it is running.
+        max_delay: replacements delay the task for at most so many seconds after its first publish.
 
         If an answer is lost, the client repeats the call. The task is still stored once.
 
         Raises BrokerBusyError, ClientDrainingError, ServerUnreachableError, or QueueError.
         """
-        answer = wait_for(
-            publish(
-                self._client._use(),
-                topic,
-                payload,
-                metadata=metadata,
-                priority=priority,
-                message_id=message_id,
-                delay=delay,
-                run_at=run_at,
-                ttl=ttl,
-                max_attempts=max_attempts,
-                on_duplicate=on_duplicate,
-            )
-        )
-        return PublishedTask(self._client, topic, id_of(answer), answer if message_id is not None else None)
+        return PublishedTask(self._client, topic, wait_for(publish(self._client._use(), topic, payload, **options)))
 
+    def publish_many(
+        self, tasks: Iterable[NewTask], *, on_refused: Callable[[QueueError, NewTask], object] | None = None
+    ) -> PublishSummary:
+        """Publishes tasks of any topics, in order within each topic. Reads at most 4,000 tasks ahead.
 
-class Task(base.BaseTask):
-    def success(self, result: object = None) -> None:
-        """The task is done. `result` is any JSON value or bytes, for callers that wait for it.
-
-        Raises LeaseLostError if another worker may have the task by now.
+        on_refused: gets each task that the server refuses. Without it, the first refusal is raised. Tasks that were
+            read by then may still be stored.
         """
-        wait_for(self._success(result))
-
-    def fail(self, reason: object, *, payload: object = base.KEEP, priority: int | None = None) -> None:
-        """The task comes back after the topic's backoff, or goes to the dead letters after its last attempt.
-
-        reason: text or an exception. An UnrecoverableError sends the task to the dead letters at once, and a
-            RetryAfterError says when it comes back.
-        payload, priority: new ones for the next attempt.
-        """
-        wait_for(self._fail(reason, payload, priority))
-
-    def release(self, *, payload: object = base.KEEP, priority: int | None = None) -> None:
-        """Gives the task back unworked. Another worker gets it at once, and the attempt does not count.
-
-        payload, priority: new ones for the next attempt.
-        """
-        wait_for(self._release(payload, priority))
-
-    def save_progress(self, position: object) -> None:
-        """Keeps any JSON value or bytes, at most 64 KiB, for the next attempt, which finds it in `progress`."""
-        wait_for(self._save_progress(position))
+        bulk = BulkPublish(self._client._use(), on_refused)
+        for task in tasks:
+            bulk.add(task)
+            while answer := bulk.blocker():
+                answer.exception()
+        while answer := bulk.blocker(is_last=True):
+            answer.exception()
+        return bulk.summary
 
 
-class Subscriber(base.BaseSubscriber):
-    def next_task(self, timeout: Duration | None = None) -> Task:
+class Subscriber(base.BaseSubscriber[Payload, Result]):
+    def next_task(self, timeout: Duration | None = None) -> Task[Payload]:
         """Waits for a task. Signal handlers run while this waits.
 
         Raises TimeoutError after `timeout` seconds, and ClientDrainingError once no more will come.
@@ -192,9 +164,9 @@ class Subscriber(base.BaseSubscriber):
             if isinstance(error, concurrent.futures.TimeoutError):
                 raise TimeoutError(f"no task came within {timeout} s") from None
             raise
-        return Task(self, self._use(), lease)
+        return Task(*self._begin(self._use(), lease))
 
-    def __iter__(self) -> Iterator[Task]:
+    def __iter__(self) -> Iterator[Task[Payload]]:
         """Tasks one by one, until the client drains or closes. The program settles each of them."""
         try:
             while True:
@@ -204,55 +176,37 @@ class Subscriber(base.BaseSubscriber):
         finally:
             self._give_back()
 
-    def run(self, handler: Callable[[Task], object], concurrency: int = 1) -> None:
-        """Calls the handler for each task, until the client drains or closes.
+    def run(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
+        """Calls the handler for each task, in one of `concurrency` threads, until the client drains or closes.
 
-        What the handler returns is the task's result. If it raises, the task fails (see `Task.fail`).
-
-        concurrency: how many tasks are worked on at the same time. With 1, the handler runs in this thread. With more,
-            each task runs in one of as many further threads.
+        What the handler returns is the task's result. If it raises, the task fails (see `Task.fail`). If it has not
+        returned a second after `task.signal` aborted, it counts as hung, and a new thread takes its place.
         """
-        if inspect.iscoroutinefunction(handler):
-            raise invalid("handler", repr(handler), "a plain function", "AsyncClient, which takes coroutines")
-        if base.concurrency_of(concurrency) == 1:
-            self._work(handler)
-            return
-        slots: list[concurrent.futures.Future[None]] = []
-        for _ in range(concurrency):
-            slot: concurrent.futures.Future[None] = concurrent.futures.Future()
-            slots.append(slot)
-            # Not an executor's: a program that gets Ctrl-C would wait for its handlers.
-            threading.Thread(target=self._work_in_thread, args=(handler, slot), daemon=True).start()
-        for slot in slots:
-            wait_for(slot)
+        base.check_plain(handler)
+        self.run_batch(lambda tasks: [handler(tasks[0])], size=1, concurrency=concurrency)
 
-    def _work_in_thread(self, handler: Callable[[Task], object], slot: concurrent.futures.Future[None]) -> None:
-        try:
-            self._work(handler)
-            slot.set_result(None)
-        except BaseException as error:
-            slot.set_exception(error)
+    def run_batch(
+        self,
+        handler: Callable[[list[Task[Payload]]], Sequence[Result | BaseException | None] | None],
+        *,
+        size: int = 100,
+        wait: Duration = 0,
+        concurrency: int = 1,
+    ) -> None:
+        """Like `run`, but the handler gets up to `size` tasks at once.
 
-    def _work(self, handler: Callable[[Task], object]) -> None:
-        for task in self:
-            reason = self._attempt(task, handler)
-            if reason is not None and not task.settled:
-                try:
-                    task.fail(reason)
-                except EbbmarkError as error:
-                    log.warning("failed to settle %r: %s", task, error)
+        The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
+        all tasks fail that it has not settled itself.
 
-    def _attempt(self, task: Task, handler: Callable[[Task], object]) -> Exception | None:
-        """Returns why the task fails."""
-        try:
-            with base.in_handler(self._client):
-                result = handler(task)
-        except Exception as error:
-            base.handler_failed(task, error)
-            return error
-        try:
-            if not task.settled:
-                task.success(result)
-        except EbbmarkError as error:
-            return base.after_refused_result(task, error)
-        return None
+        wait: how many seconds a batch that has its first task waits to become full.
+        """
+        base.check_plain(handler)
+        run_in_threads(self._worker(concurrency, size, wait), lambda: nullcontext(lambda: handler))
+
+    def run_in_processes(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
+        """Like `run`, but in `concurrency` child processes. The end of an attempt kills the process that runs it.
+
+        A process that crashes fails only its own task. The children import the handler's module, so guard the main
+        program with `if __name__ == "__main__":`.
+        """
+        self._run_in_processes(self._worker(concurrency), handler)

@@ -1,4 +1,4 @@
-"""What a client does on the engine's thread: the calls of the API, and the order in which a client ends."""
+"""The state of one client on the engine's thread, and the order in which the client ends."""
 
 from __future__ import annotations
 
@@ -7,41 +7,32 @@ import contextlib
 import json
 import ssl
 import weakref
-from collections.abc import Sequence
-from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
-from urllib.parse import quote
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._address import Address
+from ._answers import content_of
 from ._batcher import Batcher, Item
+from ._calls import Calls
 from ._engine import Engine
-from ._errors import (
-    ClientClosedError,
-    ClientDrainingError,
-    Issue,
-    QueueError,
-    ResultTimeoutError,
-    ServerUnreachableError,
-    TaskFailedError,
-    queue_error,
-)
-from ._http import Address, Answer, Http
-from ._json import decode_content
-from ._leasing import Leasing
-from ._link import Link, pause_after, rest
+from ._errors import ClientClosedError, ClientDrainingError
+from ._http import Http
+from ._lease_watcher import LeaseWatcher
+from ._link import Link
+from ._publish_batcher import PublishBatcher
 
 if TYPE_CHECKING:
     from . import _wire as wire
+    from ._lease import Lease
+    from ._leasing import Leasing
 
-_RESULT_WAIT_SECONDS = 20.0
-_SHORT_WAIT_SECONDS = 1.0
-_RESULTS_AT_ONCE = 256
-"""Each wait for a result takes a connection. This is a quarter of what a server takes by default."""
 _LAST_CALL_SECONDS = 3.0
 """How long a client that closes tries to give back its tasks."""
 
 
 class Options(NamedTuple):
     address: Address
+    proxy: Address | None
     key: str | None
     tls: ssl.SSLContext | None
     timeout: float
@@ -51,28 +42,32 @@ class Options(NamedTuple):
 class Core:
     """One client in one process.
 
-        open ──start_draining()──▶ draining ──(drain() waits, and nothing is in hand)──▶ closed
-          └──────────────────────────┴──────────────close()──────────────────────────────▶
+        open ──start_draining()──▶ draining ──(drain() finds nothing in hand, or the deadline passes)──▶ closed
+          └──────────────────────────┴─────────────────────────close()────────────────────────────────────▶
 
-    In hand are: tasks that the client leased, publishes and settlements on their way, and waits for results.
+    In hand are: tasks that the client leased, and calls on their way. A drain also waits for the slots of workers.
     """
 
     def __init__(self, engine: Engine, options: Options, is_draining: bool, is_closed: bool) -> None:
         self.engine = engine
         self.loop = engine.loop
         self.link = Link()
-        self.endings: Batcher[wire.Settled] = Batcher(self.loop, self._settle)
-        """Settlements of all subscribers."""
+        self.calls = Calls(self)
+        self.settlements: Batcher[wire.Settled] = Batcher(self.loop, self._settle)
+        self.watcher = LeaseWatcher(self)
         self.subscribers: weakref.WeakSet[Leasing] = weakref.WeakSet()
+        self.suspect: Lease | None = None
+        """The latest task that may kill this process. The client runs one such task at a time."""
         self.is_draining = is_draining
         self.is_closed = is_closed
         self.retry_for = options.retry_for
-        self._http = Http(options.address, options.key, options.tls, options.timeout)
-        self._publishing: dict[tuple[str, bool], Batcher[wire.Enqueued]] = {}
-        self._results: set[asyncio.Task[Any]] = set()
-        self._turns = asyncio.Semaphore(_RESULTS_AT_ONCE)
+        self._http = Http(options.address, options.proxy, options.key, options.tls, options.timeout)
+        self._publishes = PublishBatcher(self)
         self._in_hand = 0
-        self._emptied = asyncio.Event()
+        self._slots = 0
+        self._changed = asyncio.Event()
+        self._deadline: asyncio.TimerHandle | None = None
+        self._closing: asyncio.Task[int] | None = None
         self._is_drained = False
         engine.at_exit.add(self.close)
 
@@ -88,20 +83,7 @@ class Core:
     ) -> Any:
         """Returns what the answer holds; None if the server had nothing more to say after `stop`."""
         answer = await self._http.call(method, path, body, waits=waits, stop=stop)
-        return None if answer is None else self._read(answer)
-
-    def _read(self, answer: Answer) -> Any:
-        try:
-            content = json.loads(answer.body.decode())
-        except ValueError:
-            content = None
-        if answer.status < 300 and (content is not None or not answer.body):
-            return content
-        if isinstance(content, dict) and isinstance(cast("dict[str, object]", content).get("code"), str):
-            problem = cast("wire.Problem", content)
-            issues = [Issue(one["path"], one["message"], one.get("code")) for one in problem.get("errors", [])]
-            raise queue_error(problem["code"], problem["detail"], issues)
-        raise ServerUnreachableError(str(self._http.address), f"answered {answer.status}, and not as Ebbmark does")
+        return None if answer is None else content_of(answer, self._http.address)
 
     async def ask(self, method: str, path: str, body: object = None, waits: float = 0) -> Any:
         """Makes a call that is safe to repeat, and repeats it while the server cannot be reached or is busy."""
@@ -112,95 +94,15 @@ class Core:
             may_repeat=lambda _: not self.is_closed,
         )
 
-    # ── publishing ──────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def publish(self, topic: str, may_repeat: bool, item: Item[wire.Enqueued]) -> None:
-        """May_repeat: whether a second call would find the task of the first."""
+    def publish(self, item: Item[wire.Enqueued]) -> None:
         # A worker may still publish what follows from its last tasks.
-        is_over = self.is_draining and not any(subscriber.leases for subscriber in self.subscribers)
+        is_over = self.is_draining and not self._slots and not any(one.leases for one in self.subscribers)
         if self.is_closed or is_over:
             item.answer.set_exception(ClientClosedError() if self.is_closed else ClientDrainingError())
             return
         self.hold()
         item.answer.add_done_callback(self.let_go)
-        batcher = self._publishing.get((topic, may_repeat))
-        if batcher is None:
-            if len(self._publishing) % 256 == 255:
-                # A publisher may see millions of topics.
-                self._publishing = {key: one for key, one in self._publishing.items() if not one.is_idle}
-
-            async def send(items: Sequence[Item[wire.Enqueued]]) -> Sequence[wire.Enqueued]:
-                return await self._enqueue(topic, may_repeat, items)
-
-            batcher = self._publishing[topic, may_repeat] = Batcher(self.loop, send)
-        batcher.add(item)
-
-    async def _enqueue(
-        self, topic: str, may_repeat: bool, items: Sequence[Item[wire.Enqueued]]
-    ) -> Sequence[wire.Enqueued]:
-        body = b'{"tasks":[' + b",".join([item.text for item in items]) + b"]}"
-        path = f"/v1/topics/{quote(topic, safe='')}/tasks"
-
-        def is_repeatable(error: BaseException) -> bool:
-            was_lost = isinstance(error, ServerUnreachableError) and error.may_have_arrived
-            return may_repeat or not (was_lost or getattr(error, "code", None) == "outcome-unknown")
-
-        try:
-            answer: dict[str, list[wire.Enqueued]] = await self.link.call(
-                lambda: self.request("POST", path, body), retry_for=self.retry_for, may_repeat=is_repeatable
-            )
-            return answer["tasks"]
-        except QueueError as error:
-            # If the server refuses every task, it refuses the call, and names the reason for each.
-            refused = [issue for issue in error.issues if issue.code is not None]
-            if len(refused) != len(items):
-                raise
-            return [
-                {"id": None, "deduplicated": False, "code": one.code or "", "detail": one.message} for one in refused
-            ]
-
-    # ── results ─────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    async def result(self, topic: str, id: str, timeout: float | None) -> Any:
-        """Waits until the task is settled."""
-        if self.is_closed:
-            raise ClientClosedError
-        this = cast("asyncio.Task[Any]", asyncio.current_task())
-        self._results.add(this)
-        self.hold()
-        try:
-            task = await asyncio.wait_for(self._settled(topic, id), timeout)
-        except asyncio.TimeoutError:
-            raise ResultTimeoutError(
-                f"Task {id} of {topic} was not settled within {timeout:g} s. It goes on; you can wait for it again."
-            ) from None
-        except asyncio.CancelledError:
-            if self.is_closed:
-                raise ClientClosedError from None
-            raise
-        finally:
-            self._results.discard(this)
-            self.let_go()
-        if task["state"] != "done":
-            raise TaskFailedError(topic, id, task["state"], task["reason"])
-        return decode_content("result", task)
-
-    async def _settled(self, topic: str, id: str) -> wire.Task:
-        path = f"/v1/topics/{quote(topic, safe='')}/tasks/{quote(id, safe='')}"
-        while True:
-            async with self._turns:
-                # If many wait, they take turns, in the order in which they came.
-                is_crowded = len(self._results) > _RESULTS_AT_ONCE / 2
-                waits = _SHORT_WAIT_SECONDS if is_crowded else _RESULT_WAIT_SECONDS
-                asked_at = self.loop.time()
-                ask = partial(self.request, "GET", f"{path}?waitMs={waits * 1000:.0f}", waits=waits)
-                task: wire.Task = await self.link.call(ask, retry_for=self.retry_for)
-                if task["settledAt"] is not None:
-                    return task
-            if self.loop.time() - asked_at < waits / 2:
-                await rest(pause_after(1))  # The server is about to stop.
-
-    # ── settling ────────────────────────────────────────────────────────────────────────────────────────────────────
+        self._publishes.add(item)
 
     async def _settle(self, items: Sequence[Item[wire.Settled]]) -> Sequence[wire.Settled]:
         lists: dict[str, list[bytes]] = {}
@@ -229,47 +131,69 @@ class Core:
     def let_go(self, _: object = None) -> None:
         self._in_hand -= 1
         if self._in_hand == 0:
-            self._emptied.set()
+            self._changed.set()
 
-    def start_draining(self) -> None:
+    def count_slots(self, change: int) -> None:
+        self._slots += change
+        self._changed.set()
+
+    def start_draining(self, timeout: float | None = None) -> None:
+        """Of several time-outs, the one that ends first counts."""
         self.is_draining = True
-        for subscriber in self.subscribers:
+        for subscriber in list(self.subscribers):
             subscriber.stop()
+        if timeout is None or self.is_closed:
+            return
+        if self._deadline is None or self.loop.time() + timeout < self._deadline.when():
+            if self._deadline is not None:
+                self._deadline.cancel()
+            self._deadline = self.loop.call_later(timeout, self._finish_drain)
 
-    async def drain(self) -> None:
-        if not self.is_closed:
-            self.start_draining()
-        for subscriber in self.subscribers:
-            subscriber.give_back()
-        await self._empty()
-        if not self.is_closed:
-            self._is_drained = True
-            await self.close()
+    async def drain(self, timeout: float | None = None) -> None:
+        self.start_draining(timeout)
+        await self._until(lambda: self.is_closed or self._in_hand + self._slots == 0)
+        self._finish_drain()
         if not self._is_drained:
             raise ClientClosedError
+        if stranded := await asyncio.shield(self.close_soon()):
+            raise TimeoutError(f"failed to settle or give back {stranded} tasks; they return when their leases end")
+
+    def _finish_drain(self) -> None:
+        if not self.is_closed:
+            self._is_drained = True
+            for subscriber in list(self.subscribers):
+                subscriber.shut_down()
+            self.close_soon()
 
     async def close(self) -> None:
         """Cuts short what is under way. Tasks in hand fail, so that other workers get them soon."""
-        if self.is_closed:
-            return
-        self.is_closed = True
-        self.start_draining()
-        for batcher in self._publishing.values():
-            batcher.close()
-        for result in self._results:
-            result.cancel()
-        for subscriber in self.subscribers:
-            subscriber.close()
+        await asyncio.shield(self.close_soon())
+
+    def close_soon(self) -> asyncio.Task[int]:
+        """The result of the task is the number of leases that the server may still count as held."""
+        if self._closing is None:
+            self.is_closed = self.is_draining = True
+            self._changed.set()
+            if self._deadline is not None:
+                self._deadline.cancel()
+            self._publishes.close()
+            self.calls.close()
+            self.watcher.close()
+            for subscriber in list(self.subscribers):
+                subscriber.close()
+            self._closing = self.loop.create_task(self._disconnect())
+        return self._closing
+
+    async def _disconnect(self) -> int:
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(self._empty(), _LAST_CALL_SECONDS)
-        self.endings.close()
+            await asyncio.wait_for(self._until(lambda: self._in_hand == 0), _LAST_CALL_SECONDS)
+        stranded = sum(len(subscriber.leases) for subscriber in self.subscribers)
+        self.settlements.close()
         self._http.close()
         self.engine.at_exit.discard(self.close)
+        return stranded
 
-    def close_soon(self) -> None:
-        self._closing = self.loop.create_task(self.close())
-
-    async def _empty(self) -> None:
-        while self._in_hand > 0:
-            self._emptied.clear()
-            await self._emptied.wait()
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            self._changed.clear()
+            await self._changed.wait()

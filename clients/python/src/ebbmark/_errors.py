@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from datetime import timedelta
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from .models import AttemptError
 
 
 class EbbmarkError(Exception):
@@ -39,7 +43,14 @@ class BrokerBusyError(QueueError):
 
 
 class LeaseLostError(QueueError):
-    """The worker no longer holds the task: its lease ran out, or somebody cancelled the task."""
+    """The worker does not hold the task. Another worker may have it."""
+
+
+class AttemptEndedError(LeaseLostError):
+    """The attempt has ended without its handler.
+
+    Its `code` is `timed-out`, `cancelled`, `purged`, `aborted` (by an operator), `lease-lost`, `drained` or `closed`.
+    """
 
 
 class ServerUnreachableError(EbbmarkError, ConnectionError):
@@ -79,15 +90,22 @@ class ResultTimeoutError(EbbmarkError, TimeoutError):
 class TaskFailedError(EbbmarkError):
     """The task ended without a result: its state is `dead`, `expired` or `cancelled`."""
 
-    def __init__(self, topic: str, id: str, state: str, reason: str | None) -> None:
-        super().__init__(topic, id, state, reason)
+    def __init__(self, topic: str, id: str, state: str, reason: str | None, error: AttemptError | None = None) -> None:
+        super().__init__(topic, id, state, reason, error)
         self.topic = topic
         self.id = id
         self.state = state
         self.reason = reason
+        self.error = error
+        """The class, code, causes and stack of the error that made the task a dead letter."""
 
     def __str__(self) -> str:
-        return f"Task {self.id} of {self.topic} is {self.state}" + (f": {self.reason}" if self.reason else "")
+        parts = [
+            f"Task {self.id} of {self.topic} is {self.state}",
+            self.error.name if self.error else None,
+            self.reason,
+        ]
+        return ": ".join(dict.fromkeys(part for part in parts if part))
 
 
 class UnrecoverableError(EbbmarkError):
@@ -95,11 +113,11 @@ class UnrecoverableError(EbbmarkError):
 
 
 class RetryAfterError(EbbmarkError):
-    """Raise this in a handler to get the task again after so many seconds. The attempt counts."""
+    """Raise this in a handler to get the task again after so many seconds. The attempt counts; a snooze does not."""
 
-    def __init__(self, seconds: float, message: str | None = None) -> None:
+    def __init__(self, seconds: float | timedelta, message: str | None = None) -> None:
         super().__init__(seconds, message)
-        self.seconds = seconds
+        self.seconds = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
         self.message = message
 
     def __str__(self) -> str:
@@ -126,7 +144,6 @@ _PASSING = frozenset(
         "store-unavailable",
     }
 )
-_TRUE_OF_ALL = frozenset({"topic-full", "store-full", "unauthenticated", "forbidden"})
 
 
 def queue_error(code: str, detail: str, issues: Sequence[Issue] = ()) -> QueueError:
@@ -141,6 +158,13 @@ def invalid(path: str, shown: str, rule: str, example: str) -> QueueError:
     return QueueError("invalid-input", f"{path}: {message}", [Issue(path, message)])
 
 
+def count_in(value: int, path: str, least: int, most: int) -> int:
+    """Returns the value if it is an integer within the bounds."""
+    if isinstance(value, int) and not isinstance(value, bool) and least <= value <= most:
+        return value
+    raise invalid(path, repr(value), f"an integer from {least} to {most}", "10")
+
+
 def is_passing(error: BaseException) -> bool:
     """Whether the same call may succeed in a moment."""
     return isinstance(error, ServerUnreachableError) or (isinstance(error, QueueError) and error.code in _PASSING)
@@ -151,6 +175,17 @@ def is_refusal(error: BaseException) -> bool:
     return isinstance(error, QueueError) and error.code != "internal" and error.code not in _PASSING
 
 
-def is_true_of_all(error: BaseException) -> bool:
-    """Whether the server would refuse each item of the call for the same reason."""
-    return isinstance(error, QueueError) and error.code in _TRUE_OF_ALL
+def is_too_large(error: BaseException) -> bool:
+    return isinstance(error, QueueError) and error.code == "body-too-large"
+
+
+def is_about_an_item(error: BaseException) -> bool:
+    """Whether a call that was refused as a whole may succeed without some of its items."""
+    return is_too_large(error) or (isinstance(error, QueueError) and error.code == "invalid-input")
+
+
+def may_have_been_done(error: BaseException) -> bool:
+    """Whether the server may have carried out a call that failed."""
+    if isinstance(error, ServerUnreachableError):
+        return error.may_have_arrived
+    return isinstance(error, QueueError) and error.code == "outcome-unknown"

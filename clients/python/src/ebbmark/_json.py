@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import base64
 import dataclasses
+import enum
 import json
 import math
 import re
 import sys
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import Any, cast
+from decimal import Decimal
+from typing import Any, TypeAlias, cast
 
 from ._errors import QueueError, invalid
 
-_LARGEST_INTEGER = 2**53
-"""The server reads numbers as 64-bit floats, which hold no larger integers exactly."""
+Duration: TypeAlias = float | timedelta
+"""Seconds, or a timedelta."""
+
 _LONG_NUMBER = re.compile(r"\d{16}")
 
 
@@ -53,13 +56,17 @@ def encode_fields(**fields: object) -> bytes:
     return encode(given, "input")[1:-1] + b"," if given else b""
 
 
-def milliseconds(value: float | timedelta | None, path: str) -> int | None:
+def milliseconds(value: object, path: str) -> int | None:
     """A duration as the server takes it."""
     if value is None:
         return None
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    if isinstance(seconds, (int, float)) and not isinstance(seconds, bool) and 0 <= seconds < math.inf:
-        return round(seconds * 1000)
+    return round(seconds(value, path) * 1000)
+
+
+def seconds(value: object, path: str) -> float:
+    number = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(number, (int, float)) and not isinstance(number, bool) and 0 <= number < math.inf:
+        return number
     raise invalid(path, repr(value), "a number of seconds or a timedelta, 0 or more", "1.5")
 
 
@@ -72,6 +79,10 @@ def timestamp(value: datetime | None, path: str) -> int | None:
 
 def _plain(value: object) -> object:
     """What stands for an object that json does not know."""
+    if isinstance(value, Mapping):
+        return dict(cast("Mapping[object, object]", value))
+    if isinstance(value, enum.Enum):
+        return value.value
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if callable(dump := getattr(value, "model_dump", None)) and not isinstance(value, type):
@@ -87,8 +98,11 @@ def _first_issue(value: object, path: str, depth: int) -> QueueError | None:
     if isinstance(value, str):
         return _text_issue(value, path)
     if isinstance(value, int):
-        is_exact = abs(value) <= _LARGEST_INTEGER
-        return None if is_exact else invalid(path, str(value), "an integer of at most 2**53", f'"{value}", as a text')
+        # The server reads numbers as 64-bit floats, and writes those from 1e21 on with an exponent.
+        is_exact = abs(value) < 10**21 and Decimal(repr(float(value))) == value
+        return (
+            None if is_exact else invalid(path, str(value), "an integer that a float can hold", f'"{value}", as a text')
+        )
     if isinstance(value, float):
         return None if math.isfinite(value) else invalid(path, str(value), "a number of JSON", "null")
     if depth > 200:

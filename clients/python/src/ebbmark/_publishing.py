@@ -1,61 +1,102 @@
-"""Writes what a program publishes as the server takes it."""
+"""Encodes a task for the server, and keeps the books of `publish_many`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Literal, TypeAlias
-from uuid import uuid4
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
 
 from ._batcher import Item, answer_to_come
-from ._errors import QueueError, invalid, queue_error
+from ._errors import QueueError, invalid, is_refusal, queue_error
+from ._json import Duration as Duration
 from ._json import encode_content, encode_fields, milliseconds, timestamp
+from ._topic import AnyTopic, Payload, Topic
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from . import _wire as wire
     from ._core import Core
 
-Duration: TypeAlias = float | timedelta
-"""Seconds, or a timedelta."""
-OnDuplicate: TypeAlias = Literal["keep", "again", "replace"]
+OnDuplicate: TypeAlias = Literal["keep", "again", "replace", "debounce"]
 
-MADE_HERE = "idempotency-key:"
-"""Begins the message ids of tasks that their publisher gave none."""
+_WINDOW_TASKS = 4000
+_WINDOW_BYTES = 8_000_000
+"""`publish_many` reads this far ahead of the server's answers."""
+
+
+class PublishOptions(TypedDict, total=False):
+    """The options of a task. `Publisher.publish` explains them."""
+
+    metadata: Mapping[str, str] | None
+    priority: int | None
+    message_id: str | None
+    delay: Duration | None
+    max_delay: Duration | None
+    run_at: datetime | None
+    ttl: Duration | None
+    max_attempts: int | None
+    max_run: Duration | None
+    on_duplicate: OnDuplicate | None
+
+
+class NewTask:
+    """One task for `publish_many`, with the arguments of `publish`."""
+
+    def __init__(self, topic: str | Topic[Payload, Any], payload: Payload, **options: Unpack[PublishOptions]) -> None:
+        self.topic: AnyTopic = topic
+        self.payload: Any = payload
+        self.options = options
+
+    def __repr__(self) -> str:
+        return f"NewTask({self.topic!r}, {self.payload!r})"
+
+
+@dataclass
+class PublishSummary:
+    """How many tasks of `publish_many` were new, were duplicates, and were refused."""
+
+    published: int = 0
+    deduplicated: int = 0
+    refused: int = 0
+
+
+def _encode(topic: AnyTopic, payload: object, options: PublishOptions) -> Item[wire.Enqueued]:
+    name = topic.name if isinstance(topic, Topic) else topic
+    if not isinstance(name, str) or not name or name.endswith("*"):
+        raise invalid("topic", repr(name), "the name of one topic", '"mail/welcome"')
+    if unknown := options.keys() - PublishOptions.__optional_keys__:
+        raise TypeError(f"{min(unknown)!r} is no option of a task; use: {', '.join(PublishOptions.__annotations__)}")
+    fields = encode_fields(
+        topic=name,
+        metadata=options.get("metadata"),
+        priority=options.get("priority"),
+        messageId=options.get("message_id"),
+        delayMs=milliseconds(options.get("delay"), "delay"),
+        maxDelayMs=milliseconds(options.get("max_delay"), "max_delay"),
+        runAt=timestamp(options.get("run_at"), "run_at"),
+        ttlMs=milliseconds(options.get("ttl"), "ttl"),
+        maxAttempts=options.get("max_attempts"),
+        maxRunMs=milliseconds(options.get("max_run"), "max_run"),
+        onDuplicate=None if options.get("message_id") is None else options.get("on_duplicate"),
+    )
+    return Item(name, b"{%s%s}" % (fields, encode_content("payload", payload)), answer_to_come())
 
 
 def publish(
     core: Core,
-    topic: str,
+    topic: AnyTopic,
     payload: object,
     *,
-    metadata: dict[str, str] | None,
-    priority: int | None,
-    message_id: str | None,
-    delay: Duration | None,
-    run_at: datetime | None,
-    ttl: Duration | None,
-    max_attempts: int | None,
-    on_duplicate: OnDuplicate | None,
     submit: Callable[..., None] | None = None,
+    **options: Unpack[PublishOptions],
 ) -> Future[wire.Enqueued]:
     """Submit: passes the task to the engine's thread, in place of `Engine.submit`."""
-    if not isinstance(topic, str) or not topic or topic.endswith("*"):
-        raise invalid("topic", repr(topic), "the name of one topic", '"mail/welcome"')
-    fields = encode_fields(
-        metadata=metadata,
-        priority=priority,
-        # With an id, the server finds the task of a publish that the client had to repeat.
-        messageId=f"{MADE_HERE}{uuid4()}:0" if message_id is None else message_id,
-        delayMs=milliseconds(delay, "delay"),
-        runAt=timestamp(run_at, "run_at"),
-        ttlMs=milliseconds(ttl, "ttl"),
-        maxAttempts=max_attempts,
-        onDuplicate=None if message_id is None else on_duplicate,
-    )
-    may_repeat = on_duplicate != "again" or message_id is None
-    item: Item[wire.Enqueued] = Item("", b"{%s%s}" % (fields, encode_content("payload", payload)), answer_to_come())
-    (submit or core.engine.submit)(core.publish, topic, may_repeat, item)
+    item = _encode(topic, payload, options)
+    (submit or core.engine.submit)(core.publish, item)
     return item.answer
 
 
@@ -69,3 +110,51 @@ def id_of(answer: wire.Enqueued) -> str:
         raise error
     assert answer["id"] is not None
     return answer["id"]
+
+
+class BulkPublish:
+    """The tasks of one `publish_many` whose answers are not counted yet, the oldest first."""
+
+    def __init__(self, core: Core, on_refused: Callable[[QueueError, NewTask], object] | None) -> None:
+        self.summary = PublishSummary()
+        self._core = core
+        self._on_refused = on_refused
+        self._window: deque[tuple[NewTask, Item[wire.Enqueued]]] = deque()
+        self._bytes = 0
+
+    def add(self, task: NewTask) -> None:
+        if not isinstance(task, NewTask):
+            raise invalid("tasks", repr(task), "a NewTask", 'NewTask("mail/welcome", {"to": "ada@example.org"})')
+        try:
+            item = _encode(task.topic, task.payload, task.options)
+        except QueueError as error:
+            item = Item[Any]("", b"", answer_to_come())
+            item.answer.set_exception(error)
+        else:
+            self._core.engine.submit(self._core.publish, item)
+        self._window.append((task, item))
+        self._bytes += len(item.text)
+
+    def blocker(self, *, is_last: bool = False) -> Future[wire.Enqueued] | None:
+        """Counts the answers that have arrived. Returns an answer to wait for if the window is full.
+
+        is_last: no task follows, so the caller waits until the window is empty.
+        """
+        while self._window and self._window[0][1].answer.done():
+            task, item = self._window.popleft()
+            self._bytes -= len(item.text)
+            self._count(task, item.answer)
+        is_full = len(self._window) >= _WINDOW_TASKS or self._bytes >= _WINDOW_BYTES
+        return self._window[0][1].answer if self._window and (is_last or is_full) else None
+
+    def _count(self, task: NewTask, answer: Future[wire.Enqueued]) -> None:
+        error = answer.exception() or refusal_of(answer.result())
+        if error is None and answer.result()["deduplicated"]:
+            self.summary.deduplicated += 1
+        elif error is None:
+            self.summary.published += 1
+        elif isinstance(error, QueueError) and is_refusal(error) and self._on_refused is not None:
+            self.summary.refused += 1
+            self._on_refused(error, task)
+        else:
+            raise error.with_traceback(None)

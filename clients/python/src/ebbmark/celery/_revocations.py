@@ -35,7 +35,7 @@ class Revocations:
 
     def run_command(self, message: Any) -> None:
         """Carries out a command of `app.control`. Raises NotImplementedError for all but a plain `revoke`."""
-        command = loads(message.body, message.content_type, message.content_encoding, force=True)
+        command: Any = loads(message.body, message.content_type, message.content_encoding, force=True)
         method, arguments = command["method"], command["arguments"]
         if method != "revoke":
             raise NotImplementedError(f"Ebbmark has no broadcasts, so workers cannot get the command {method}")
@@ -44,7 +44,7 @@ class Revocations:
         if self._topic is None:
             raise NotImplementedError("revoke() needs a topic in the transport option revocations")
         publisher = self._client.publisher()
-        for id in maybe_list(arguments["task_id"]):
+        for id in maybe_list(arguments["task_id"]) or ():
             publisher.publish(self._topic, None, message_id=str(id), delay=_KEPT, ttl=_KEPT + timedelta(milliseconds=1))
 
     def apply(self, message: Any) -> None:

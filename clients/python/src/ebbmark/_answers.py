@@ -1,0 +1,41 @@
+"""Reads an answer: the JSON of a server, one of its problem documents, or the page of a proxy."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from ._address import Address
+from ._errors import Issue, QueueError, ServerUnreachableError, queue_error
+from ._http_parser import Answer
+
+_PROXY_REFUSALS = {401: "unauthenticated", 403: "forbidden", 407: "unauthenticated", 413: "body-too-large"}
+"""A proxy would give these answers again. Any other one may pass, as the 404 of an ingress during a deployment does."""
+
+
+def content_of(answer: Answer, address: Address) -> Any:
+    """The JSON value of a successful answer; None if it is empty. Raises QueueError or ServerUnreachableError."""
+    content = _json_of(answer.body)
+    if answer.status < 300 and (content is not None or not answer.body):
+        return content
+    if error := _problem_of(content):
+        raise error
+    if code := _PROXY_REFUSALS.get(answer.status):
+        raise queue_error(code, f"A proxy in front of {address} refused the call with status {answer.status}")
+    may_have_arrived = not 300 <= answer.status < 500
+    raise ServerUnreachableError(str(address), f"answered {answer.status}, and not as Ebbmark does", may_have_arrived)
+
+
+def _problem_of(content: Any) -> QueueError | None:
+    try:
+        issues = [Issue(one["path"], one["message"], one.get("code")) for one in content.get("errors", [])]
+        return queue_error(content["code"], content["detail"], issues)
+    except (AttributeError, KeyError, TypeError):
+        return None
+
+
+def _json_of(body: bytes) -> Any:
+    try:
+        return json.loads(body.decode())
+    except ValueError:
+        return None

@@ -1,0 +1,85 @@
+"""Runs the slots of a worker as asyncio tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, TypeAlias
+
+from ._engine import awaited
+from ._errors import ClientClosedError, ClientDrainingError
+from ._outcomes import outcomes_of, settle_all
+from ._task import AsyncTask
+from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
+
+BatchHandler: TypeAlias = Callable[[list[AsyncTask[Any]]], Awaitable[object]]
+
+
+async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
+    """Supervises the slots until the client drains. If it is cancelled, it gives the running tasks back."""
+    running: set[asyncio.Task[None]] = set()
+
+    async def run(slot: Slot) -> None:
+        with contextlib.suppress(ClientDrainingError, ClientClosedError):
+            while not slot.is_hung:
+                await _run_once(worker, slot, handler)
+
+    def start(slot: Slot) -> None:
+        def end(task: asyncio.Task[None]) -> None:
+            running.discard(task)
+            worker.end(slot, None if task.cancelled() else task.exception())
+
+        task = asyncio.create_task(run(slot))
+        task.add_done_callback(end)
+        running.add(task)
+
+    try:
+        while (slots := worker.supervise()) is not None:
+            for slot in slots:
+                start(slot)
+            await asyncio.wait(running, timeout=TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+    except (Exception, asyncio.CancelledError):
+        worker.stop()
+        if running:
+            await asyncio.wait(running, timeout=GRACE_SECONDS)
+        raise
+    worker.stop()
+
+
+async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
+    leases = [lease for lease in await awaited(worker.take()) if lease.is_open]
+    tasks: list[AsyncTask[Any]] = [AsyncTask(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
+    if not tasks:
+        return
+
+    is_cancelled = False
+
+    async def handle() -> Sequence[object]:
+        worker.enter_handler()
+        try:
+            return outcomes_of(await handler(list(tasks)), len(tasks))
+        except (Exception, asyncio.CancelledError) as error:
+            return [error] * len(tasks)
+
+    def cancel_if_abandoned() -> None:
+        nonlocal is_cancelled
+        # Only once, because a second cancellation would interrupt the handler's cleanup.
+        if not is_cancelled and is_abandoned(tasks):
+            is_cancelled = handling.cancel()
+
+    def on_abort() -> None:
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(cancel_if_abandoned)
+
+    loop = asyncio.get_running_loop()
+    slot.tasks = tasks
+    # A task of its own gives the handler its own context, and its own cancellation.
+    handling = loop.create_task(handle())
+    for task in tasks:
+        task.signal._on_abort(on_abort)
+    await asyncio.wait({handling})
+    worker.leave_handler(slot)
+    if not handling.cancelled():
+        for answer in settle_all(tasks, handling.result()):
+            await awaited(answer)

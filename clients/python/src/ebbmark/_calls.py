@@ -1,0 +1,117 @@
+"""The calls that a caller waits for: operations of the API, and waits for a result or for an empty topic."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from ._call import Call
+from ._convert import from_json
+from ._errors import ClientClosedError, ResultTimeoutError, TaskFailedError, may_have_been_done, queue_error
+from ._link import pause_after, rest
+from ._topic import AnyTopic, Topic
+from .models import TaskInfo, TaskPage
+
+if TYPE_CHECKING:
+    from ._core import Core
+
+T = TypeVar("T")
+
+_LONG_POLLS = 32
+"""Each long poll takes a connection, and a server has 1,024 for all clients. Further waits take turns."""
+_LONG_POLL_SECONDS = 20.0
+_TURN_SECONDS = 0.125
+
+
+class Calls:
+    """A call is in hand while it runs, so a drain waits for it. After `close`, each call raises ClientClosedError."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._running: set[asyncio.Task[Any]] = set()
+        self._turns = asyncio.Semaphore(_LONG_POLLS)
+
+    def close(self) -> None:
+        for call in self._running:
+            call.cancel()
+
+    async def perform(self, call: Call, output: type[T]) -> T:
+        value: T = from_json(output, await self._track(self._send(call)))
+        return value
+
+    async def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
+        page = await self.perform(Call("GET", "/v1/topics/{}/tasks", [topic], {"messageId": message_id}), TaskPage)
+        if not page.tasks:
+            raise queue_error("task-not-found", f"The topic has no task with the message id {message_id!r}")
+        return page.tasks[0]
+
+    async def result(self, topic: Topic[Any, Any], id: str, timeout: float | None) -> Any:
+        """Waits until the task is settled."""
+        answer = await self._track(self._poll("/v1/topics/{}/tasks/{}", [topic, id], "waitMs", "settledAt", timeout))
+        if answer is None:
+            raise ResultTimeoutError(
+                f"Task {id} of {topic.name} was not settled within {timeout:g} s. It goes on; you can wait again."
+            )
+        task: TaskInfo = from_json(TaskInfo, answer)
+        if task.state != "done":
+            error = task.attempts[-1].error if task.state == "dead" and task.attempts else None
+            raise TaskFailedError(topic.name, id, task.state, task.reason, error)
+        return from_json(topic.result, task.result)
+
+    async def drained(self, topic: AnyTopic, timeout: float | None) -> bool:
+        return await self._track(self._poll("/v1/topics/{}", [topic], "drainedWaitMs", "drained", timeout)) is not None
+
+    async def _send(self, call: Call) -> Any:
+        core, target, content = self._core, call.target(), call.content()
+        return await core.link.call(
+            lambda: core.request(call.method, target, content, call.wait_seconds()),
+            retry_for=core.retry_for,
+            may_repeat=lambda error: call.is_repeatable or not may_have_been_done(error),
+        )
+
+    async def _poll(self, path: str, params: list[AnyTopic], option: str, until: str, timeout: float | None) -> Any:
+        """Repeats a long poll until the field `until` of its answer is true. Returns None after the time-out.
+
+        option: the name of the query's wait time.
+        """
+        loop = self._core.loop
+        deadline = math.inf if timeout is None else loop.time() + timeout
+
+        async def poll() -> Any:
+            while True:
+                async with self._turns:
+                    asked_at = loop.time()
+                    longest = _TURN_SECONDS if len(self._running) > _LONG_POLLS / 2 else _LONG_POLL_SECONDS
+                    wait = max(0.0, min(longest, deadline - asked_at))
+                    answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait))
+                if answer[until]:
+                    return answer
+                if loop.time() >= deadline:
+                    return None
+                if loop.time() - asked_at < wait / 2:
+                    await rest(pause_after(1))  # The server is about to stop.
+
+        try:
+            # Even a time-out of 0 leaves the server a second for one answer.
+            return await asyncio.wait_for(poll(), None if timeout is None else max(timeout, 1.0))
+        except asyncio.TimeoutError:
+            return None
+
+    async def _track(self, work: Coroutine[Any, Any, T]) -> T:
+        if self._core.is_closed:
+            work.close()
+            raise ClientClosedError
+        call = self._core.loop.create_task(work)
+        self._running.add(call)
+        self._core.hold()
+        try:
+            return await call
+        except asyncio.CancelledError:
+            if self._core.is_closed:
+                raise ClientClosedError from None
+            raise
+        finally:
+            self._running.discard(call)
+            self._core.let_go()

@@ -1,0 +1,196 @@
+"""Runs a handler in a child process, which the end of an attempt kills.
+
+The parent holds the lease. It sends the child a task, and relays each settlement of the child:
+
+    parent ──(task, payload type)──▶ child
+           ◀────(kind, fields)─────        any number of times
+           ────(error or None)────▶
+           ◀─────────None──────────        the child is ready for the next task
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import contextvars
+import multiprocessing
+import os
+import pickle
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any, Protocol
+
+from ._batcher import answer_to_come
+from ._errors import ClientDrainingError, EbbmarkError, invalid
+from ._lease import AbortSignal
+from ._outcomes import settle_all
+from ._task import Task
+
+if TYPE_CHECKING:
+    from multiprocessing.process import BaseProcess
+
+    from ._thread_slots import BatchHandler
+
+_POLL_SECONDS = 0.1
+_EXIT_SECONDS = 1.0
+
+
+class _Pipe(Protocol):
+    def send(self, obj: Any, /) -> None: ...
+    def recv(self) -> Any: ...
+    def poll(self, timeout: float, /) -> bool: ...
+    def close(self) -> None: ...
+
+
+def check_importable(handler: object) -> None:
+    try:
+        pickle.dumps(handler)
+    except Exception:
+        rule = "a function that a child process can import"
+        raise invalid("handler", repr(handler), rule, "a function at the top level of a module") from None
+
+
+class ChildProcess:
+    """The process of one slot. It serves one task after the other, and a new one replaces it when it has died."""
+
+    def __init__(self, handler: Callable[[Task[Any]], object], is_stopped: Callable[[], bool]) -> None:
+        self._handler = handler
+        self._is_stopped = is_stopped
+        self._child: tuple[BaseProcess, _Pipe] | None = None
+
+    def __enter__(self) -> Callable[[], BatchHandler]:
+        return self._prepare
+
+    def __exit__(self, *_: object) -> None:
+        if self._child is not None:
+            process, pipe = self._child
+            pipe.close()
+            process.join(_EXIT_SECONDS)
+        self._kill()
+
+    def _prepare(self) -> BatchHandler:
+        """Starts the process before the slot takes a task, so that its imports do not count against a time-out."""
+        if self._is_stopped():
+            raise ClientDrainingError
+        if self._child is None:
+            # A fork would copy the locks that other threads hold.
+            context = multiprocessing.get_context("spawn")
+            pipe, childs_end = context.Pipe()
+            process = context.Process(target=_serve, args=(self._handler, childs_end), name="ebbmark-handler")
+            process.start()
+            childs_end.close()
+            self._child = (process, pipe)
+            # Otherwise multiprocessing would wait for the child when the program ends.
+            atexit.register(self._kill)
+            self._receive(lambda: ClientDrainingError() if self._is_stopped() else None)
+        return self._handle
+
+    def _handle(self, tasks: list[Task[Any]]) -> None:
+        (task,) = tasks
+        self._send((task._wire, task._payload_type))
+        while (settlement := self._receive(lambda: task.signal.reason)) is not None:
+            self._send(task._settler.settle(*settlement).exception())
+        if not task.settled:
+            raise EbbmarkError("the handler's process failed to settle the task")
+
+    def _send(self, message: object) -> None:
+        assert self._child is not None
+        with contextlib.suppress(OSError):  # `_receive` finds out that the process has died.
+            self._child[1].send(message)
+
+    def _receive(self, reason_to_kill: Callable[[], Exception | None]) -> Any:
+        assert self._child is not None
+        process, pipe = self._child
+        with contextlib.suppress(EOFError, OSError):
+            while (reason := reason_to_kill()) is None:
+                if pipe.poll(_POLL_SECONDS):
+                    return pipe.recv()
+                if not process.is_alive():
+                    raise EOFError  # A child of the child keeps the pipe open.
+            self._kill()
+            raise reason
+        process.join(_EXIT_SECONDS)
+        self._kill()
+        raise EbbmarkError(f"the handler's process ended with exit code {process.exitcode}")
+
+    def _kill(self) -> None:
+        child, self._child = self._child, None
+        if child is not None:
+            atexit.unregister(self._kill)
+            process, pipe = child
+            _kill_group(process.pid)
+            process.kill()
+            process.join(_EXIT_SECONDS)
+            pipe.close()
+
+
+def _kill_group(leader: int | None) -> None:
+    """Kills the programs that a handler has started, too."""
+    if sys.platform != "win32" and leader is not None:
+        with contextlib.suppress(OSError):
+            os.killpg(leader, signal.SIGKILL)
+
+
+# ── in the child ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class _RemoteSettler:
+    def __init__(self, pipe: _Pipe) -> None:
+        self.signal = AbortSignal()
+        self.is_settled = False
+        self._pipe = pipe
+        self._lock = threading.Lock()
+
+    def settle(self, kind: str, fields: bytes) -> Future[None]:
+        with self._lock:
+            self._pipe.send((kind, fields))
+            error = self._pipe.recv()
+        answer: Future[None] = answer_to_come()
+        if error is None:
+            self.is_settled = self.is_settled or kind != "progress"
+            answer.set_result(None)
+        else:
+            answer.set_exception(error)
+        return answer
+
+
+def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
+    if sys.platform != "win32":
+        os.setpgid(0, 0)
+    # A terminal or systemd signals all processes of a worker. The parent decides when this one ends.
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda _number, _frame: None)
+    _die_with_parent()
+    with contextlib.suppress(EOFError, ConnectionError):
+        while True:
+            pipe.send(None)
+            wire, payload_type = pipe.recv()
+            task = Task[Any](wire, payload_type, _RemoteSettler(pipe))
+            try:
+                outcome = contextvars.copy_context().run(handler, task)
+            except Exception as error:
+                outcome = error
+            settle_all([task], [outcome])
+
+
+def _die_with_parent() -> None:
+    parent = multiprocessing.parent_process()
+    assert parent is not None
+    if sys.platform == "linux":
+        import fcntl
+
+        # The kernel kills the group when the parent's end of the pipe closes. A thread would need the global lock.
+        fcntl.fcntl(parent.sentinel, fcntl.F_SETOWN, -os.getpid())
+        fcntl.fcntl(parent.sentinel, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(parent.sentinel, fcntl.F_SETFL, fcntl.fcntl(parent.sentinel, fcntl.F_GETFL) | os.O_ASYNC)
+    else:
+        threading.Thread(target=_exit_after, args=(parent,), daemon=True).start()
+
+
+def _exit_after(parent: BaseProcess) -> None:
+    parent.join()
+    _kill_group(os.getpid())
+    os._exit(1)

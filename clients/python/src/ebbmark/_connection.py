@@ -1,0 +1,136 @@
+"""One connection to a server, with TLS and the tunnel through a proxy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+
+from ._http_parser import Answer, read_answer
+
+_ASKED_SECONDS = 5.0
+"""How long the server may take to answer, or to close, once it knows that the client waits no longer."""
+
+
+class Connection(asyncio.Protocol):
+    """One connection. It carries one call at a time."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, tls: ssl.SSLContext | None, host: str, tunnel: bytes | None
+    ) -> None:
+        """Tunnel: the CONNECT request, if the other end is a proxy."""
+        self._loop = loop
+        self._tunnel = tunnel
+        """None once the proxy has accepted the request."""
+        self._received = bytearray()
+        self._answer: asyncio.Future[Answer] | None = None
+        self._transport: asyncio.Transport | None = None
+        self.is_open = False
+        self._error: Exception = ConnectionResetError("the connection was closed")
+        """Why it is closed."""
+        self.ready: asyncio.Future[None] = loop.create_future()
+        """Done once a call can go out."""
+        # asyncio's own TLS cannot close one half.
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls = None if tls is None else tls.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport)
+        self._transport = transport
+        self.is_open = True
+        if self._tunnel is not None:
+            transport.write(self._tunnel)
+        elif self._tls is None:
+            self.ready.set_result(None)
+        else:
+            self._shake_hands(self._tls)
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            if self._tunnel is not None:
+                self._enter_tunnel(data)
+            elif self._tls is not None:
+                self._incoming.write(data)
+                if not self.ready.done():
+                    self._shake_hands(self._tls)
+                self._decrypt(self._tls)
+            else:
+                self._received += data
+            self._look(has_ended=False)
+        except (ValueError, ssl.SSLError) as error:
+            self.close(error)
+
+    def eof_received(self) -> None:
+        self._look(has_ended=True)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.close(exc)
+
+    async def call(self, request: bytes) -> Answer:
+        """Raises OSError, ValueError or ssl.SSLError if the connection ends before its answer."""
+        if not self.is_open or self._transport is None:
+            raise self._error
+        self._received.clear()
+        self._answer = self._loop.create_future()
+        if self._tls is None:
+            self._transport.write(request)
+        else:
+            self._tls.write(request)
+            self._transport.write(self._outgoing.read())
+        return await self._answer
+
+    def end_sending(self) -> None:
+        """Tells the server that the client waits no longer. The answer may still come."""
+        if not self.is_open or self._transport is None:
+            return
+        if self._tls is not None:
+            # It asks for more to read once it has written the notice that this half is closed.
+            with contextlib.suppress(ssl.SSLError):
+                self._tls.unwrap()
+            self._transport.write(self._outgoing.read())
+        self._transport.write_eof()
+        self._loop.call_later(_ASKED_SECONDS, self.close)
+
+    def close(self, error: Exception | None = None) -> None:
+        self._error = error or self._error
+        if self.is_open and self._transport is not None:
+            self.is_open = False
+            self._transport.abort()
+        for waiting in (self.ready, self._answer):
+            if waiting is not None and not waiting.done():
+                waiting.set_exception(self._error)
+                waiting.exception()  # Nobody may be waiting any more.
+
+    def _enter_tunnel(self, data: bytes) -> None:
+        self._received += data
+        # The answer to CONNECT ends with its head.
+        if (answer := read_answer(self._received, has_ended=True)) is None:
+            return
+        if answer.status >= 300:
+            raise ValueError(f"the proxy answered {answer.status}")
+        assert self._tls is not None
+        self._tunnel = None
+        self._shake_hands(self._tls)
+
+    def _shake_hands(self, tls: ssl.SSLObject) -> None:
+        try:
+            tls.do_handshake()
+            self.ready.set_result(None)
+        except ssl.SSLWantReadError:
+            pass
+        finally:
+            if self._transport is not None:
+                self._transport.write(self._outgoing.read())
+
+    def _decrypt(self, tls: ssl.SSLObject) -> None:
+        with contextlib.suppress(ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+            while self.ready.done() and (plain := tls.read(256 * 1024)):
+                self._received += plain
+
+    def _look(self, has_ended: bool) -> None:
+        if self._answer is None or self._answer.done():
+            return
+        answer = read_answer(self._received, has_ended)
+        if answer is not None:
+            self._answer.set_result(answer)

@@ -1,0 +1,56 @@
+"""Reads an answer of HTTP/1.1 from the bytes that have arrived."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+_HEAD_BYTES = 64 * 1024
+_LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)")
+_CHUNKED = re.compile(rb"\r\ntransfer-encoding:[ \t]*chunked")
+_CLOSE = re.compile(rb"\r\nconnection:[ \t]*close")
+
+
+class Answer(NamedTuple):
+    status: int
+    body: bytes
+    keeps: bool
+    """Whether the connection can carry another call."""
+
+
+def read_answer(data: bytearray, has_ended: bool) -> Answer | None:
+    """The answer that the data holds; None while some of it is missing. Raises ValueError if it is not HTTP."""
+    end = data.find(b"\r\n\r\n")
+    if end < 0:
+        if len(data) > _HEAD_BYTES or (data and not data.startswith(b"HTTP/"[: len(data)])):
+            raise ValueError("does not speak HTTP")
+        return None
+    head = bytes(data[:end]).lower()
+    status = int(head[9:12])
+    if status < 200:
+        del data[: end + 4]
+        return read_answer(data, has_ended)
+    start = end + 4
+    keeps = head.startswith(b"http/1.1") and _CLOSE.search(head) is None
+    if status in (204, 304):
+        return Answer(status, b"", keeps)
+    if _CHUNKED.search(head):
+        body = _read_chunks(data, start)
+        return None if body is None else Answer(status, body, keeps)
+    if length := _LENGTH.search(head):
+        stop = start + int(length[1])
+        return Answer(status, bytes(data[start:stop]), keeps) if len(data) >= stop else None
+    return Answer(status, bytes(data[start:]), False) if has_ended else None
+
+
+def _read_chunks(data: bytearray, at: int) -> bytes | None:
+    chunks: list[bytes] = []
+    while (line := data.find(b"\r\n", at)) >= 0:
+        size = int(bytes(data[at:line]).split(b";")[0], 16)
+        at = line + 2
+        if size == 0:
+            # Trailers may follow, up to an empty line.
+            return b"".join(chunks) if data.find(b"\r\n\r\n", line) >= 0 else None
+        chunks.append(bytes(data[at : at + size]))
+        at += size + 2
+    return None

@@ -1,0 +1,83 @@
+"""A lease as the client knows it, and the signal that tells a handler that its attempt has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from ._engine import wait_for
+from ._errors import AttemptEndedError
+from ._json import Duration, encode
+
+if TYPE_CHECKING:
+    from . import _wire as wire
+
+
+class AbortSignal:
+    """Aborts when the attempt ends without the handler: by a time-out, a cancel, a purge, a drain or a lost lease."""
+
+    def __init__(self) -> None:
+        self._ended: concurrent.futures.Future[AttemptEndedError] = concurrent.futures.Future()
+
+    @property
+    def aborted(self) -> bool:
+        return self._ended.done()
+
+    @property
+    def reason(self) -> AttemptEndedError | None:
+        """Its `code` says what has ended the attempt. None while the attempt goes on."""
+        return self._ended.result() if self._ended.done() else None
+
+    def raise_if_aborted(self) -> None:
+        """Raises the reason. Call this between the steps of long work."""
+        if reason := self.reason:
+            raise reason
+
+    def wait(self, timeout: Duration | None = None) -> bool:
+        """Blocks until the signal aborts, at most so many seconds. Returns `aborted`. Use it in place of a sleep."""
+        with contextlib.suppress(concurrent.futures.TimeoutError):
+            wait_for(self._ended, timeout)
+        return self.aborted
+
+    def _abort(self, reason: AttemptEndedError) -> None:
+        if not self._ended.done():
+            self._ended.set_result(reason)
+
+    def _on_abort(self, callback: Callable[[], object]) -> None:
+        """The callback runs on the engine's thread, or at once if the signal has aborted."""
+        self._ended.add_done_callback(lambda _: callback())
+
+
+class Lease:
+    """A task that this client has leased. Only the engine's thread changes it. Its times are by the engine's clock."""
+
+    def __init__(self, task: wire.LeasedTask, leased_at: float, lease_seconds: float) -> None:
+        self.task = task
+        self.id_field = b'"leaseId":' + encode(task["leaseId"], "leaseId")
+        self.signal = AbortSignal()
+        self.leased_at = leased_at
+        self.ends_at = leased_at + lease_seconds
+        self.max_run_ms = task.get("maxRunMs")
+        """The time-out of the task or its topic. It counts from `leased_at`."""
+        self.started_at: float | None = None
+        """When a handler got the task, if its subscriber has a time-out."""
+        self.timer: asyncio.TimerHandle | None = None
+        """Ends the attempt at the earlier time-out."""
+        self.is_extending = False
+        self.is_settled = False
+        """Whether a settlement is on its way, or was accepted."""
+        self.is_over = False
+        """Whether the client has nothing more to do with the task."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the worker can still settle the task."""
+        return not self.is_settled and not self.is_over
+
+
+def safe_id(task: wire.LeasedTask) -> str:
+    """The id without the message id behind the ~, which may be an address with a password in it."""
+    return task["id"].split("~", 1)[0]

@@ -1,0 +1,227 @@
+"""Keeps the leases of one subscriber: extends them, settles them, and ends each attempt in one place."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, NamedTuple
+
+from ._batcher import Item, answer_to_come
+from ._errors import AttemptEndedError, LeaseLostError, QueueError, is_refusal, queue_error
+from ._json import encode_fields
+from ._lease import Lease, safe_id
+from ._log import log
+
+if TYPE_CHECKING:
+    from . import _wire as wire
+    from ._core import Core
+
+MOST_TASKS = 1000
+"""That one call may lease or extend."""
+_BEATS = 8
+
+
+class LeaseTimes(NamedTuple):
+    """In seconds."""
+
+    lease: float
+    lead: float
+    """How long before its end a lease is extended."""
+    max_run: float | None
+    """The subscriber's time-out."""
+
+
+class LeaseKeeper:
+    """A lease is open, then settled, then over. It goes from open to over if the server has ended it.
+
+    `abort` ends an attempt that the handler has not ended. A refused settlement makes the lease open again.
+    """
+
+    def __init__(self, core: Core, times: LeaseTimes) -> None:
+        self.core = core
+        self.leases: set[Lease] = set()
+        self._times = times
+        self._loop = core.loop
+        self._beat: asyncio.TimerHandle | None = None
+        self._extensions: set[asyncio.Task[None]] = set()
+
+    def _hold(self, task: wire.LeasedTask) -> Lease:
+        lease = Lease(task, self._loop.time(), self._times.lease)
+        self.leases.add(lease)
+        self.core.hold()
+        self.core.watcher.add(lease, self._lose)
+        self._set_timer(lease)
+        if self._beat is None:
+            self._extend_due()
+        return lease
+
+    def _end(self, lease: Lease) -> None:
+        if not lease.is_over:
+            lease.is_over = True
+            if lease.timer is not None:
+                lease.timer.cancel()
+            self.leases.discard(lease)
+            self.core.watcher.discard(lease)
+            self.core.let_go()
+
+    # ── ending attempts ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def abort(self, lease: Lease, reason: AttemptEndedError, kind: str | None = None, fields: bytes = b"") -> None:
+        """Ends an open attempt, and tells its handler.
+
+        kind, fields: the settlement that tells the server. Without one, the server has ended the lease itself.
+        """
+        if not lease.is_open:
+            return
+        if kind is None:
+            self._end(lease)
+        else:
+            self._settle_quietly(lease, kind, fields)
+        lease.signal._abort(reason)
+
+    def _lose(self, lease: Lease, reason: AttemptEndedError) -> None:
+        if lease.is_open and reason.code in ("lease-lost", "timed-out"):
+            log.warning("lost task %s of %s: %s", safe_id(lease.task), lease.task["topic"], reason)
+        self.abort(lease, reason)
+
+    def start(self, lease: Lease) -> None:
+        """Starts the subscriber's time-out."""
+        lease.started_at = self._loop.time()
+        self._set_timer(lease)
+
+    def _set_timer(self, lease: Lease) -> None:
+        if lease.timer is not None:
+            lease.timer.cancel()
+        own = theirs = math.inf
+        if lease.started_at is not None and self._times.max_run is not None:
+            own = lease.started_at + self._times.max_run
+        if lease.max_run_ms is not None:
+            theirs = lease.leased_at + lease.max_run_ms / 1000
+        if min(own, theirs) < math.inf and not lease.is_over:
+            seconds = (self._times.max_run or 0) if own < theirs else (lease.max_run_ms or 0) / 1000
+            lease.timer = self._loop.call_at(min(own, theirs), self._time_out, lease, seconds)
+
+    def _time_out(self, lease: Lease, seconds: float) -> None:
+        detail = f"the attempt ran for longer than its time-out of {seconds:g} s"
+        if lease.is_open:
+            log.warning("timed out task %s of %s after %g s", safe_id(lease.task), lease.task["topic"], seconds)
+        self.abort(lease, AttemptEndedError("timed-out", detail), "nack", encode_fields(reason=detail, timedOut=True))
+
+    # ── extending ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _extend_due(self) -> None:
+        """Looks at all leases several times in each lead, and extends those that are near their end in one call."""
+        self._beat = None
+        if not self.leases:
+            return
+        self._beat = self._loop.call_later(self._times.lead / _BEATS, self._extend_due)
+        now = self._loop.time()
+        due: list[Lease] = []
+        for lease in [lease for lease in self.leases if lease.is_open]:
+            if now >= lease.ends_at:
+                self._lose(
+                    lease, AttemptEndedError("lease-lost", "the lease ran out before the client could extend it")
+                )
+            elif now >= lease.ends_at - self._times.lead and not lease.is_extending:
+                lease.is_extending = True
+                due.append(lease)
+        for at in range(0, len(due), MOST_TASKS):
+            # The loop itself keeps only weak references to tasks.
+            call = self._loop.create_task(self._extend(due[at : at + MOST_TASKS]))
+            self._extensions.add(call)
+            call.add_done_callback(self._extensions.discard)
+
+    async def _extend(self, due: list[Lease]) -> None:
+        asked_at = self._loop.time()
+        texts = [b'{%s,"leaseMs":%d}' % (lease.id_field, self._times.lease * 1000) for lease in due]
+        try:
+            # An extension that comes after the end of the lease would help nobody.
+            answer = await self.core.settle({"extend": texts}, self._times.lead)
+        except Exception as error:
+            log.warning("failed to extend %d leases: %s", len(due), error)
+            return
+        finally:
+            for lease in due:
+                lease.is_extending = False
+        for lease, outcome in zip(due, answer["extend"], strict=True):
+            if outcome["ok"]:
+                lease.ends_at = asked_at + self._times.lease
+                lease.max_run_ms = outcome.get("maxRunMs")
+                self._set_timer(lease)
+            elif isinstance(refusal := _refusal(outcome), AttemptEndedError):
+                self._lose(lease, refusal)
+
+    # ── settling ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def settle(self, lease: Lease, kind: str, fields: bytes, answer: Future[None]) -> None:
+        """Settles a task.
+
+        kind: the list of the settle call that the item goes into.
+        fields: of the item, as JSON, each followed by a comma.
+        """
+        if reason := lease.signal.reason:
+            answer.set_exception(AttemptEndedError(reason.code, reason.detail))
+        elif not lease.is_open:
+            answer.set_exception(QueueError("task-settled", "this worker has settled the task already"))
+        else:
+            lease.is_settled = kind != "progress"
+            settled: Future[wire.Settled] = answer_to_come()
+            settled.add_done_callback(lambda _: self._settled(lease, kind, settled, answer))
+            self.core.settlements.add(Item(kind, b"{%s%s}" % (fields, lease.id_field), settled))
+
+    def _settled(self, lease: Lease, kind: str, settled: Future[wire.Settled], answer: Future[None]) -> None:
+        error = settled.exception()
+        if error is None and not settled.result()["ok"]:
+            error = _refusal(settled.result())
+        if isinstance(error, AttemptEndedError):
+            self._end(lease)
+            lease.signal._abort(AttemptEndedError(error.code, error.detail))
+        elif kind != "progress":
+            if error is not None and is_refusal(error) and not lease.signal.aborted:
+                # A smaller result may follow, or a failure.
+                lease.is_settled = False
+                self._set_timer(lease)
+            else:
+                self._end(lease)
+        if error is None:
+            answer.set_result(None)
+        else:
+            answer.set_exception(error)
+
+    def release(self, lease: Lease, fields: bytes = b"") -> Future[None]:
+        """Gives a task back that no handler has begun. The attempt does not count."""
+        return self._settle_quietly(lease, "release", fields)
+
+    def drop(self, lease: Lease, reason: str) -> None:
+        """Fails a task that the program let go of."""
+        self._settle_quietly(lease, "nack", encode_fields(reason=reason))
+
+    def _settle_quietly(self, lease: Lease, kind: str, fields: bytes) -> Future[None]:
+        """The future has no error: it is logged."""
+        answer: Future[None] = answer_to_come()
+        done: Future[None] = answer_to_come()
+
+        def report(_: object) -> None:
+            if (error := answer.exception()) and not isinstance(error, LeaseLostError):
+                log.warning(
+                    "failed to give back task %s: %s; it returns when its lease ends", safe_id(lease.task), error
+                )
+                self._end(lease)
+            done.set_result(None)
+
+        if lease.is_open:
+            answer.add_done_callback(report)
+            self.settle(lease, kind, fields, answer)
+        else:
+            done.set_result(None)
+        return done
+
+
+def _refusal(outcome: wire.Settled) -> QueueError:
+    code, detail = outcome.get("code", "internal"), outcome.get("detail", "")
+    if code == "run-limit":
+        return AttemptEndedError("timed-out", detail)
+    if code in ("lease-lost", "lease-invalid"):
+        return AttemptEndedError(outcome.get("cause", "lease-lost"), detail)
+    return queue_error(code, detail)

@@ -1,0 +1,76 @@
+"""Learns within a second that the server has ended a lease, by a long poll for all leases of a client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from ._errors import AttemptEndedError, EbbmarkError
+from ._json import encode
+
+if TYPE_CHECKING:
+    from ._core import Core
+    from ._lease import Lease
+
+_TICK_SECONDS = 0.5
+_MIN_AGE_SECONDS = 0.25
+"""Quick tasks end before this age, and so cost no call."""
+_WAIT_SECONDS = 20.0
+_CALL_LEASES = 1000
+
+
+class LeaseWatcher:
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._leases: dict[str, tuple[Lease, Callable[[Lease, AttemptEndedError], None]]] = {}
+        self._watched: set[str] = set()
+        """The lease ids of the calls that are under way."""
+        self._calls: set[asyncio.Task[None]] = set()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def add(self, lease: Lease, on_ended: Callable[[Lease, AttemptEndedError], None]) -> None:
+        self._leases[lease.task["leaseId"]] = (lease, on_ended)
+        if self._timer is None:
+            self._timer = self._core.loop.call_later(_TICK_SECONDS, self._tick)
+
+    def discard(self, lease: Lease) -> None:
+        self._leases.pop(lease.task["leaseId"], None)
+
+    def close(self) -> None:
+        self._leases.clear()
+        self._cancel_calls()
+
+    def _tick(self) -> None:
+        if not self._leases:
+            self._timer = None
+            self._cancel_calls()
+            return
+        loop = self._core.loop
+        self._timer = loop.call_later(_TICK_SECONDS, self._tick)
+        open_leases = {id: lease for id, (lease, _) in self._leases.items() if lease.is_open}
+        cutoff = loop.time() - _MIN_AGE_SECONDS
+        if any(lease.leased_at <= cutoff and id not in self._watched for id, lease in open_leases.items()):
+            self._cancel_calls()
+            ids = list(open_leases)
+            self._watched = set(ids)
+            self._calls = {
+                loop.create_task(self._watch(ids[at : at + _CALL_LEASES])) for at in range(0, len(ids), _CALL_LEASES)
+            }
+
+    def _cancel_calls(self) -> None:
+        for call in self._calls:
+            call.cancel()
+        self._calls, self._watched = set(), set()
+
+    async def _watch(self, ids: list[str]) -> None:
+        body = encode({"leaseIds": ids, "waitMs": round(_WAIT_SECONDS * 1000)}, "leaseIds")
+        # After an error the next tick calls again. Extensions also find out that a lease has ended, only later.
+        with contextlib.suppress(EbbmarkError):
+            answer = await self._core.request("POST", "/v1/leases/watch", body, _WAIT_SECONDS)
+            for ended in answer["ended"]:
+                if entry := self._leases.get(ended["leaseId"]):
+                    lease, on_ended = entry
+                    on_ended(lease, AttemptEndedError(ended["cause"], ended["detail"]))
+        self._watched.difference_update(ids)

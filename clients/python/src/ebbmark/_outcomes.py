@@ -1,0 +1,56 @@
+"""Turns what a handler returned or raised into the settlements of its tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import Future
+from typing import Any, cast
+
+from ._batcher import answer_to_come
+from ._errors import EbbmarkError, UnrecoverableError, invalid, is_refusal
+from ._log import log
+from ._task import BaseTask
+
+
+def outcomes_of(returned: object, count: int) -> Sequence[object]:
+    """One outcome for each task of a batch: a result, or an exception. Raises QueueError `invalid-input`."""
+    if returned is None:
+        return [None] * count
+    outcomes = cast("Sequence[object]", returned) if isinstance(returned, (list, tuple)) else ()
+    if len(outcomes) == count:
+        return outcomes
+    shown = repr(returned)
+    raise invalid("outcomes", shown, f"None, or a list of {count} results or exceptions", '["sent", ValueError()]')
+
+
+def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> list[Future[None]]:
+    """Settles each task that is still open. The futures have no errors: they are logged."""
+    logged: set[int] = set()
+    answers: list[Future[None]] = []
+    for task, outcome in zip(tasks, outcomes, strict=True):
+        if isinstance(outcome, BaseException) and not task.signal.aborted and id(outcome) not in logged:
+            logged.add(id(outcome))
+            log.warning("the handler failed on %r", task, exc_info=outcome)
+        if not task.settled and not task.signal.aborted:
+            answers.append(answer_to_come())
+            _settle(task, outcome, answers[-1])
+    return answers
+
+
+def _settle(task: BaseTask[Any], outcome: object, done: Future[None], is_retry: bool = False) -> None:
+    def finish(error: BaseException | None) -> None:
+        if error is not None and not task.signal.aborted:
+            log.warning("failed to settle %r: %s", task, error)
+            if is_refusal(error) and not task.settled and not is_retry:
+                # The same result would be refused after every further attempt.
+                _settle(task, error if is_failure else UnrecoverableError(str(error)), done, True)
+                return
+        done.set_result(None)
+
+    is_failure = isinstance(outcome, BaseException)
+    try:
+        answer = task._fail(outcome) if is_failure else task._success(outcome)
+    except EbbmarkError as error:
+        finish(error)
+    else:
+        answer.add_done_callback(lambda _: finish(answer.exception()))

@@ -1,0 +1,75 @@
+"""Runs the slots of a worker as threads."""
+
+from __future__ import annotations
+
+import contextvars
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, suppress
+from typing import Any, TypeAlias
+
+from ._errors import ClientClosedError, ClientDrainingError
+from ._outcomes import outcomes_of, settle_all
+from ._task import Task
+from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker
+
+BatchHandler: TypeAlias = Callable[[list[Task[Any]]], object]
+Runner: TypeAlias = AbstractContextManager[Callable[[], BatchHandler]]
+"""Lives as long as its slot. Its function returns the handler, once that is ready for a task."""
+
+
+def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
+    """Supervises the slots in the calling thread, until the client drains. Signal handlers run meanwhile."""
+    context = contextvars.copy_context()
+    ended = threading.Event()
+    threads: list[threading.Thread] = []
+
+    def run(slot: Slot) -> None:
+        failure: BaseException | None = None
+        try:
+            with suppress(ClientDrainingError, ClientClosedError), new_runner() as prepare:
+                while not slot.is_hung:
+                    _run_once(worker, slot, prepare(), context.copy())
+        except BaseException as error:
+            failure = error
+        worker.end(slot, failure)
+        ended.set()
+
+    try:
+        while (slots := worker.supervise()) is not None:
+            # Not an executor's threads: a program that ends would wait for their handlers.
+            added = [threading.Thread(target=run, args=(slot,), name="ebbmark-slot", daemon=True) for slot in slots]
+            for thread in added:
+                thread.start()
+            threads = [thread for thread in threads if thread.is_alive()] + added
+            ended.wait(TICK_SECONDS)
+            ended.clear()
+    except BaseException:
+        worker.stop()
+        deadline = time.monotonic() + GRACE_SECONDS
+        for thread in threads:
+            thread.join(max(0, deadline - time.monotonic()))
+        raise
+    worker.stop()
+
+
+def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contextvars.Context) -> None:
+    leases = [lease for lease in worker.take().result() if lease.is_open]
+    tasks: list[Task[Any]] = [Task(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
+    if not tasks:
+        return
+    slot.tasks = tasks
+    context.run(worker.enter_handler)
+    outcomes: Sequence[object]
+    fatal: BaseException | None = None
+    try:
+        outcomes = outcomes_of(context.run(handler, list(tasks)), len(tasks))
+    except BaseException as error:
+        outcomes = [error] * len(tasks)
+        fatal = error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None
+    worker.leave_handler(slot)
+    for answer in settle_all(tasks, outcomes):
+        answer.result()
+    if fatal is not None:
+        raise fatal

@@ -1,0 +1,42 @@
+"""A topic together with the types of its payloads and results."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+
+if TYPE_CHECKING:
+    # Defaults let untyped code pass strict checks. The standard library has them from Python 3.13 on.
+    import typing_extensions
+
+    Payload = typing_extensions.TypeVar("Payload", default=Any)
+    Result = typing_extensions.TypeVar("Result", default=Any)
+else:
+    Payload = TypeVar("Payload")
+    Result = TypeVar("Result")
+
+
+@dataclass(frozen=True)
+class Topic(Generic[Payload, Result]):
+    """Stands in for the name of a topic or a prefix, and tells type checkers its types.
+
+    welcome = Topic("mail/welcome", payload=Mail, result=Receipt)
+
+    The client rebuilds dataclasses, pydantic models and msgspec structs from their JSON. Other types, such as a
+    `TypedDict` or `list[str]`, only inform the type checker.
+    """
+
+    name: str
+    payload: type[Payload] | None = None
+    result: type[Result] | None = None
+
+    def matches(self, name: str) -> bool:
+        """Whether the topic with this name is this topic, or has this prefix."""
+        return name.startswith(self.name[:-1]) if self.name.endswith("*") else name == self.name
+
+
+AnyTopic: TypeAlias = str | Topic[Any, Any]
+
+
+def as_topic(topic: AnyTopic) -> Topic[Any, Any]:
+    return topic if isinstance(topic, Topic) else Topic(topic)

@@ -1,0 +1,145 @@
+"""The slots of one `run`, whether they are threads or asyncio tasks, and the handlers that hang in them."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Sequence
+from concurrent.futures import Future
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ._batcher import answer_to_come
+from ._errors import count_in
+from ._json import Duration, seconds
+from ._lease import Lease
+from ._lease_keeper import MOST_TASKS
+from ._leasing import Leasing, take_batch
+from ._log import log
+from ._task import BaseTask
+
+if TYPE_CHECKING:
+    from ._base import BaseSubscriber
+
+TICK_SECONDS = 0.25
+GRACE_SECONDS = 1.0
+"""How long a handler may take to return after its attempt has ended."""
+
+handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", default=())
+"""The clients whose handlers have called the running code."""
+
+
+class Health(NamedTuple):
+    healthy: bool
+    """False while as many handlers hang as a worker has slots. Restart the process then."""
+    running: int
+    """Handlers that work on a task."""
+    hung: int
+    """Handlers that have not returned, although their attempts ended more than a second ago."""
+
+
+@dataclass(eq=False)
+class Slot:
+    """Runs one handler after the other, until no task will come or a handler hangs."""
+
+    tasks: Sequence[BaseTask[Any]] = ()
+    """Those of the running handler."""
+    overdue_since: float | None = None
+    is_hung: bool = False
+    has_ended: bool = False
+
+
+def is_abandoned(tasks: Sequence[BaseTask[Any]]) -> bool:
+    """Whether a handler should stop: no task of its own is open, and one ended without it."""
+    return any(task.signal.aborted for task in tasks) and all(task.signal.aborted or task.settled for task in tasks)
+
+
+class Worker:
+    """A new slot replaces a hung one, until twice as many hang as the worker has slots. Python cannot end a thread."""
+
+    def __init__(self, subscriber: BaseSubscriber[Any, Any], concurrency: int, size: int, wait: Duration) -> None:
+        self.subscriber = subscriber
+        self._concurrency = count_in(concurrency, "concurrency", 1, MOST_TASKS)
+        self._size = count_in(size, "size", 1, MOST_TASKS)
+        self._wait = seconds(wait, "wait")
+        self.leasing = Leasing(subscriber._client._use(), subscriber._options)
+        self._engine = self.leasing.core.engine
+        self._slots: list[Slot] = []
+        self._lock = threading.Lock()
+        self._error: BaseException | None = None
+
+    def health(self) -> Health:
+        slots = [slot for slot in self._slots if not slot.has_ended]
+        hung = sum(slot.is_hung for slot in slots)
+        return Health(hung < self._concurrency, sum(bool(slot.tasks) and not slot.is_hung for slot in slots), hung)
+
+    def stop(self) -> None:
+        """Gives back the running tasks, and ends the slots."""
+        self._engine.submit(self.leasing.shut_down)
+
+    # ── called by slots ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def take(self) -> Future[list[Lease]]:
+        """The future fails with ClientDrainingError or ClientClosedError once no task will come."""
+        batch: Future[list[Lease]] = answer_to_come()
+        self._engine.submit(take_batch, self.leasing, self._size, self._wait, batch)
+        return batch
+
+    def enter_handler(self) -> None:
+        """Call this in a context of the handler's own."""
+        handling.set((*handling.get(), self.subscriber._client))
+
+    def leave_handler(self, slot: Slot) -> None:
+        with self._lock:
+            slot.tasks, slot.overdue_since = (), None
+
+    def end(self, slot: Slot, error: BaseException | None) -> None:
+        with self._lock:
+            slot.has_ended = True
+            if not slot.is_hung:
+                self._error = self._error or error
+                self._engine.submit(self.leasing.core.count_slots, -1)
+
+    # ── called by the supervisor, once in each tick ─────────────────────────────────────────────────────────────────
+
+    def supervise(self) -> list[Slot] | None:
+        """Returns the slots to start, or None if the work is over. Raises the error that has ended a slot."""
+        with self._lock:
+            if self._error is not None:
+                raise self._error
+            self._slots = [slot for slot in self._slots if not slot.has_ended]
+            for slot in self._slots:
+                if not slot.is_hung:
+                    self._check(slot)
+            hung = sum(slot.is_hung for slot in self._slots)
+            active = len(self._slots) - hung
+            if self.leasing.is_stopped:
+                return [] if active else None
+            added = [Slot() for _ in range(self._concurrency - active)] if hung < 2 * self._concurrency else []
+            if added:
+                self._slots = [*self._slots, *added]
+                self._engine.submit(self.leasing.core.count_slots, len(added))
+            return added
+
+    def _check(self, slot: Slot) -> None:
+        if not slot.tasks or not (self.leasing.core.is_closed or is_abandoned(slot.tasks)):
+            return
+        slot.overdue_since = slot.overdue_since or time.monotonic()
+        if time.monotonic() - slot.overdue_since < GRACE_SECONDS:
+            return
+        slot.is_hung = True
+        self._engine.submit(self.leasing.core.count_slots, -1)
+        task, health = slot.tasks[0], self.health()
+        log.error(
+            "the handler of %r hangs: it has not returned after the end of its attempt (%s). %d handlers hang%s",
+            task,
+            task.signal.reason or "the client is closed",
+            health.hung,
+            "" if health.healthy else "; the worker is unhealthy, restart it",
+        )
+
+
+def health_of(workers: Sequence[Worker]) -> Health:
+    each = [worker.health() for worker in workers]
+    return Health(all(one.healthy for one in each), sum(one.running for one in each), sum(one.hung for one in each))

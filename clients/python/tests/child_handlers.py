@@ -1,0 +1,21 @@
+"""The handler of `test_child_processes`, in a module that is quick to import."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+from ebbmark import Task
+
+
+def handle(task: Task[str]) -> int:
+    if task.payload == "computes":
+        helper = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(1000)"])
+        task.save_progress([os.getpid(), helper.pid])
+        sum(range(10**10))  # Holds the global lock for minutes.
+    if task.payload == "crashes":
+        os._exit(7)
+    if task.payload == "raises":
+        raise KeyError("to")
+    return os.getpid()

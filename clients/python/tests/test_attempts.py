@@ -1,0 +1,180 @@
+"""How attempts end: signals, time-outs, hung handlers, snoozes, errors and batches."""
+
+from __future__ import annotations
+
+import contextvars
+import socket
+import threading
+from collections.abc import Callable
+
+import pytest
+from support import PATIENCE, Proxy, eventually, in_background
+
+from ebbmark import AttemptEndedError, Client, NewTask, Task, TaskFailedError, UnrecoverableError
+
+ENDINGS: dict[str, Callable[[Client, Task], object]] = {
+    "cancelled": lambda client, task: client.cancel(task.topic, task.id),
+    "purged": lambda client, task: client.purge(task.topic),
+    "aborted": lambda client, task: client.end_attempt(task.topic, task.id),
+}
+
+
+@pytest.mark.parametrize("code", ENDINGS)
+def test_the_signal_aborts_without_an_extension(client: Client, topic: str, code: str) -> None:
+    client.publisher().publish(topic, 1)
+    task = client.subscriber(topic, lease_time=3600).next_task()
+    assert not task.signal.wait(0)
+    ENDINGS[code](client, task)
+    assert task.signal.wait(PATIENCE)
+    for call in (task.signal.raise_if_aborted, task.success):
+        with pytest.raises(AttemptEndedError) as caught:
+            call()
+        assert caught.value.code == code
+
+
+@pytest.mark.parametrize("of", ["task", "topic", "subscriber"])
+def test_a_time_out_fails_the_attempt(client: Client, topic: str, of: str) -> None:
+    client.configure(topic, max_run=0.2 if of == "topic" else None)
+    published = client.publisher().publish(topic, 1, max_attempts=1, max_run=0.2 if of == "task" else None)
+    task = client.subscriber(topic, lease_time=3600, max_run=0.2 if of == "subscriber" else 3600).next_task()
+    assert task.is_last_attempt
+    assert task.signal.wait(PATIENCE)
+    assert task.signal.reason is not None and task.signal.reason.code == "timed-out"
+    assert [one.outcome for one in client.task(topic, published.id, wait=60).attempts] == ["timed-out"]
+
+
+def test_a_worker_that_is_cut_off_loses_its_lease(proxy: Proxy, topic: str) -> None:
+    with Client(proxy.url) as client:
+        client.publisher().publish(topic, 1)
+        task = client.subscriber(topic, lease_time=0.3).next_task()
+        proxy.close()
+        assert task.signal.wait(PATIENCE)
+        assert task.signal.reason is not None and task.signal.reason.code == "lease-lost"
+
+
+def test_hung_handlers_are_reported_and_replaced_up_to_a_bound(
+    client: Client, topic: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    may_end = threading.Event()
+    subscriber = client.subscriber(topic)
+
+    def publish(payload: str) -> str:
+        id = client.publisher().publish(topic, payload).id
+        if payload == "hangs":
+            eventually(lambda: subscriber.health().running == 1)
+            client.cancel(topic, id)
+        return id
+
+    with in_background(client, subscriber.run, lambda task: task.payload == "hangs" and may_end.wait()):
+        publish("hangs")
+        assert client.result(topic, publish("works")) is False
+        assert subscriber.health() == client.health() == (False, 0, 1)
+        assert "the worker is unhealthy" in caplog.text
+        publish("hangs")
+        waiting = publish("works")
+        eventually(lambda: subscriber.health().hung == 2)
+        assert client.task(topic, waiting, wait=0.3).state == "ready"
+        may_end.set()
+        assert client.result(topic, waiting) is False
+        eventually(lambda: subscriber.health() == (True, 0, 0))
+
+
+def test_a_snooze_uses_no_attempt(client: Client, topic: str) -> None:
+    def handle(task: Task[int]) -> int | None:
+        if task.payload < 3:
+            task.snooze(0.01, payload=task.payload + 1)
+        return task.attempt
+
+    with in_background(client, client.subscriber(topic).run, handle):
+        assert client.publisher().publish(topic, 0, max_attempts=1).result() == 1
+
+
+def test_a_failure_keeps_its_class_code_causes_and_traceback(client: Client, topic: str) -> None:
+    def connect(task: Task) -> None:
+        try:
+            socket.create_connection(("127.0.0.1", 1))
+        except OSError as error:
+            raise LookupError from error
+
+    with in_background(client, client.subscriber(topic).run, connect), pytest.raises(TaskFailedError) as caught:
+        client.publisher().publish(topic, 1, max_attempts=1).result()
+    error = caught.value.error
+    assert error is not None and error.name == "LookupError"
+    assert "in connect" in (error.stack or "")
+    assert [(cause.name, cause.code) for cause in error.causes or []] == [("ConnectionRefusedError", "ECONNREFUSED")]
+    assert "Connection refused" in (caught.value.reason or ""), "an error without a message has that of its cause"
+
+
+def test_odd_errors_and_results_fail_only_their_tasks(client: Client, topic: str) -> None:
+    class Unprintable(Exception):
+        def __str__(self) -> str:
+            raise RuntimeError
+
+    looped = ValueError("\ud800" + "x" * 1_000_000)
+    looped.__cause__ = looped
+    errors = [Unprintable(), looped, GeneratorExit()]
+
+    def handle(task: Task[int]) -> object:
+        if task.payload < len(errors):
+            raise errors[task.payload]
+        return {1, 2}
+
+    with in_background(client, client.subscriber(topic).run, handle):
+        for index, said in enumerate(["Unprintable", r"ValueError: \?xxx", "GeneratorExit", "is not a JSON value"]):
+            with pytest.raises(TaskFailedError, match=said):
+                client.publisher().publish(topic, index, max_attempts=1).result()
+
+
+def test_a_task_does_not_see_the_context_of_the_one_before(client: Client, topic: str) -> None:
+    tenant = contextvars.ContextVar("tenant", default="none")
+
+    def handle(task: Task[str]) -> str:
+        before = tenant.get()
+        tenant.set(task.payload)
+        return before
+
+    with in_background(client, client.subscriber(topic).run, handle):
+        assert [client.publisher().publish(topic, name).result() for name in "ab"] == ["none", "none"]
+
+
+def test_prefetched_tasks_go_back_while_the_worker_is_busy(client: Client, topic: str) -> None:
+    client.publisher().publish_many(NewTask(topic, number) for number in range(20))
+    subscriber = client.subscriber(topic, prefetch=10)
+    first = subscriber.next_task()
+    eventually(lambda: client.topic(topic).counts.leased == 1)
+    first.success()
+    second = subscriber.next_task()
+    assert client.topic(topic).counts.leased <= 2, "it has learnt to prefetch less"
+    second.success()
+
+
+def test_a_batch_has_an_outcome_for_each_task(client: Client, topic: str) -> None:
+    client.publisher().publish_many(NewTask(topic, number, max_attempts=1) for number in range(9))
+    batches: list[list[int]] = []
+
+    def handle(tasks: list[Task[int]]) -> list[object]:
+        batches.append([task.payload for task in tasks])
+        if len(batches) == 1:
+            return ["a result", UnrecoverableError("its own error"), None]
+        if len(batches) == 2:
+            tasks[0].success("by hand")
+            raise ValueError("the error of all")
+        return ["too few"]
+
+    with in_background(client, lambda: client.subscriber(topic).run_batch(handle, size=3)):
+        assert client.drained(topic)
+        tasks = sorted(client.tasks(topic).tasks, key=lambda task: task.payload)
+    assert batches == [[0, 1, 2], [3, 4, 5], [6, 7, 8]]
+    ends = [task.result if task.state == "done" else task.reason for task in tasks]
+    assert ends[:6] == ["a result", "its own error", None, "by hand", "the error of all", "the error of all"]
+    assert all("a list of 3 results" in str(end) for end in ends[6:])
+
+
+def test_a_batch_waits_to_become_full(client: Client, topic: str) -> None:
+    def handle(tasks: list[Task]) -> list[int]:
+        return [len(tasks)] * len(tasks)
+
+    with in_background(client, lambda: client.subscriber(topic).run_batch(handle, size=2, wait=3600)):
+        first = client.publisher().publish(topic, 1)
+        eventually(lambda: client.task(topic, first.id).state == "leased")
+        assert client.publisher().publish(topic, 2).result() == first.result() == 2

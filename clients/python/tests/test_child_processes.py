@@ -1,0 +1,70 @@
+"""Handlers in child processes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+from child_handlers import handle
+from support import Server, eventually, in_background, running
+
+from ebbmark import AsyncClient, Client, QueueError, TaskFailedError
+
+
+def is_alive(pid: int) -> bool:
+    state = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], check=False, capture_output=True, text=True).stdout
+    return state.strip()[:1] not in ("", "Z")
+
+
+def test_a_child_serves_tasks_until_it_crashes_or_its_attempt_ends(client: Client, topic: str) -> None:
+    def run(payload: str) -> object:
+        return client.publisher().publish(topic, payload, max_attempts=1).result()
+
+    with in_background(client, client.subscriber(topic).run_in_processes, handle):
+        first = run("works")
+        with pytest.raises(TaskFailedError, match="KeyError: 'to'") as caught:
+            run("raises")
+        assert caught.value.error is not None and "child_handlers.py" in (caught.value.error.stack or "")
+        assert run("works") == first != os.getpid()
+        with pytest.raises(TaskFailedError, match="process ended with exit code 7"):
+            run("crashes")
+        id = client.publisher().publish(topic, "computes").id
+        pids = eventually(lambda: client.task(topic, id).progress)
+        client.cancel(topic, id)
+        eventually(lambda: not any(map(is_alive, pids)))
+        last = run("works")
+        assert client.health().hung == 0
+    assert isinstance(last, int) and not is_alive(last)
+
+
+WORKER = f"""
+import sys
+sys.path.insert(0, {str(Path(__file__).parent)!r})
+from child_handlers import handle
+from ebbmark import Client
+Client(sys.argv[1]).subscriber(sys.argv[2]).run_in_processes(handle)
+"""
+
+
+def test_children_end_with_a_worker_that_is_killed(client: Client, server: Server, topic: str) -> None:
+    with running(WORKER, server.url, topic) as worker:
+        id = client.publisher().publish(topic, "computes").id
+        pids = eventually(lambda: client.task(topic, id).progress)
+        worker.process.kill()
+        eventually(lambda: not any(map(is_alive, pids)))
+
+
+def test_an_asyncio_program_has_child_processes_too(server: Server, topic: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(server.url) as client:
+            with pytest.raises(QueueError, match="a function that a child process can import"):
+                await client.subscriber(topic).run_in_processes(lambda task: None)
+            worker = asyncio.create_task(client.subscriber(topic).run_in_processes(handle))
+            assert await (await client.publisher().publish(topic, "works")).result() != os.getpid()
+            await client.drain()
+            await worker
+
+    asyncio.run(main())

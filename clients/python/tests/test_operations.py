@@ -1,0 +1,132 @@
+"""The methods that manage a queue, and typed topics."""
+
+from __future__ import annotations
+
+import enum
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
+
+import pydantic
+import pytest
+from support import Proxy, Server, eventually
+
+from ebbmark import Client, ClientClosedError, QueueError, ServerUnreachableError, Topic, UnrecoverableError
+from ebbmark.models import Rate
+
+LATER = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+
+
+def test_settings_take_and_give_durations_and_times(client: Client, topic: str) -> None:
+    rate = Rate(tasks=100, per=timedelta(minutes=1), burst=5)
+    client.configure(f"{topic}/*", max_in_flight=3, cooldown=2)
+    settings = client.configure(f"{topic}/a", lease_time=1.5, rate=rate, blocked_until=LATER, cooldown=None).settings
+    assert (settings.lease_time, settings.rate, settings.blocked_until) == (timedelta(seconds=1.5), rate, LATER)
+    assert (settings.max_in_flight, settings.cooldown) == (3, None), "None removes a limit; an absent option keeps it"
+    assert client.configure(f"{topic}/a", unset=["cooldownMs"]).settings.cooldown == timedelta(seconds=2)
+    assert client.pause(f"{topic}/a").settings.paused
+    assert not client.resume(f"{topic}/a").settings.paused
+
+
+def test_the_life_of_a_task(client: Client, topic: str) -> None:
+    published = client.publisher().publish(topic, b"\xff", message_id="a/b?c#é", run_at=LATER)
+    task = client.task_by_message_id(topic, "a/b?c#é")
+    assert (task.id, task.payload, task.state, task.due_at) == (published.id, b"\xff", "delayed", LATER)
+    assert not client.drained(topic, timeout=0)
+    assert not client.why(topic).servable
+    assert client.reschedule(topic, task.id, delay=0, priority=9).priority == 9
+    client.subscriber(topic).next_task().fail(UnrecoverableError("no"))
+    assert client.drained(topic)
+    assert client.dead_letter_summary(prefix=topic).dead >= 1
+    assert [one.id for one in client.tasks(topic, state="dead", preview=True).tasks] == [task.id]
+    assert client.redrive(topic).redriven == 1
+    assert client.cancel(topic, task.id, reason="a & b").reason == "a & b"
+    assert client.task(topic, task.id, wait=1).state == "cancelled"
+    client.purge(topic, forget=True)
+    with pytest.raises(QueueError, match="not-found"):
+        client.task_by_message_id(topic, "other")
+
+
+def test_schedules(client: Client, topic: str) -> None:
+    for payload in (None, b"\x00", {"delayMs": 1}):
+        client.set_schedule("a/b", topic=Topic(topic), pattern="0 0 1 1 *", payload=payload, ttl=60)
+        schedule = client.schedule("a/b")
+        assert (schedule.payload, schedule.ttl, schedule.next[0].month) == (payload, timedelta(minutes=1), 1)
+    assert "a/b" in [one.name for one in client.schedules().schedules]
+    client.delete_schedule("a/b")
+
+
+def test_the_answers_for_operators_are_read(client: Client, topic: str) -> None:
+    client.publisher().publish(topic, 1)
+    task = client.subscriber(topic, worker="w").next_task()
+    assert task.id in [lease.id for lease in client.workers().leases]
+    assert client.cursors(topic).priorities[0].in_flight == 1
+    # The ranking may be a moment old.
+    eventually(lambda: topic in [one.topic for one in client.top_topics(prefix=topic, sort="leased").topics])
+    status = client.servers().servers[0].status
+    assert status is not None and status.started_at < datetime.now(timezone.utc)
+    assert not client.me().requires_keys
+    with pytest.raises(QueueError, match="forbidden: This server does not require keys"):
+        client.list_keys()
+
+
+def test_a_call_that_may_have_been_done_is_not_repeated(client: Client, proxy: Proxy, topic: str) -> None:
+    id = client.publisher().publish(topic, 1).id
+    with Client(proxy.url) as behind_proxy, ThreadPoolExecutor() as pool:
+        proxy.hold()
+        paused, cancelled = pool.submit(behind_proxy.pause, topic), pool.submit(behind_proxy.cancel, topic, id)
+        eventually(lambda: client.task(topic, id).state == "cancelled" and client.topic(topic).settings.paused)
+        proxy.cut()
+        proxy.release()
+        assert paused.result().settings.paused
+        assert isinstance(cancelled.exception(), ServerUnreachableError)
+
+
+def test_bad_arguments_and_a_closed_client(server: Server) -> None:
+    with Client(server.url) as client:
+        with pytest.raises(QueueError, match="'' is not a name or an id"):
+            client.purge("")
+        with pytest.raises(QueueError, match="is not a number of seconds"):
+            client.configure("a", backoff=-1)
+    with pytest.raises(ClientClosedError):
+        client.topics()
+
+
+class Size(enum.Enum):
+    SMALL = 1
+
+
+@dataclass
+class Line:
+    price: float
+    size: Size
+
+
+@dataclass
+class Order:
+    lines: list[Line]
+    gift: Line | None
+    span: tuple[int, float]
+    by_name: dict[str, Line] = field(default_factory=dict)
+
+
+class Receipt(pydantic.BaseModel):
+    at: datetime
+
+
+def test_typed_topics_rebuild_their_classes(client: Client, topic: str) -> None:
+    orders = Topic(f"{topic}/orders", payload=Order, result=Receipt)
+    subscriber = client.subscriber([Topic(f"{topic}/*", payload=Line), orders])
+    line = Line(20.0, Size.SMALL)
+    order = Order([line], line, (1, 2.0), {"a": line})
+    published = client.publisher().publish(orders, order)
+    task = subscriber.next_task()
+    assert repr(task.payload) == repr(order), "20.0 stays a float"
+    task.success(Receipt(at=LATER))
+    assert published.result() == client.result(orders, published.id) == Receipt(at=LATER)
+
+    client.publisher().publish(f"{topic}/other", {"price": 1, "size": 1, "of a newer publisher": True})
+    assert subscriber.next_task().payload == Line(1.0, Size.SMALL)
+    client.publisher().publish(f"{topic}/third", {"price": 1}, priority=9)
+    with pytest.raises(TypeError, match="size"):
+        _ = client.subscriber(Topic(f"{topic}/third", payload=Line)).next_task().payload

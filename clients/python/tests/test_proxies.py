@@ -1,0 +1,134 @@
+"""HTTP proxies between the client and its server."""
+
+from __future__ import annotations
+
+import select
+import socket
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+import trustme
+from support import Server, server_of_its_own
+
+from ebbmark import Client, NewTask, QueueError, ServerUnreachableError, Task
+
+LOGIN = "Basic YWRhOnNlY3JldA=="
+"""ada:secret"""
+
+
+@contextmanager
+def http_proxy(port: int, *, max_bytes: int = 2**20, login: str | None = None) -> Iterator[tuple[str, list[str]]]:
+    """A forward and reverse proxy for one server. Yields its host and port, and the request lines that it has seen."""
+    seen: list[str] = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            seen.append(self.requestline)
+            body = self.rfile.read(int(self.headers.get("content-length", 0)))
+            if self.headers["proxy-authorization"] != login:
+                self.send_error(407)
+            elif len(body) > max_bytes:
+                self.send_error(413)
+            elif self.command == "CONNECT":
+                self.tunnel()
+            else:
+                upstream = HTTPConnection("127.0.0.1", port)
+                target = urlsplit(self.path)._replace(scheme="", netloc="").geturl()
+                upstream.request(self.command, target, body, {"content-type": "application/json"} if body else {})
+                with upstream.getresponse() as answer:
+                    self.send_response(answer.status)
+                    self.end_headers()
+                    self.wfile.write(answer.read())
+                upstream.close()
+
+        do_GET = do_CONNECT = do_POST
+
+        def tunnel(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            with socket.create_connection(("127.0.0.1", port)) as far, suppress(OSError):
+                while True:
+                    source = select.select([self.connection, far], [], [])[0][0]
+                    if not (data := source.recv(65536)):
+                        return
+                    (self.connection if source is far else far).sendall(data)
+
+        def log_message(self, format: str, *_: object) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as proxy:
+        proxy.handle_error = lambda *_: None  # type: ignore[method-assign]
+        threading.Thread(target=proxy.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"127.0.0.1:{proxy.server_port}", seen
+        finally:
+            proxy.shutdown()
+
+
+@pytest.fixture(autouse=True)
+def no_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("http_proxy", "https_proxy", "no_proxy"):
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(name.upper(), raising=False)
+
+
+def test_calls_that_a_proxy_finds_too_large_are_split(client: Client, server: Server, topic: str) -> None:
+    text = "語" * 10_000
+    with http_proxy(server.port, max_bytes=100_000) as (address, _), Client(f"http://{address}") as behind_proxy:
+        behind_proxy.publisher().publish_many(NewTask(topic, [number, text]) for number in range(20))
+        with pytest.raises(QueueError, match="body-too-large: A proxy in front of"):
+            behind_proxy.publisher().publish(topic, text * 4)
+
+        def echo(tasks: list[Task]) -> list[str]:
+            behind_proxy.start_draining()
+            return [text] * len(tasks)
+
+        behind_proxy.subscriber(topic).run_batch(echo, size=20, wait=60)
+    tasks = client.tasks(topic).tasks
+    assert [(task.payload[0], task.attempt, task.result) for task in tasks] == [(n, 1, text) for n in range(20)]
+
+
+def test_http_proxy(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with http_proxy(server.port, login=LOGIN) as (address, seen):
+        monkeypatch.setenv("HTTP_PROXY", address)
+        with Client("http://queue.invalid") as client, pytest.raises(QueueError, match="status 407"):
+            client.publisher().publish(topic, 1)
+        monkeypatch.setenv("HTTP_PROXY", f"http://ada:secret@{address}")
+        with Client("http://queue.invalid") as client:
+            client.publisher().publish(topic, 1)
+        with Client(server.url) as client:
+            assert client.topic(topic).counts.ready == 1
+        monkeypatch.setenv("NO_PROXY", "example.org,queue.invalid")
+        with Client("http://queue.invalid", retry_for=0, timeout=1) as client, pytest.raises(ServerUnreachableError):
+            client.topics()
+        assert seen == ["POST http://queue.invalid/v1/tasks HTTP/1.1"] * 2
+
+
+def test_https_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    authority = trustme.CA()
+    authority.issue_cert("queue.invalid").private_key_and_cert_chain_pem.write_to_path(tmp_path / "server.pem")
+    context = ssl.create_default_context()
+    authority.configure_trust(context)
+    pem = str(tmp_path / "server.pem")
+    with (
+        server_of_its_own(EBBMARK_TLS_CERT=pem, EBBMARK_TLS_KEY=pem, EBBMARK_ALLOW_PUBLIC="on") as server,
+        http_proxy(server.port, login=LOGIN) as (address, seen),
+    ):
+        monkeypatch.setenv("HTTPS_PROXY", f"http://ada:wrong@{address}")
+        with (
+            Client("https://queue.invalid", ssl_context=context, retry_for=0) as client,
+            pytest.raises(ServerUnreachableError, match=f"through http://{address}: the proxy answered 407"),
+        ):
+            client.topics()
+        monkeypatch.setenv("HTTPS_PROXY", f"http://ada:secret@{address}")
+        with Client("https://queue.invalid", ssl_context=context) as client:
+            client.publisher().publish("a", 1)
+            assert client.subscriber("a").next_task().payload == 1
+        assert set(seen) == {"CONNECT queue.invalid:443 HTTP/1.1"}
