@@ -1,6 +1,6 @@
 /** The questions of an ordinary day, answered as a new user would. */
 import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { tasksOf } from '../support/queue.ts';
 import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
@@ -19,8 +19,7 @@ beforeAll(async () => {
       await skip(runMs);
       await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
       await skip(20_000);
-      // The call waits for the commit of the recorder.
-      await queue.history('thumbnails');
+      await vi.waitUntil(async () => (await queue.history('thumbnails')).completed.includes(20), { timeout: 30_000 });
       if (runMs === 100) await skip(25 * HOUR);
     }
     await queue.setSchedule('sync', { topic: 'crm', pattern: '* * * * *', payload: 1 });
@@ -61,6 +60,7 @@ it('why did the mail to this customer not go out? The message id leads to the er
 });
 
 it('what got slower since yesterday? The overview names it, and its chart has a value under the pointer', async () => {
+  expect((await scene.queue.trends()).trends).toMatchObject([{ scope: '*' }, { scope: 'thumbnails' }]);
   const page = await open('#/');
   await page.getByRole('row', { name: 'thumbnails Running time' }).getByRole('link').click();
   await page.getByRole('heading', { name: 'thumbnails' }).waitFor();
