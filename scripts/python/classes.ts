@@ -94,7 +94,9 @@ export class Models extends Classes {
     return Object.entries(traitsOf(schema).fields ?? {}).flatMap(([field, value]) => {
       const type = this.typeOf(value, { parent, field });
       const optional = type === 'Any' || type.endsWith(' | None') ? ' = None' : ' | None = None';
-      const line = `    ${pythonName(field)}: ${type}${traitsOf(value).isOptional ? optional : ''}`;
+      // An object of several durations keeps its numbers, so its name keeps the unit.
+      const unit = isDuration(field) && !type.includes('timedelta') ? '_ms' : '';
+      const line = `    ${pythonName(field)}${unit}: ${type}${traitsOf(value).isOptional ? optional : ''}`;
       return value.description === undefined ? [line] : [line, ...docstring('    ', [pythonText(value.description)])];
     });
   }

@@ -65,6 +65,8 @@ def test_the_answers_for_operators_are_read(client: Client, topic: str) -> None:
     eventually(lambda: topic in [one.topic for one in client.top_topics(prefix=topic, sort="leased").topics])
     status = client.servers().servers[0].status
     assert status is not None and status.started_at < datetime.now(timezone.utc)
+    history = client.history(topic)
+    assert len(history.wait_ms.p50) == len(history.at)
     assert not client.me().requires_keys
     with pytest.raises(QueueError, match="forbidden: This server does not require keys"):
         client.list_keys()

@@ -676,9 +676,9 @@ class History(Model):
     delayed: list[int | None]
     leased: list[int | None]
     dead: list[int | None]
-    wait: HistoryWaitMs
+    wait_ms: HistoryWaitMs
     """How long tasks were ready before their lease. Off by at most 13 %."""
-    run: HistoryWaitMs
+    run_ms: HistoryWaitMs
     """How long attempts took. Off by at most 13 %."""
 
 
