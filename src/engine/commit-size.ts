@@ -9,7 +9,7 @@ const CONTENTS = ['payload', 'result', 'progress'] as const;
 
 type Columns = Readonly<Partial<Record<string, string | Uint8Array | null>>>;
 
-/** The size of the changed values. Escaping in the store's format can double it. */
+/** The size of the changed values, as JSON. A control character takes six bytes there. */
 export function inlineBytesOf(changes: readonly Change[]): number {
   let bytes = changes.length * ROW_BYTES;
   for (const change of changes) {
@@ -17,7 +17,7 @@ export function inlineBytesOf(changes: readonly Change[]): number {
     if (after === null) continue;
     for (const column of TEXTS) {
       const text = after[column];
-      if (text && text !== before?.[column]) bytes += Buffer.byteLength(text);
+      if (text && text !== before?.[column]) bytes += Buffer.byteLength(JSON.stringify(text));
     }
     for (const column of CONTENTS) {
       const content = after[column];

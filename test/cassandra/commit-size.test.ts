@@ -28,6 +28,15 @@ test.each([
   expect((await queue.topic('*')).counts.ready).toBe(901);
 });
 
+test('message ids of control characters count with their escapes', async () => {
+  const queue = await start();
+  const tasks = Array.from({ length: 600 }, (_, index) => ({
+    payload: 1,
+    messageId: `${index}${'\x01'.repeat(2_040)}`,
+  }));
+  expect(await queue.enqueue('t', tasks)).toHaveLength(600);
+});
+
 test('a thousand nacks with large errors succeed', async () => {
   const queue = await start();
   await queue.enqueue('t', many(1_000, { payload: 1 }));

@@ -7,7 +7,7 @@ import { type Deletion, difference, keyOf, pointerOf, type Write } from './recor
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
-const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history'];
+const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history', 'reason', 'messageId', 'key'];
 
 /** The stored chunks of one large value. */
 export interface Chunks {
