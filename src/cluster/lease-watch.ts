@@ -13,7 +13,7 @@ export async function watchOnOwners(
   ...[{ signal, ...request }]: FullArgs<'watchLeases'>
 ): Promise<Output<'watchLeases'>> {
   const byOwner = new Map<string | undefined, { readonly topic: string; readonly leaseIds: string[] }>();
-  for (const leaseId of checkLeaseIds(request.leaseIds)) {
+  for (const leaseId of new Set(checkLeaseIds(request.leaseIds))) {
     const topic = parseLeaseToken(leaseId)?.place.topic ?? '';
     const owner = members.ownerOf(shardOf(topic, store.shards))?.name;
     const group = byOwner.get(owner) ?? { topic, leaseIds: [] };

@@ -82,9 +82,12 @@ test('forwarded enqueues use the memory for input, and leave a part of it to cli
   expect(ok).toBe(true);
 });
 
-test('forwarded long polls leave the memory for settlements alone', async () => {
-  const { server, occupy } = await start({ memoryBytes: 4_000_000 });
-  await occupy(4, 'ready', ['x'.repeat(500_000)]);
-  expect(server.budgets.usage().memory.rest.now).toBe(0);
-  await occupy(1, 'settle');
-});
+test.each(['ready', 'watchLeases'])(
+  'forwarded long polls (%s) leave the memory for settlements alone',
+  async (method) => {
+    const { server, occupy } = await start({ memoryBytes: 4_000_000 });
+    await occupy(4, method, ['x'.repeat(500_000)]);
+    expect(server.budgets.usage().memory.rest.now).toBe(0);
+    await occupy(1, 'settle');
+  },
+);

@@ -1,4 +1,5 @@
 /** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
+import { EventEmitter, once } from 'node:events';
 import { expect, it } from 'vitest';
 import { connectRaw, eventually, serverForTest, type TestServerOptions } from './support/server.ts';
 
@@ -56,4 +57,30 @@ it('a key holds half of the connections; a full server answers probes and other 
   expect((await good.call('/v1/leases', {})).status).toBe(200);
   await queue.keys.revokeKey(evil.id);
   await Promise.all(held.map(({ closed }) => closed));
+});
+
+it('a key cannot pile up reads by closing their connections', async () => {
+  const { server, queue, port, newKey, call } = await start({});
+  const headersOf = async (prefix: string) => ({
+    authorization: `Bearer ${(await newKey({ prefixes: [prefix] })).key}`,
+  });
+  const [evil, good] = [await headersOf('evil/'), await headersOf('good/')];
+  const [events, { topic }] = [new EventEmitter(), queue];
+  const finished = once(events, 'finish');
+  queue.topic = async (name) => {
+    events.emit('read');
+    await finished;
+    return topic.call(queue, name);
+  };
+  for (let count = 0; count < 64; count++) {
+    const { socket } = await connectRaw(port);
+    socket.write(`GET /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.authorization}\r\n\r\n`);
+    await once(events, 'read');
+    socket.destroy();
+  }
+  await eventually(() => server.budgets.usage().connections.now === 0);
+  expect((await call('GET', '/v1/topics', { headers: evil })).json).toMatchObject({ code: 'busy' });
+  expect((await call('GET', '/v1/topics', { headers: good })).status).toBe(200);
+  events.emit('finish');
+  await eventually(async () => (await call('GET', '/v1/topics', { headers: evil })).status === 200);
 });

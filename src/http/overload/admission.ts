@@ -24,6 +24,8 @@ interface AdmissionContext {
 
 /** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
+/** A key may start no further read while this many of its handlers run without a client. Nothing else counts those reads. */
+const MAX_ABANDONED = 64;
 
 /**
  * An admission holds the reservations of one request, both in the server's budgets and in the account of its key.
@@ -45,6 +47,7 @@ export class Admission {
   #awaits = false;
   #isWorking = false;
   #isGone = false;
+  #isAbandoned = false;
   #dequeue: (() => void) | null = null;
 
   constructor(
@@ -141,10 +144,19 @@ export class Admission {
   /**
    * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting client
    * could start any number of handlers.
-   * @throws QueueError `busy` if the key's unsent answers fill its share of memory. This check precedes any write
+   * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls are abandoned.
+   * This check precedes any write
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
+    const isRead = this.#budget === undefined && this.#response.req.method === 'GET';
+    if (isRead && this.#account.abandoned >= MAX_ABANDONED) {
+      this.#budgets.countRefusal('key-share');
+      throw new QueueError(
+        'busy',
+        'Earlier calls of this key still run, although their connections are closed; try again in a moment',
+      );
+    }
     const done = (): void => {
       this.#isWorking = false;
       this.#releaseIfOver();
@@ -191,6 +203,9 @@ export class Admission {
   }
 
   #releaseIfOver(): void {
+    const isAbandoned = this.#isGone && this.#isWorking;
+    this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);
+    this.#isAbandoned = isAbandoned;
     if (!this.#isGone || this.#isWorking) return;
     this.#pool.release(this.#bodyBytes);
     this.#budgets.rest.release(this.#answerBytes);

@@ -27,6 +27,8 @@ export class Account {
   readonly share: number;
   /** Whether the server has noticed that the key is revoked or expired. */
   hasEnded = false;
+  /** The number of handlers that still run, although their clients have disconnected. */
+  abandoned = 0;
   readonly #own = noAmounts();
   readonly #all: Amounts;
 

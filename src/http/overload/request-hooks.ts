@@ -1,6 +1,7 @@
 /** The Fastify hooks of admission control. They refuse a request over a budget before the server reads its body. */
 import type { IncomingMessage } from 'node:http';
 import type { FastifyReply, FastifyRequest } from 'fastify';
+import { OPERATIONS } from '../../api/operations/index.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
 import { dropRest } from '../errors/lingering-close.ts';
@@ -12,6 +13,11 @@ import type { Budgets } from './budgets.ts';
 const MAX_HEADERS = 100;
 /** The body limit is this many times larger for peers. Forwarding serializes a body again, and `1e20` becomes 21 digits. */
 const PEER_GROWTH = 5;
+/** The calls of peers that are large, or that wait. `ready` waits for tasks to lease. */
+const LARGE_OR_LONG: ReadonlySet<string> = new Set([
+  ...['enqueue', 'enqueueMany', 'ready'],
+  ...Object.entries(OPERATIONS).flatMap(([name, row]) => ('waits' in row ? name : [])),
+]);
 
 /** Adds a hook that drops a request if its socket is no longer writable. Call this before adding other hooks. */
 export function skipClosedConnections(app: App): void {
@@ -106,13 +112,13 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 }
 
 /**
- * The budgets that a request uses. Forwarded enqueues and lease waits (`ready`) use the memory for input. They can be large and
+ * The budgets that a request uses. Forwarded enqueues and long polls use the memory for input. They can be large and
  * last long, and must not take the memory that forwarded settlements need.
  */
 function budgetOf({ routeOptions: { config }, params }: FastifyRequest): Budget | undefined {
   if (config.access !== 'servers') return config.budget;
   const { method } = params as { readonly method: string };
-  return method === 'enqueue' || method === 'enqueueMany' || method === 'ready' ? 'publish' : undefined;
+  return LARGE_OR_LONG.has(method) ? 'publish' : undefined;
 }
 
 /** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
