@@ -102,14 +102,14 @@ export class Partition {
   delete(tombstone: Tombstone): void {
     const { prefix, range, time } = tombstone;
     // A read merges a tombstone with the older ones that it contains.
-    const contains = (other: Tombstone): boolean =>
-      other.time <= time &&
-      other.prefix.length === prefix.length &&
-      compareKeys(other.prefix, prefix) === 0 &&
-      (range === undefined ||
-        (other.range !== undefined &&
-          compareValues(other.range.from, range.from) >= 0 &&
-          compareValues(other.range.to, range.to) <= 0));
+    const containsRange = ({ range: inner }: Tombstone): boolean =>
+      range === undefined ||
+      (inner !== undefined && compareValues(inner.from, range.from) >= 0 && compareValues(inner.to, range.to) <= 0);
+    const contains = (other: Tombstone): boolean => {
+      if (other.time > time || other.prefix.length < prefix.length) return false;
+      if (other.prefix.length > prefix.length) return covers(tombstone, other.prefix);
+      return compareKeys(other.prefix, prefix) === 0 && containsRange(other);
+    };
     this.tombstones = [...this.tombstones.filter((other) => !contains(other)), tombstone];
     this.#dropCells((cell, { key }) => cell.time <= time && covers(tombstone, key));
   }
