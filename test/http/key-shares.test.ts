@@ -67,11 +67,12 @@ it('a key cannot pile up reads by closing their connections', async () => {
   const [evil, good] = [await headersOf('evil/'), await headersOf('good/')];
   const [events, { topic }] = [new EventEmitter(), queue];
   const finished = once(events, 'finish');
-  queue.topic = async (name) => {
+  const slowRead = async (name: string) => {
     events.emit('read');
     await finished;
     return topic.call(queue, name);
   };
+  Object.assign(queue, { topic: slowRead });
   for (let count = 0; count < 64; count++) {
     const { socket } = await connectRaw(port);
     socket.write(`GET /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.authorization}\r\n\r\n`);
