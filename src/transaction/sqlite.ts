@@ -5,6 +5,8 @@ export interface SqliteStatement {
   run(...values: unknown[]): { readonly changes: number | bigint };
   get(...values: unknown[]): unknown;
   all(...values: unknown[]): unknown[];
+  /** Chooses between bigints and numbers for integers, in better-sqlite3. */
+  safeIntegers?(isOn: boolean): unknown;
 }
 
 /** A connection of better-sqlite3, or of another library with the same methods. */

@@ -38,7 +38,12 @@ export type Statements = ReturnType<typeof statementsOf>;
 const COLUMNS = 'id, name, state, position, records, error, input, opened_at AS openedAt, updated_at AS updatedAt';
 
 export function statementsOf(database: SqliteDatabase) {
-  const sql = (text: string) => database.prepare(text);
+  const sql = (text: string) => {
+    const statement = database.prepare(text);
+    // The user's connection may return bigints by default.
+    statement.safeIntegers?.(false);
+    return statement;
+  };
   return {
     register: sql('INSERT INTO ebbmark_pipelines (name) VALUES (?) ON CONFLICT DO NOTHING'),
     forgottenTo: sql('SELECT forgotten_to AS forgottenTo FROM ebbmark_pipelines WHERE name = ?'),
