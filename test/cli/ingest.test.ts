@@ -116,6 +116,16 @@ test.skipIf(noPostgres !== null)(
   90_000,
 );
 
+test('SQLite rounds no number that has spaces around it', async () => {
+  const database = new Database(join(directory, 'padded.db'));
+  database.exec('CREATE TABLE t (n NUMERIC)');
+  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
+  onTestFinished(() => void [table.close(), database.close()]);
+  expect(() => table.write([{ n: ' 12345678901234567890123' }], database)).toThrow('SQLite would round');
+  table.write([{ n: ' 9007199254740993\t' }], database);
+  expect(database.prepare('SELECT n FROM t').safeIntegers().pluck().all()).toEqual([9007199254740993n]);
+});
+
 test('the settings of the documentation are valid, and wrong ones are refused with an example', async () => {
   const examples = blocksOf(readPage('docs/ingest-command.md')).filter(({ language }) => language === 'yaml');
   expect(examples).toHaveLength(2);
@@ -125,6 +135,7 @@ test('the settings of the documentation are valid, and wrong ones are refused wi
   await expect(read(`${base}\nformt: csv`)).rejects.toThrow('/formt');
   await expect(read(`${base}\nmessages: raw-uri`)).rejects.toThrow('one of ndjson, json, csv, lines');
   await expect(read(`${base}\ninclude: "*.gz"`)).rejects.toThrow('a regular expression');
+  await expect(read(`${base}\ninclude: json`)).rejects.toThrow('/messages');
   await expect(read('a: [')).rejects.toThrow('settings.yaml cannot be read');
   const layout = { table: 'none', columns: null, isCsv: false };
   await expect(openTable(`sqlite:${await file('empty.db', '')}`, layout)).rejects.toThrow('There is no table "none"');

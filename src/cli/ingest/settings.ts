@@ -68,6 +68,10 @@ export async function readIngestSettings(path: string): Promise<IngestSettings> 
   const { type, ...options } = (typeof format === 'object' && format !== null ? format : { type: format }) as Fields;
   const isWhole = format === null && messages === 'inline';
   const [include, exclude] = [patternOf(all.include, '/include'), patternOf(all.exclude, '/exclude')];
+  // An inline message has no address, so `include` would acknowledge every message unread.
+  if (messages === 'inline' && (include ?? exclude) !== null) {
+    throw invalid('/messages', messages, 'a kind with addresses, which include and exclude need', 's3-notification');
+  }
   return {
     name: text(all.name, '/name', 'orders'),
     from,

@@ -67,12 +67,14 @@ function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
   const isNumeric = !/^(?:ANY)?$|BLOB/i.test(type);
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
+  // SQLite ignores white space around a number.
+  const number = text.trim();
   const isNumber = value instanceof JsonNumber || typeof value === 'number';
-  if (!isNumber && !(isNumeric && NUMBER.test(text))) return text;
+  if (!isNumber && !(isNumeric && NUMBER.test(number))) return text;
   const isReal = /REAL|FLOA|DOUB/i.test(type);
-  if (!isReal && text.length <= 20 && isInteger(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text))
-    return BigInt(text);
-  if (fitsFloat(text.replace(/^\+/, ''))) return Number(text);
+  if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
+    return BigInt(number);
+  if (fitsFloat(number.replace(/^\+/, ''))) return Number(number);
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);
 }
 
