@@ -198,6 +198,13 @@ describe('a bad record is reported with its place, and reading goes on after it'
     ]);
   });
 
+  test('a JSON value that is cut off does not make a reject drop the records after it', async () => {
+    const small = await readEverywhere(json(), '1 {"a":{"b":2}{"c":3}');
+    expect([small.records, small.errors]).toEqual([[1, BAD], [expect.stringContaining('the rest of the file')]]);
+    const { records, refusal } = await read(json(), `1 {"a":${`["${'x'.repeat(2 ** 20)}"]`.repeat(17)}`);
+    expect([records, refusal]).toEqual([[1], expect.stringContaining('the rest of the file')]);
+  });
+
   test('a record that is too long', async () => {
     const { records, errors } = await read(ndjson(), `1\n"${'x'.repeat(RECORD_BYTES)}"\n3`);
     expect([records, errors]).toEqual([[1, BAD, 3], [expect.stringContaining(`at most ${RECORD_BYTES}`)]]);

@@ -2,7 +2,7 @@
 import { UnrecoverableError } from '../../client/errors.ts';
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
-import { checkUtf8, type Format, unreadable } from './format.ts';
+import { BadRecord, checkUtf8, type Format, unreadable } from './format.ts';
 import { type Framing, framed } from './frames.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
 
@@ -31,7 +31,10 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
     if (array === undefined) {
       return yield* framed(content, {
         end: (chunk, from) => scanner.end(chunk, from, true),
-        parse: (bytes) => (scanner.isSpace ? undefined : parse(bytes())),
+        parse(bytes, at) {
+          if (scanner.isOpen) refuseUnclosed(bytes, at);
+          return scanner.isSpace ? undefined : parse(bytes());
+        },
       });
     }
     const elements = new Elements(scanner, array, parse, content.from > 0);
@@ -39,6 +42,18 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
     if (!elements.isComplete)
       throw new UnrecoverableError('The JSON ends too early: an array or an object is not closed.');
   };
+}
+
+const UNCLOSED = 'it is not closed, so it includes the rest of the file';
+
+/** A value without an end may include good records. It can be a reject only if the reject keeps all its bytes. */
+function refuseUnclosed(bytes: () => Buffer, at: number): never {
+  try {
+    bytes();
+  } catch (error) {
+    throw unreadable(at, `${UNCLOSED}, and ${textOfError(error)}`);
+  }
+  throw new BadRecord(UNCLOSED);
 }
 
 const [QUOTE, BACKSLASH] = [0x22, 0x5c];
@@ -53,6 +68,11 @@ class Scanner {
   #depth = 0;
   #isInString = false;
   #isEscaped = false;
+
+  /** Whether the latest token is a value that has not ended. */
+  get isOpen(): boolean {
+    return this.#inside === 'value';
+  }
 
   /** @param isValue whether a bracket begins a value, instead of being a token by itself */
   end(chunk: Buffer, from: number, isValue: boolean): number {
