@@ -70,10 +70,15 @@ describe('http', () => {
   let url: string;
   let etag = '"one"';
   let isRanged = true;
+  let exports = 0;
   let body = Buffer.from('1\n2\n3\n');
   beforeAll(async () => {
     server = createServer((request, response) => {
       if (request.url === '/moved') return void response.writeHead(302, { location: '/data' }).end();
+      if (request.url === '/export') {
+        const headers = { 'last-modified': new Date(1_000 * exports++).toUTCString(), 'cache-control': 'no-store' };
+        return void response.writeHead(200, headers).end('1\n');
+      }
       if (request.url !== '/data') return void response.writeHead(404).end('no');
       const start = isRanged ? Number(/bytes=(\d+)-/.exec(request.headers.range ?? '')?.[1] ?? 0) : 0;
       if (start >= body.length) return void response.writeHead(416).end();
@@ -109,6 +114,22 @@ describe('http', () => {
       keys.add(await keyFor(http({ format: lines() }), `${url}/data`, String(id)));
     }
     expect(keys.size).toBe(4);
+  });
+
+  it('a generated page is read, although its Last-Modified changes with each request', async () => {
+    const reader = http({ format: lines() });
+    const input = await reader.identify!(rawUri({ id: '1', payload: `${url}/export` }).inputs[0]!, signal);
+    expect(await stepsOf(reader, input, null)).toMatchObject([{ record: '1' }]);
+  });
+
+  it('a page without a version is resumed only if its stored part is unchanged', async () => {
+    [isRanged, etag, body] = [true, '', Buffer.from('n\n1\n2\n3\n')];
+    const resume = (from: string | null) => read(http({ format: csv() }), `${url}/data`, from);
+    const [, second] = await resume(null);
+    body = Buffer.from('n\n1\n2\n4\n');
+    expect(await resume(second!.next)).toMatchObject([{ record: { n: '4' } }]);
+    body = Buffer.from('n\n0\n1\n2\n3\n');
+    await expect(resume(second!.next)).rejects.toThrow('has changed before byte 6');
   });
 
   it.each([true, false])(

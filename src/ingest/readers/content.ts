@@ -4,10 +4,15 @@
  * A position has the form `OFFSET STORAGE TAG`, for example `1048576 packed 5d41402a`. The offset counts uncompressed
  * bytes. `plain` content can be opened at an offset, and `packed` content only at its start. The tag is the content's version: an
  * offset is valid for that version only.
+ *
+ * If the tag is empty, a checksum of the bytes before the offset follows it. A reader that resumes reads those bytes again, and
+ * compares them.
  */
 import type { Readable } from 'node:stream';
+import { UnrecoverableError } from '../../client/errors.ts';
 import { ByteReader } from '../decoding/byte-reader.ts';
 import { unwrapped } from '../decoding/layers.ts';
+import { PrefixChecksum } from './prefix-checksum.ts';
 
 /** Opens the stored bytes. */
 export type Open = (
@@ -23,6 +28,9 @@ export class Content {
   readonly #open: Open;
   #isPlain: boolean;
   #tag: string;
+  /** The checksum of the bytes before `from`, if the position has one. */
+  readonly #expected: string | undefined;
+  #checksum: PrefixChecksum | null = null;
 
   /**
    * @param position an earlier result of the method `position`. Null means the start
@@ -30,15 +38,17 @@ export class Content {
    */
   constructor(open: Open, position: string | null, version = '') {
     this.#open = open;
-    const [offset = '0', storage, tag = version] = position?.split(' ') ?? [];
+    const [offset = '0', storage, tag = version, checksum] = position?.split(' ') ?? [];
     this.from = Number(offset);
     this.#isPlain = storage === 'plain';
     this.#tag = tag;
+    this.#expected = checksum;
   }
 
-  /** Encodes an offset as a position. It needs the storage and the tag, so call it only after reading bytes. */
+  /** Encodes an offset as a position. Call it only for bytes that were read, and in the order of the offsets. */
   position(offset: number): string {
-    return `${offset} ${this.#isPlain ? 'plain' : 'packed'} ${this.#tag}`;
+    const position = `${offset} ${this.#isPlain ? 'plain' : 'packed'} ${this.#tag}`;
+    return this.#checksum === null ? position : `${position} ${this.#checksum.upTo(offset)}`;
   }
 
   /**
@@ -46,14 +56,22 @@ export class Content {
    * While it skips to the offset, it yields empty chunks as signs of life.
    */
   async *bytes(from: number): AsyncGenerator<Buffer, void, undefined> {
-    const { stream, start, tag } = await this.#open(this.#isPlain ? from : 0, this.#tag);
+    let expected = from === this.from ? this.#expected : undefined;
+    const { stream, start, tag } = await this.#open(this.#isPlain && expected === undefined ? from : 0, this.#tag);
     try {
       this.#tag = tag;
+      this.#checksum = start === 0 && (tag === '' || expected !== undefined) ? new PrefixChecksum() : null;
       const stored = new ByteReader(stream);
       const bytes = start === 0 ? await unwrapped(stored) : stored;
       this.#isPlain = bytes === stored;
       let skip = from - start;
       for await (const chunk of bytes.rest()) {
+        this.#checksum?.add(chunk);
+        if (expected !== undefined && chunk.length >= skip) {
+          if (this.#checksum?.upTo(from) !== expected)
+            throw new UnrecoverableError(`The content has changed before byte ${from}, where reading had stopped.`);
+          expected = undefined;
+        }
         yield chunk.subarray(skip);
         skip = Math.max(0, skip - chunk.length);
       }

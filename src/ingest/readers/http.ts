@@ -47,6 +47,9 @@ function errorOf(uri: string, status: number, isChanged: boolean): Error | null 
   return isChanged ? new MissingError(`${uri} has changed since reading began.`) : null;
 }
 
-/** The version of a page, URL-encoded. Empty if the server sends neither an ETag nor Last-Modified. */
-const versionOf = ({ headers }: Dispatcher.ResponseData): string =>
-  encodeURIComponent(String(headers.etag ?? headers['last-modified'] ?? ''));
+/** The version of a page, URL-encoded. Empty if the server sends neither an ETag nor a usable Last-Modified. */
+function versionOf({ headers }: Dispatcher.ResponseData): string {
+  // A generated page forbids caching, and often gives the time of the request as Last-Modified.
+  const isGenerated = /\bno-store\b/i.test(String(headers['cache-control']));
+  return encodeURIComponent(String(headers.etag ?? (isGenerated ? '' : (headers['last-modified'] ?? ''))));
+}

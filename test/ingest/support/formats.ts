@@ -29,10 +29,12 @@ export async function read(
   function* chunks(start: number): Generator<Buffer> {
     for (let at = start; at < bytes.length; at += chunkBytes) yield bytes.subarray(at, at + chunkBytes);
   }
+  // Half of the files have no version, so their positions have a checksum.
+  const tag = bytes.length % 2 === 0 ? '' : 'version';
   const found: Read = { records: [], positions: [], errors: [], refusal: null };
   try {
     for await (const steps of format(
-      new Content(async (start) => ({ stream: Readable.from(chunks(start)), start, tag: '' }), from),
+      new Content(async (start) => ({ stream: Readable.from(chunks(start)), start, tag }), from),
     )) {
       for (const step of steps) {
         found.records.push('record' in step ? step.record : BAD);
