@@ -7,7 +7,7 @@ import type { Message } from './ports.ts';
  *
  *      received ──▶ acknowledged   all inputs are done or dead, or there were none
  *          ├──────▶ released       an input is unfinished. The queue delivers the message again after a delay
- *          └──────▶ left           a part of the message is malformed. Its deadline passes, which counts as an attempt
+ *          └──────▶ left           a part is malformed, or cannot be opened. The deadline passes, which counts as an attempt
  */
 export class Delivery implements Requester {
   readonly message: Message;
@@ -17,7 +17,7 @@ export class Delivery implements Requester {
   until: number;
   /** The number of unfinished inputs. It starts at 1, so the delivery cannot end before its inputs are known. */
   #left = 1;
-  #isMalformed = false;
+  #hasFailed = false;
   #afterMs: number | null = null;
   readonly #onEnded: (delivery: Delivery, how: Disposition) => void;
 
@@ -31,9 +31,13 @@ export class Delivery implements Requester {
     return this.message.metadata;
   }
 
-  expect(inputs: number, isMalformed: boolean): void {
+  expect(inputs: number): void {
     this.#left += inputs;
-    this.#isMalformed = isMalformed;
+  }
+
+  /** Keeps the message from being acknowledged. After its last attempt, the queue moves it to the dead letters. */
+  fail(): void {
+    this.#hasFailed = true;
   }
 
   ended(outcome: InputOutcome): void {
@@ -41,7 +45,7 @@ export class Delivery implements Requester {
     if (--this.#left > 0) return;
     this.#onEnded(
       this,
-      this.#afterMs !== null ? { releaseAfterMs: this.#afterMs } : this.#isMalformed ? 'leave' : 'acknowledge',
+      this.#afterMs !== null ? { releaseAfterMs: this.#afterMs } : this.#hasFailed ? 'leave' : 'acknowledge',
     );
   }
 }

@@ -14,6 +14,10 @@ export class Intake {
   readonly #context: Settings;
   readonly #worker: Reading;
   readonly #deliveries: Deliveries;
+  /** The work on messages whose inputs are not known yet, for example because a server is silent. */
+  readonly #slow = new Set<Promise<void>>();
+  /** Ends the wait for room. */
+  #wake = (): void => {};
   #lines = { count: 0, since: Number.NEGATIVE_INFINITY };
 
   constructor(context: Settings, worker: Reading) {
@@ -22,14 +26,18 @@ export class Intake {
     this.#deliveries = new Deliveries(context);
   }
 
-  /** Receives until the signal is aborted. */
+  /** Receives until the signal is aborted. Resolves when the worker has all received inputs. */
   async run(stopping: AbortSignal): Promise<void> {
     const { environment, log, name, prefetch } = this.#context;
     for (let failures = 0; !stopping.aborted; ) {
       // Receives only when a quarter of `prefetch` is free, because a few large calls are cheaper than many small ones.
-      const room = Math.min(prefetch - this.#worker.busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
+      const busy = this.#worker.busy + this.#slow.size;
+      const room = Math.min(prefetch - busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
       if (room < prefetch / 4) {
-        await this.#worker.changed();
+        await new Promise<void>((resolve) => {
+          this.#wake = resolve;
+          void this.#worker.changed().then(resolve);
+        });
         continue;
       }
       try {
@@ -38,11 +46,12 @@ export class Intake {
         failures = 0;
         if (deliveries.length > 0) await this.#take(deliveries, since, stopping);
       } catch (error) {
-        if (stopping.aborted) return;
+        if (stopping.aborted) break;
         log.warn({ err: error, pipeline: name }, 'failed to receive messages; will retry');
         await sleep(environment, pauseMs(++failures, environment), stopping);
       }
     }
+    await Promise.all(this.#slow);
   }
 
   /** Extends the deadlines of messages that are about to expire. */
@@ -55,29 +64,60 @@ export class Intake {
     return this.#deliveries.flushed();
   }
 
+  /** Passes on together the messages whose inputs are known within `batch.ms`. Each slower message follows by itself. */
   async #take(deliveries: readonly Delivery[], since: number, stopping: AbortSignal): Promise<void> {
-    const found = await Promise.all(
-      deliveries.map(async (delivery) => {
-        const { inputs, malformed } = await this.#contentsOf(delivery);
-        delivery.expect(inputs.length, malformed !== undefined);
-        if (this.#context.identify === undefined) return inputs.map((input) => ({ input, requester: delivery }));
-        return (await Promise.all(inputs.map((input) => this.#identify(input, delivery, stopping)))).flat();
-      }),
-    );
-    await this.#worker.take(found.flat(), since);
-    // Removes the initial count that kept each delivery open until its inputs were known.
-    for (const delivery of deliveries) delivery.ended({ is: 'done' });
+    const { environment, batch } = this.#context;
+    const found = new Map<Delivery, readonly InputRequest[]>();
+    const finding = deliveries.map(async (delivery) => {
+      found.set(delivery, await this.#requestsOf(delivery, stopping));
+    });
+    let cancel = (): void => {};
+    await new Promise<void>((resolve) => {
+      cancel = environment.timer(batch.ms, resolve);
+      void Promise.all(finding).then(() => resolve());
+    });
+    cancel();
+    const pass = async (some: readonly Delivery[]): Promise<void> => {
+      await this.#worker.take(
+        some.flatMap((delivery) => found.get(delivery)!),
+        since,
+      );
+      // Removes the initial count that kept each delivery open until its inputs were known.
+      for (const delivery of some) delivery.ended({ is: 'done' });
+    };
+    for (const [index, delivery] of deliveries.entries()) {
+      if (found.has(delivery)) continue;
+      const passing = finding[index]!.then(() => pass([delivery])).finally(() => {
+        this.#slow.delete(passing);
+        this.#wake();
+      });
+      this.#slow.add(passing);
+    }
+    await pass(deliveries.filter((delivery) => found.has(delivery)));
   }
 
-  /** Finds the version of an input. If that fails, the message comes again later. */
+  /** Finds the inputs of a message, and their versions. Never rejects. */
+  async #requestsOf(delivery: Delivery, stopping: AbortSignal): Promise<readonly InputRequest[]> {
+    const { inputs, malformed } = await this.#contentsOf(delivery);
+    delivery.expect(inputs.length);
+    if (malformed !== undefined) delivery.fail();
+    if (this.#context.identify === undefined) return inputs.map((input) => ({ input, requester: delivery }));
+    return (await Promise.all(inputs.map((input) => this.#identify(input, delivery, stopping)))).flat();
+  }
+
+  /** Finds the version of an input. A failure costs the message an attempt, because the input has no row to mark as dead. */
   async #identify(input: Input, requester: Delivery, stopping: AbortSignal): Promise<readonly InputRequest[]> {
-    const { identify, log, name, commitTimeoutMs } = this.#context;
+    const { identify, log, name } = this.#context;
     try {
       return [{ input: await identify!(input, stopping), requester }];
     } catch (error) {
-      if (!stopping.aborted)
-        log.warn({ err: error, pipeline: name, input: input.name }, 'failed to open an input; will retry');
-      requester.ended({ is: 'open', afterMs: stopping.aborted ? 0 : commitTimeoutMs });
+      if (stopping.aborted) requester.ended({ is: 'open', afterMs: 0 });
+      else {
+        const message = 'failed to open an input; will retry until its message is a dead letter';
+        log.warn({ err: error, pipeline: name, input: input.name }, message);
+        requester.fail();
+        requester.ended({ is: 'dead' });
+      }
       return [];
     }
   }

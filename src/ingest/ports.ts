@@ -142,7 +142,7 @@ export interface Reader<R, Q = never> {
   read(input: Input, from: string | null, signal: AbortSignal): AsyncIterable<Chunk<R>>;
   /**
    * Adds the current version to the identity of an input whose message names none. It runs for each delivery.
-   * If it rejects, the message comes again later.
+   * If it rejects, the message comes again later, until the queue moves it to the dead letters.
    */
   identify?(input: Input, signal: AbortSignal): Promise<Input>;
   /** Lists inputs without a message, for `backfill`. For example the objects of `{ bucket, prefix }`. */

@@ -1,4 +1,5 @@
 /** Tests what a pipeline does with bad records, and with calls that get no answer. */
+import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
@@ -121,6 +122,43 @@ test('a database that only reads is waited for, and no record is blamed', async 
   database.pragma('query_only = OFF');
   await eventually(() => texts().length === 2);
   expect(pipeline.counts).toMatchObject({ dead: 0, rejected: 0 });
+});
+
+test('a connection that returns integers as bigints stores, resumes and lists inputs', async () => {
+  const { database, texts, publish, pipeline: make } = await startWorld();
+  database.defaultSafeIntegers();
+  await publish('a');
+  const pipeline = make({ messages: named, read: counting(3), batch: { records: 1 } });
+  void pipeline.run();
+  await eventually(() => pipeline.counts.done + pipeline.counts.failedCommits > 0);
+  expect(texts()).toEqual(range('a', 3));
+  expect((await pipeline.inputs()).inputs).toMatchObject([{ records: 3, updatedAt: expect.any(Number) }]);
+});
+
+describe('an address that cannot be opened', () => {
+  const failingAt = (name: string, fail: (signal: AbortSignal) => Promise<never>): Reader<string> => ({
+    ...counting(1),
+    identify: async (input, signal) => (input.name === name ? fail(signal) : input),
+  });
+
+  test('delays no other message while its server is silent', async () => {
+    const { texts, publish, pipeline: make } = await startWorld();
+    await publish('silent', 'a');
+    const aborted = (signal: AbortSignal) => once(signal, 'abort').then(() => Promise.reject(signal.reason));
+    void make({ messages: named, read: failingAt('silent', aborted), commitTimeoutMs: 3_600_000 }).run();
+    await eventually(() => texts().length === 1);
+    await publish('b');
+    await eventually(() => texts().length === 2);
+  });
+
+  test('uses up the attempts of its message, and becomes a dead letter', async () => {
+    const { queue, publish, pipeline: make } = await startWorld();
+    await queue.configure('texts/*', { maxAttempts: 1 });
+    await publish('expired');
+    const read = failingAt('expired', () => Promise.reject(new Error('403')));
+    void make({ messages: named, read, commitTimeoutMs: 100 }).run();
+    await eventually(() => queue.status().dead === 1);
+  });
 });
 
 describe('a file with a bad line', () => {
