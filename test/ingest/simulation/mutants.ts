@@ -97,7 +97,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'forgotten-looks-new',
     note: 'a worker that was away for long stores an input that was done and forgotten meanwhile',
-    seeds: 300,
+    seeds: 60,
     edits: [{ file: SQLITE, find: 'else if (since > forgottenTo + 2 * commitTimeoutMs)', replace: 'else' }],
   },
   {

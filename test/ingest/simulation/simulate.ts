@@ -114,6 +114,16 @@ export async function simulate(seed: number): Promise<Simulated> {
     });
   }
 
+  // Only a pause between an input's look-up and its first commit can make a forgotten input look new. That window lasts
+  // seconds, so pauses at random times rarely hit it. This fault aims at it, and no kill ends the process meanwhile.
+  let frozenUntil = 0;
+  const freezes = new SeededRandom(seed + 2 ** 31);
+  const mayFreeze = (host: Host): void => {
+    if (host !== pipelines[0]?.host || time.now > TROUBLE_MS || freezes.next() > 0.05) return;
+    host.pause(KEEP_MS * (1 + 2 * freezes.next()));
+    frozenUntil = host.pausedUntil;
+  };
+
   const readFault = chance(0.1);
   const stall = chance(0.02);
   const badRecords = random.next() < 0.5 ? 'dead' : 'reject';
@@ -126,6 +136,7 @@ export async function simulate(seed: number): Promise<Simulated> {
       read: {
         async *read(input, from) {
           const { records, bad, isReplaced } = contents.get(input.source as string)!;
+          if (from === null) mayFreeze(host);
           for (let at = Number(from ?? 0); at < records.length; ) {
             await new Promise<void>((resolve) => void host.run(random.next() * 2_000, resolve));
             if (isReplaced || contents.get(input.source as string)!.isReplaced) {
@@ -183,6 +194,7 @@ export async function simulate(seed: number): Promise<Simulated> {
   const trouble = (index: number): void => {
     time.after(anyMs(SECOND_MS, HOUR_MS / 2), () => {
       if (time.now > TROUBLE_MS) return;
+      if (index === 0 && time.now < frozenUntil) return trouble(index);
       const { host, pipeline } = pipelines[index]!;
       const what = random.next();
       // The first process may pause until the others have finished its inputs and the sink has forgotten them.

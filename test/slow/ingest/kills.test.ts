@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { HttpQueue } from '../../../src/client/http-queue.ts';
 import { Client } from '../../../src/client/index.ts';
 import { SeededRandom } from '../../../src/testing/seeded-random.ts';
@@ -38,8 +38,11 @@ describe.skipIf(noPostgres !== null)(
       // PostgreSQL may stop before the pool's last connection has closed.
       pool.on('error', () => {});
     });
+    // The pipelines of a failed test would deadlock with the next reset.
+    afterEach(async () => {
+      await Promise.all([...children].map(kill));
+    });
     afterAll(async () => {
-      for (const child of children) child.kill('SIGKILL');
       await pool?.end();
       await database?.stop();
     });
@@ -63,7 +66,9 @@ describe.skipIf(noPostgres !== null)(
       while ((await pool.query(`SELECT ${sql} AS "isSo"`)).rows[0].isSo !== true) await sleep(50);
     };
     const reset = () =>
-      pool.query('DROP TABLE IF EXISTS numbers, ebbmark_inputs, ebbmark_pipelines; CREATE TABLE numbers (n int)');
+      pool.query(
+        'DROP TABLE IF EXISTS numbers, ebbmark_inputs, ebbmark_rejects, ebbmark_pipelines; CREATE TABLE numbers (n int)',
+      );
 
     test(`${KILLS} × kill -9 over ${FILES} files lose no record and store none twice`, async () => {
       await reset();
@@ -96,7 +101,6 @@ describe.skipIf(noPostgres !== null)(
         'SELECT count(*)::int AS stored, count(DISTINCT n)::int AS different FROM numbers',
       );
       expect(rows[0]).toEqual({ stored: FILES * RECORDS, different: FILES * RECORDS });
-      for (const pipeline of pipelines) await kill(pipeline);
       client.close();
     });
 
@@ -110,7 +114,7 @@ describe.skipIf(noPostgres !== null)(
       await writeFile(path, Array.from({ length: LONG }, (_, n) => `${n}\n`).join(''));
       await client.publisher().publish('numbers/long', path);
       await until('(SELECT count(*) > 0 FROM numbers)');
-      const second = start(url, options);
+      start(url, options);
       // By now the second pipeline has seen that the first owns the input, or has received no message.
       await until(`(SELECT count(*) > 300 FROM numbers)`);
       await kill(first);
@@ -121,7 +125,6 @@ describe.skipIf(noPostgres !== null)(
       console.log(`went on after ${(tookMs / 1_000).toFixed(1)} s`);
       expect(tookMs).toBeLessThan(2 * options.commitTimeoutMs + 5_000);
       await until(`(SELECT count(*) = ${LONG} AND count(DISTINCT n) = ${LONG} FROM numbers)`);
-      await kill(second);
       client.close();
     });
   },
