@@ -5,7 +5,8 @@ import type { ClockReading, StoreLog } from '../wide-column.ts';
 import type { CassandraAddress } from './address.ts';
 import type { CqlClient, Row } from './client.ts';
 
-const OLDEST = [4, 1] as const;
+/** The oldest major version of Cassandra on which the tests run. */
+const OLDEST_MAJOR = 5;
 /** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
 
@@ -32,13 +33,12 @@ async function queryEach(client: CqlClient, hosts: readonly Host[], query: strin
   return answered;
 }
 
-/** Checks the Cassandra version of each node. @throws QueueError `invalid-input` if a node is older than 4.1 */
+/** Checks the Cassandra version of each node. @throws QueueError `invalid-input` if a node is too old */
 export async function checkVersions(client: CqlClient): Promise<void> {
   for (const { host, rows } of await queryEach(client, client.hosts, 'SELECT release_version FROM system.local')) {
     const version = String(rows[0]?.release_version ?? '');
-    const [major = 0, minor = 0] = version.split('.').map(Number);
-    if (major > OLDEST[0] || (major === OLDEST[0] && minor >= OLDEST[1])) continue;
-    throw invalid('store', `Cassandra ${version} (${host.address})`, 'Cassandra 4.1 or newer', 'Cassandra 5.0');
+    if (Number.parseInt(version, 10) >= OLDEST_MAJOR) continue;
+    throw invalid('store', `Cassandra ${version} (${host.address})`, 'Cassandra 5.0 or newer', 'Cassandra 5.0.4');
   }
 }
 
