@@ -140,7 +140,7 @@ describe('the way of a task, against a running server', () => {
     expect((await ebbmark(['topic', 'set'])).out).toMatch(/^ready +1$/m);
     expect(await ebbmark(['purge', 'set'])).toMatchObject({
       code: 0,
-      out: 'All waiting tasks of set are cancelled.\n',
+      out: 'All tasks of set are cancelled.\n',
     });
     expect(await ebbmark(['lease', 'set'])).toMatchObject({ out: 'Nothing is ready.\n' });
     const enqueue = () => json(['enqueue', 'crawl/a', '1', '--message-id', 'page']);
