@@ -7,21 +7,19 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { openQueue } from 'ebbmark';
 import { Client } from 'ebbmark/client';
 
-/** Below the system's grace period (Kubernetes: terminationGracePeriodSeconds). Unfinished tasks return when their leases expire. */
+/** Below the system's grace period (Kubernetes: terminationGracePeriodSeconds). Tasks that take longer go back to the queue. */
 const GRACE_MS = 20_000;
 
 const target = process.argv[2] ?? (await openQueue({ store: 'sqlite::memory:' }));
-const client = new Client(target, { drainTimeoutMs: GRACE_MS });
+const client = new Client(target);
 const publisher = client.publisher();
 const worker = client.subscriber('steps');
 
 async function stop(): Promise<void> {
   console.log('stopping');
   try {
-    // The worker stops first. Its handlers may still publish, and a draining publisher would refuse that.
-    await worker.drain();
-    await client.drain();
-    console.log('stopped; all running tasks were finished');
+    await client.drain({ timeoutMs: GRACE_MS });
+    console.log('stopped; no task was lost');
   } catch (error) {
     console.log(`stopped with an error: ${(error as Error).message}`);
     process.exitCode = 1;

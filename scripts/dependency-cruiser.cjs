@@ -149,7 +149,7 @@ module.exports = {
       from: { path: '^src/client/' },
       to: {
         path: '^(src|crawler-example|examples)/',
-        pathNot: '^src/(client|core|telemetry|api/(operations|schemas))/',
+        pathNot: ['^src/(client|core|telemetry|api/(operations|schemas))/', '^src/api/event-loop-yielder\\.ts$'],
         dependencyTypesNot: ['type-only'],
       },
     },
@@ -174,9 +174,9 @@ module.exports = {
     },
     {
       name: 'ingest-is-a-client',
-      comment: 'Ingestion is a user of the queue: it shares the client, and types.',
+      comment: 'Ingestion, the outbox and threads are users of the queue: they share the client, and types.',
       severity: 'error',
-      from: { path: '^src/(ingest|outbox|transaction)/' },
+      from: { path: '^src/(ingest|outbox|threads|transaction)/' },
       to: {
         path: '^(src|crawler-example|examples)/',
         pathNot: '^src/($1|client|core|telemetry|transaction)/',

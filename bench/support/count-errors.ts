@@ -20,6 +20,7 @@ export function countFailures(queue: Backend, windows: Windows): Backend {
     enqueue: (...args) => counted(queue.enqueue(...args)),
     enqueueMany: (...args) => counted(queue.enqueueMany(...args)),
     task: (...args) => counted(queue.task(...args)),
+    watchLeases: (request) => queue.watchLeases(request),
     lease: (request) => counted(queue.lease(request), 'pull_errors'),
     settle: (request) => counted(queue.settle(request), 'completion_errors'),
   };

@@ -13,7 +13,7 @@ spec:
       labels:
         app: mail-worker
     spec:
-      # On SIGTERM, the worker finishes its running tasks. Keep this as long as the client's drainTimeoutMs.
+      # On SIGTERM, the worker finishes its running tasks. Keep this five seconds above the timeoutMs of its drain().
       terminationGracePeriodSeconds: 120
       containers:
         - name: worker

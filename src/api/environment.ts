@@ -1,5 +1,6 @@
 import { randomFillSync } from 'node:crypto';
 import { encodeTime, ulid } from 'ulid';
+import { eventLoopYielder } from './event-loop-yielder.ts';
 
 /** Time, randomness and timers for the queue. The simulator provides its own. */
 export interface Environment {
@@ -89,8 +90,6 @@ const POOL_BYTES = 8192;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 /** The maximum delay of a timer with `mayBeEarly`. Its caller therefore checks the clock at least this often. */
 const CHECK_CLOCK_MS = 1_000;
-/** How long calls may block the event loop, in milliseconds. */
-const HOLD_MS = 5;
 /** A larger change of the wall clock is a jump. `steadyClock` follows a jump only after it has lasted for JUMP_LASTS_MS. */
 const JUMP_MS = 2_000;
 const JUMP_LASTS_MS = 10_000;
@@ -147,23 +146,6 @@ function risingUlids(random: () => number): (at: number) => string {
       count = 0;
     }
     return start + encodeTime(count++, COUNT_DIGITS);
-  };
-}
-
-/** Implements `yieldToEventLoop`. SQLite answers without I/O, so a loop of awaited calls would starve timers and signals. */
-function eventLoopYielder(): () => Promise<void> | null {
-  let turn: { readonly since: number; readonly over: Promise<void> } | null = null;
-  return () => {
-    turn ??= {
-      since: performance.now(),
-      over: new Promise((resolve) => {
-        setImmediate(() => {
-          turn = null;
-          resolve();
-        });
-      }),
-    };
-    return performance.now() - turn.since < HOLD_MS ? null : turn.over;
   };
 }
 

@@ -4,7 +4,7 @@ import type { HttpQueue, QueueCalls } from './http-queue.ts';
  * The queue operations that a client needs. Both an embedded queue (`openQueue`) and HttpQueue implement them.
  * An aborted `lease` call must still return the tasks that it has already leased.
  */
-export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'settle' | 'task'> &
+export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'settle' | 'watchLeases' | 'task'> &
   Partial<Pick<HttpQueue, 'presence'>>;
 
 /** The backend of each `Client`. Pipelines and the outbox use it, and it is no part of the client's public interface. */

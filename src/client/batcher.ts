@@ -24,8 +24,8 @@ const CALLS = 4;
  * An idle batcher sends at the end of the current event loop iteration. While a call is in flight, new items wait for
  * its response, for 3 ms, or for a full batch.
  *
- * If the server rejects a whole batch, the batcher resends each item alone, so that one bad item does not fail the
- * others. It skips that step if the error applies to every item, as `topic-full` does.
+ * If the server rejects a whole batch, the batcher resends each half. So one bad item does not fail the others, and a
+ * proxy's size limit fails none. It skips that step if the error applies to every item, as `topic-full` does.
  */
 export class Batcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly O[]>;
@@ -40,10 +40,6 @@ export class Batcher<I, O> {
     this.#send = send;
   }
 
-  get isIdle(): boolean {
-    return this.#waiting.length === 0 && this.#inFlight === 0;
-  }
-
   /** Adds an item to the next batch, and returns its result. @param bytes the approximate encoded size of the item */
   add(item: I, bytes: number): Promise<O> {
     return new Promise((resolve, reject) => {
@@ -54,11 +50,6 @@ export class Batcher<I, O> {
       else if (this.#inFlight === 0) this.#soon ??= setImmediate(() => this.#flush());
       else this.#timer ??= setTimeout(() => this.#flush(), LINGER_MS);
     });
-  }
-
-  /** Whether `item` may join the batch that begins with `first`. */
-  protected canJoin(_first: I, _item: I): boolean {
-    return true;
   }
 
   #flush(): void {
@@ -81,7 +72,6 @@ export class Batcher<I, O> {
     for (const waiting of this.#waiting) {
       // An item above the size limit gets a batch of its own.
       if (count >= BATCH_ENTRIES || (count > 0 && bytes + waiting.bytes > BATCH_BYTES)) break;
-      if (!this.canJoin(this.#waiting[0]!.item, waiting.item)) break;
       count++;
       bytes += waiting.bytes;
     }
@@ -97,7 +87,9 @@ export class Batcher<I, O> {
       for (const [at, { resolve }] of batch.entries()) resolve(answers[at]!);
     } catch (error) {
       if (batch.length === 1 || !isRefusal(error) || isBatchWide(error)) for (const { reject } of batch) reject(error);
-      else await Promise.all(batch.map((one) => this.#sendBatch([one])));
+      else for (const half of halvesOf(batch)) await this.#sendBatch(half);
     }
   }
 }
+
+const halvesOf = <T>(items: readonly T[]) => [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];

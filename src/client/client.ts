@@ -8,14 +8,15 @@ import { fromWire } from '../core/wire.ts';
 import { type Backend, clientBackends } from './backend.ts';
 import { Connection } from './connection.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
+import { Drain, type DrainOptions } from './drain.ts';
 import type { Drainable, TwoPhase } from './drainable.ts';
-import { ClientClosedError, handled } from './errors.ts';
+import { ClientClosedError } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 import { LongPollPool } from './long-poll-pool.ts';
 import { ClientBase, Operations } from './operations.ts';
 import { Publisher, type ResultOptions } from './publisher.ts';
-import { Subscriber } from './subscriber.ts';
+import { type Health, Subscriber } from './subscriber.ts';
 import type { SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
 import { SchemaRegistry, type TopicSchemas } from './topic-schemas.ts';
@@ -44,8 +45,6 @@ export interface ClientOptions<T = AnyTopics> {
    * This also applies to results and settlements, but not to leases: a subscriber retries those for ever.
    */
   readonly retryMs?: number | Duration;
-  /** How long `drain()` waits for running work before it closes anyway, in milliseconds. Default: 120,000. */
-  readonly drainTimeoutMs?: number;
   /**
    * Certificates for an https address: the CA that signs the certificate of the server (default: those that Node trusts), and the
    * client certificate, if the server requires one. To renew certificates, give a function: the client calls it for each
@@ -69,7 +68,6 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'key',
   'requestTimeoutMs',
   'retryMs',
-  'drainTimeoutMs',
   'tls',
   'onError',
 ]);
@@ -104,9 +102,9 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
   readonly #context: ClientContext;
   readonly #disconnect: () => void;
   readonly #parts = new Set<Drainable>();
+  readonly #closing = new AbortController();
+  readonly #drain: Drain;
   #isDraining = false;
-  #isClosed = false;
-  #drain: Promise<void> | null = null;
 
   /**
    * Creates a client.
@@ -120,7 +118,6 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     checkFields(options, '', "a client's options", OPTIONS, '{"retryMs": 60000}');
     const requestTimeoutMs = optionalInteger(options.requestTimeoutMs, '/requestTimeoutMs', 1, LONGEST_MS) ?? 10_000;
     const retryMs = optionalInteger(options.retryMs, '/retryMs', 0, LONGEST_MS) ?? 60_000;
-    const drainTimeoutMs = optionalInteger(options.drainTimeoutMs, '/drainTimeoutMs', 0, LONGEST_MS) ?? 120_000;
     const report = reporter(options.onError);
     const isRemote = typeof queue === 'string' || queue instanceof URL;
     const key = options.key === undefined ? undefined : checkKey(options.key, '/key');
@@ -138,11 +135,12 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
       resultPolls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,
       retryMs,
-      drainTimeoutMs,
       report,
     };
     clientBackends.set(this, this.#context.backend);
     this.#operations = new Operations(this.#context);
+    const parts = () => [...[...this.#parts].map(({ part }) => part), this.#operations.part];
+    this.#drain = new Drain({ report, parts, closing: this.#closing.signal, close: () => this.close() });
     this.#disconnect = () => {
       this.#operations.close();
       connection.close();
@@ -186,34 +184,31 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     for (const part of this.#parts) part.startDraining();
   }
 
-  drain(): Promise<void> {
-    this.#drain ??= handled(this.#drainAll());
-    return this.#drain;
+  drain(options: DrainOptions = {}): Promise<void> {
+    const over = this.#drain.start(options);
+    this.#isDraining = true;
+    return over;
+  }
+
+  /** Tells whether the handlers of any subscriber hang. Answer a liveness probe with it. */
+  health(): Health {
+    const all = [...this.#parts].flatMap((part) => (part instanceof Subscriber ? [part.health()] : []));
+    const total = (name: 'running' | 'hung'): number => all.reduce((sum, health) => sum + health[name], 0);
+    return { healthy: all.every(({ healthy }) => healthy), running: total('running'), hung: total('hung') };
   }
 
   close(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+    if (this.#closing.signal.aborted) return;
+    this.#closing.abort(new ClientClosedError());
     this.#isDraining = true;
     for (const part of [...this.#parts]) part.close();
     this.#disconnect();
   }
 
-  async #drainAll(): Promise<void> {
-    if (this.#isClosed) throw new ClientClosedError();
-    this.startDraining();
-    try {
-      await Promise.all([...this.#parts].map((part) => part.drain()));
-      await this.#operations.written();
-    } finally {
-      this.close();
-    }
-  }
-
   #add<P extends Drainable>(make: (onClosed: () => void) => P): P {
     const part = make(() => this.#parts.delete(part));
     this.#parts.add(part);
-    if (this.#isClosed) part.close();
+    if (this.#closing.signal.aborted) part.close();
     else if (this.#isDraining) part.startDraining();
     return part;
   }

@@ -33,7 +33,6 @@ export class Connection {
   /** Whether the queue can restart after a shutdown. A server can; an embedded queue cannot. */
   readonly #canRestart: boolean;
   readonly #onPause: (error: ConnectionError) => void;
-  readonly #onLost = new Set<(error: ConnectionError) => void>();
   #failures = 0;
   #round = 0;
   #pause: { readonly over: Promise<void>; readonly end: () => void } | null = null;
@@ -43,12 +42,6 @@ export class Connection {
   constructor(canRestart: boolean, onPause: (error: ConnectionError) => void) {
     this.#canRestart = canRestart;
     this.#onPause = onPause;
-  }
-
-  /** Calls back each time a call cannot reach the queue. @returns a function that removes the callback */
-  onLost(callback: (error: ConnectionError) => void): () => void {
-    this.#onLost.add(callback);
-    return () => this.#onLost.delete(callback);
   }
 
   /** Runs `send` with retries. @throws a permanent error at once; the last transient error after `forMs`; the signal's reason */
@@ -105,7 +98,6 @@ export class Connection {
   }
 
   #lose(error: ConnectionError, round: number): void {
-    for (const tell of [...this.#onLost]) tell(error);
     if (this.#pause !== null || round !== this.#round || this.#closed) return;
     this.#onPause(error);
     let end = (): void => {};

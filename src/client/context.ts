@@ -9,10 +9,11 @@ export interface ErrorContext {
   /**
    * - `connection`: the client cannot reach the queue. It reports this once for each attempt.
    * - `lease`, `extend`, `settle`: a subscriber failed to lease tasks, to extend a lease, or to settle a task.
-   * - `handler`: a handler threw an error, so its task has failed.
-   * - `drain`: a drain has timed out.
+   * - `handler`: a handler threw an error, so its task has failed. Or it hangs: see `HandlerHungError`.
+   * - `attempt`: an attempt has timed out, or has lost its lease.
+   * - `drain`: a drain has left work unfinished.
    */
-  readonly during: 'connection' | 'lease' | 'extend' | 'settle' | 'handler' | 'drain';
+  readonly during: 'connection' | 'lease' | 'extend' | 'settle' | 'handler' | 'attempt' | 'drain';
   readonly topic?: string;
   /** The id of the task. */
   readonly id?: string;
@@ -28,6 +29,5 @@ export interface ClientContext {
   readonly resultPolls: LongPollPool;
   readonly requestTimeoutMs: number;
   readonly retryMs: number;
-  readonly drainTimeoutMs: number;
   report(error: unknown, context: ErrorContext): void;
 }

@@ -1,53 +1,67 @@
 import { setMaxListeners } from 'node:events';
 import type { ClientContext } from './context.ts';
-import { ClientClosedError, ClientDrainingError, DrainTimeoutError, handled } from './errors.ts';
+import { Drain, type DrainOptions, type DrainPart } from './drain.ts';
+import { ClientClosedError, ClientDrainingError } from './errors.ts';
+import { runningHandler } from './handler-scope.ts';
 
 /** A client, publisher or subscriber. Each can finish its work before it closes, or close at once. */
 export interface TwoPhase {
   /** Whether it refuses new work. Once true, this stays true. */
   readonly draining: boolean;
-  /** Refuses new publishes and subscriptions from now on: they throw `ClientDrainingError`. Running work goes on. */
+  /**
+   * Refuses new publishes and subscriptions from now on: they throw `ClientDrainingError`. Running work goes on, and running
+   * handlers can still publish.
+   */
   startDraining(): void;
   /**
    * Finishes the running work, then closes. Use this to stop a worker: `process.once('SIGTERM', () => client.drain())`.
    *
-   * Tasks that no handler has begun are released, and other workers get them at once. Further calls return the same promise. It
-   * rejects if the connection is lost, or if `close()` is called first.
+   * Tasks that no handler has begun are released at once. After `timeoutMs`, the signals of running handlers abort, and their
+   * tasks are released too. None of that uses an attempt. Further calls return the same promise.
    *
-   * A handler must not await it, because the drain waits for that handler.
+   * In a handler, `await drain()` waits for all other work, and the drain ends after that handler.
    *
-   * @throws DrainTimeoutError if work is still running after `drainTimeoutMs`. The drain then closes as `close()` does.
+   * @throws DrainTimeoutError if the queue has not confirmed all publishes and settlements three seconds after `timeoutMs`
+   * @throws ConnectionError if a settlement could not reach the queue for `retryMs`
+   * @throws ClientClosedError if `close()` is called first
    */
-  drain(): Promise<void>;
+  drain(options?: DrainOptions): Promise<void>;
   /** Closes at once. Running calls reject with `ClientClosedError`, and leased tasks return when their leases end. */
   close(): void;
 }
 
-interface Drain {
-  readonly over: Promise<void>;
-  /** Resolves `over`, or rejects it if an error is given. */
-  readonly end: (error?: unknown) => void;
-}
-
 /**
- * The common part of publishers and subscribers:
+ * The common part of publishers and subscribers. It counts their work, for their own drain and for that of their client.
  *
- *     open ──startDraining()──▶ draining ──(drain() was called, and no work is left)─────▶ closed
- *       └─────────────────────────┴──close(), or drain() times out or is disconnected─────▶ closed
+ *     open ──startDraining()──▶ draining ──drain()──▶ winding down ──(the drain ends)──▶ closed
+ *       └──────────────────────────┴──────────────────────┴──────────close()───────────▶ closed
  */
 export abstract class Drainable implements TwoPhase {
-  readonly #context: ClientContext;
+  /** @internal The view that a drain has of this object. */
+  readonly part: DrainPart;
   readonly #onClosed: () => void;
   readonly #closing = new AbortController();
-  #phase: 'open' | 'draining' | 'closed' = 'open';
+  readonly #interrupted = new AbortController();
+  readonly #drain: Drain;
+  readonly #onIdle: (() => void)[] = [];
+  #phase: 'open' | 'draining' | 'winding-down' | 'closed' = 'open';
   #inFlight = 0;
-  #drain: Drain | null = null;
+  #failure: ReturnType<DrainPart['failure']> = null;
 
-  constructor(context: ClientContext, onClosed: () => void) {
-    this.#context = context;
-    // Lifts Node's limit of listeners, because each running call adds one to this signal.
-    setMaxListeners(0, this.#closing.signal);
+  constructor({ report }: ClientContext, onClosed: () => void, runsHandlers = false) {
+    // Lifts Node's limit of listeners, because each running call adds one to these signals.
+    setMaxListeners(0, this.#closing.signal, this.#interrupted.signal);
     this.#onClosed = onClosed;
+    this.part = {
+      runsHandlers,
+      work: () => (this.isClosed ? 0 : this.#inFlight),
+      failure: () => this.#failure,
+      idle: () => new Promise((resolve) => this.#onIdle.push(resolve)),
+      windDown: () => this.#windDown(),
+      isWindingDown: () => this.isDrainPending,
+      interrupt: () => this.#interrupted.abort(new ClientClosedError()),
+    };
+    this.#drain = new Drain({ report, parts: () => [this.part], closing: this.closing, close: () => this.close() });
   }
 
   get draining(): boolean {
@@ -60,23 +74,33 @@ export abstract class Drainable implements TwoPhase {
     this.stopAccepting();
   }
 
-  drain(): Promise<void> {
-    this.#drain ??= this.#beginDrain();
-    return this.#drain.over;
+  drain(options: DrainOptions = {}): Promise<void> {
+    return this.#drain.start(options);
   }
 
   close(): void {
-    this.#end(new ClientClosedError());
+    if (this.#phase === 'closed') return;
+    this.startDraining();
+    this.#phase = 'closed';
+    this.#closing.abort(new ClientClosedError());
+    this.part.interrupt();
+    this.#notifyIdle();
+    this.#onClosed();
   }
 
   /** Stops taking new work. Called once. */
   protected abstract stopAccepting(): void;
-  /** Releases work that has not begun. Called once, after `stopAccepting`. */
+  /** Releases work that has not begun. Called once, when a drain reaches this object, after `stopAccepting`. */
   protected abstract releaseUnstarted(): void;
 
   /** A signal that is aborted when this publisher or subscriber closes. */
   protected get closing(): AbortSignal {
     return this.#closing.signal;
+  }
+
+  /** A signal that is aborted at the deadline of a drain, or else after `closing`. */
+  protected get interrupted(): AbortSignal {
+    return this.#interrupted.signal;
   }
 
   protected get isClosed(): boolean {
@@ -85,13 +109,14 @@ export abstract class Drainable implements TwoPhase {
 
   /** Whether a `drain()` is pending. */
   protected get isDrainPending(): boolean {
-    return this.#drain !== null && this.#phase === 'draining';
+    return this.#phase === 'winding-down';
   }
 
   /** Refuses new work once draining has begun. @throws ClientDrainingError, ClientClosedError */
   protected checkOpen(): void {
     if (this.#phase === 'closed') throw new ClientClosedError();
-    if (this.#phase === 'draining') throw new ClientDrainingError();
+    // A refusal would fail the handler's attempt after its work is done.
+    if (this.draining && (this.part.runsHandlers || runningHandler() === null)) throw new ClientDrainingError();
   }
 
   /** Counts a piece of work in flight. A drain waits for the matching `endWork`. */
@@ -100,57 +125,22 @@ export abstract class Drainable implements TwoPhase {
   }
 
   protected endWork(): void {
-    this.#inFlight--;
-    this.#endIfEmpty();
+    if (--this.#inFlight === 0) this.#notifyIdle();
   }
 
-  /** Rejects a pending drain, and closes. */
+  /** Makes a pending drain reject, once the other work is done. */
   protected failDrain(error: unknown): void {
-    if (this.isDrainPending) this.#end(error);
+    if (this.isDrainPending) this.#failure ??= { error };
   }
 
-  #beginDrain(): Drain {
-    let end: (error?: unknown) => void = () => {};
-    const over = handled(
-      new Promise<void>((resolve, reject) => {
-        end = (error) => (error === undefined ? resolve() : reject(error));
-      }),
-    );
-    const drain = { over, end };
-    if (this.#phase === 'closed') {
-      end(new ClientClosedError());
-      return drain;
-    }
-    this.#drain = drain;
-    const { connection, drainTimeoutMs, report } = this.#context;
-    const unsubscribe = connection.onLost((error) => this.failDrain(error));
-    // The time-out breaks deadlocks that the client cannot detect, such as a handler that awaits this drain.
-    const timer = setTimeout(() => {
-      const error = new DrainTimeoutError(drainTimeoutMs);
-      report(error, { during: 'drain' });
-      this.failDrain(error);
-    }, drainTimeoutMs);
-    this.#closing.signal.addEventListener('abort', () => {
-      unsubscribe();
-      clearTimeout(timer);
-    });
+  #windDown(): void {
     this.startDraining();
+    if (this.#phase !== 'draining') return;
+    this.#phase = 'winding-down';
     this.releaseUnstarted();
-    this.#endIfEmpty();
-    return drain;
   }
 
-  #endIfEmpty(): void {
-    if (this.#inFlight === 0 && this.isDrainPending) this.#end();
-  }
-
-  /** Closes, and ends a pending drain. @param error the reason if work is left unfinished */
-  #end(error?: unknown): void {
-    if (this.#phase === 'closed') return;
-    this.startDraining();
-    this.#phase = 'closed';
-    this.#drain?.end(error);
-    this.#closing.abort(error ?? new ClientClosedError());
-    this.#onClosed();
+  #notifyIdle(): void {
+    if (this.#onIdle.length > 0) for (const resolve of this.#onIdle.splice(0)) resolve();
   }
 }

@@ -2,6 +2,7 @@ import type { TaskInfo, TaskState } from '../api/queue.ts';
 import { DELAY_MS } from '../core/bounds.ts';
 import { type ErrorCode, isInstance, QueueError } from '../core/errors.ts';
 import { integer } from '../core/numbers.ts';
+import { NACK, type Nack } from './nack.ts';
 
 /** The client accepts no new work, because `startDraining()` or `drain()` was called. */
 export class ClientDrainingError extends Error {
@@ -19,14 +20,14 @@ export class ClientClosedError extends Error {
   }
 }
 
-/** `drain()` did not finish within `drainTimeoutMs`, so the client was closed. */
+/** The queue had not confirmed all calls soon after the deadline of `drain()`, so the client was closed. */
 export class DrainTimeoutError extends Error {
   override readonly name = 'DrainTimeoutError';
 
   constructor(timeoutMs: number) {
     super(
-      `Work was still running after ${timeoutMs} ms; unfinished tasks return when their leases expire. ` +
-        'Raise drainTimeoutMs if handlers need longer, and check that no handler waits for drain() or for another task',
+      `The queue has not confirmed all calls of a drain of ${timeoutMs} ms; ` +
+        'unconfirmed publishes may be lost, and unsettled tasks return when their leases expire',
     );
   }
 }
@@ -87,9 +88,16 @@ export class TaskFailedError extends Error {
 /** A handler throws this if a retry would not help: the task becomes a dead letter at once. */
 export class UnrecoverableError extends Error {
   override readonly name = 'UnrecoverableError';
+
+  get [NACK](): Nack {
+    return { dead: true };
+  }
 }
 
-/** A handler throws this to set the delay of the retry, in place of the topic's backoff. It counts as a failed attempt. */
+/**
+ * A handler throws this to set the delay of the retry, in place of the topic's backoff. It counts as a failed attempt;
+ * `task.snooze(ms)` does not.
+ */
 export class RetryAfterError extends Error {
   override readonly name = 'RetryAfterError';
   readonly ms: number;
@@ -98,6 +106,10 @@ export class RetryAfterError extends Error {
   constructor(ms: number, message = `will be tried again in ${ms} ms`) {
     super(message);
     this.ms = integer(ms, '/ms', 0, DELAY_MS.max);
+  }
+
+  get [NACK](): Nack {
+    return { delayMs: this.ms };
   }
 }
 

@@ -7,15 +7,18 @@
  */
 import { setMaxListeners } from 'node:events';
 import { ROOT_CONTEXT } from '@opentelemetry/api';
+import { eventLoopYielder } from '../api/event-loop-yielder.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
-import { LEASE_TASKS } from '../core/bounds.ts';
+import { LEASE_TASKS, LEASE_TOPICS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { callIn } from '../telemetry/spans.ts';
 import type { ClientContext } from './context.ts';
+import type { Delivery } from './delivery.ts';
 import { isRefusal } from './errors.ts';
+import { topicsAwaitedByDrains } from './handler-scope.ts';
 import { PrefetchEstimator } from './prefetch-estimator.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
-import type { Delivery } from './task.ts';
+import { admitSuspect } from './suspects.ts';
 
 /** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
@@ -37,14 +40,18 @@ export interface FetcherHost {
   beginWork(): void;
   endWork(): void;
   deliver(task: LeasedTask): Delivery;
-  release(delivery: Delivery): void;
   onLeaseError(error: unknown): void;
 }
 
-type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs'>;
+type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs' | 'topics'>;
 
 export class Fetcher {
   readonly estimator = new PrefetchEstimator();
+  /**
+   * Returns a promise for the next turn of the event loop, if it is overdue. Await it before a task starts. Otherwise handlers
+   * that compute would follow each other through promises only, and starve acks and extensions.
+   */
+  readonly nextTurn = eventLoopYielder();
   readonly #context: ClientContext;
   readonly #settings: SubscriberSettings;
   readonly #host: FetcherHost;
@@ -54,6 +61,7 @@ export class Fetcher {
   readonly #taken = new Set<Delivery>();
   readonly #takers = new Set<Taker>();
   readonly #stopped = new AbortController();
+  #isAborted = false;
   #isLeasing = false;
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
   #hasMore = false;
@@ -107,6 +115,49 @@ export class Fetcher {
     });
   }
 
+  /**
+   * Takes up to `size` tasks. It waits for the first one without a limit, and then `waitMs` for the others.
+   * @returns no tasks once the fetcher has stopped
+   */
+  async takeMany(size: number, waitMs: number): Promise<readonly Delivery[]> {
+    const first = this.takeBuffered() ?? this.takeNext(null);
+    if (size === 1) {
+      const delivery = await first;
+      return delivery === null ? [] : [delivery];
+    }
+    const takers = new Set<Taker>();
+    // An error that rejects these takers rejects the first one too, or else that of the next batch.
+    const others = Array.from(
+      { length: size - 1 },
+      () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
+    );
+    const delivery = await first;
+    const timer = setTimeout(() => this.cancel(takers), waitMs);
+    const tasks = [delivery, ...(await Promise.all(others))];
+    clearTimeout(timer);
+    return tasks.filter((task) => task !== null);
+  }
+
+  /** Leases ready tasks of the topics that draining handlers wait for, although the fetcher has stopped. Never rejects. */
+  async takeAwaited(max: number): Promise<readonly Delivery[]> {
+    const topics = [...topicsAwaitedByDrains()].filter((topic) => this.#subscribesTo(topic)).slice(0, LEASE_TOPICS);
+    if (topics.length === 0 || this.#isAborted) return [];
+    this.#host.beginWork();
+    try {
+      const tasks = this.#deliver(await this.#send({ topics, max, waitMs: 0 }, this.#host.closing));
+      for (const delivery of tasks) {
+        if (this.#isAborted) void delivery.giveBack();
+        else this.#taken.add(delivery);
+      }
+      return tasks;
+    } catch (error) {
+      this.#host.onLeaseError(error);
+      return [];
+    } finally {
+      this.#host.endWork();
+    }
+  }
+
   /** Ends the waits of these callers without a task: each gets null. */
   cancel(takers: ReadonlySet<Taker>): void {
     for (const taker of takers) {
@@ -124,7 +175,7 @@ export class Fetcher {
   releaseBuffer(): void {
     for (const delivery of this.#buffer.keys()) {
       this.#buffer.delete(delivery);
-      this.#host.release(delivery);
+      void delivery.giveBack();
     }
   }
 
@@ -134,14 +185,27 @@ export class Fetcher {
     this.#cancelTakersIfStopped();
   }
 
-  /** Abandons all tasks and cancels all takers. The tasks return to the queue when their leases expire. */
-  abort(reason: unknown): void {
-    for (const delivery of [...this.#buffer.keys(), ...this.#taken]) delivery.abandon(reason);
+  /** Cancels all takers, and hands out no further task. @returns the unsettled tasks */
+  abort(): readonly Delivery[] {
+    this.#isAborted = true;
     this.cancel(this.#takers);
+    return [...this.#buffer.keys(), ...this.#taken];
+  }
+
+  #subscribesTo(topic: string): boolean {
+    const matches = (name: string) => (name.endsWith('*') ? topic.startsWith(name.slice(0, -1)) : topic === name);
+    return this.#settings.request.topics?.some(matches) ?? true;
+  }
+
+  /** Makes deliveries of leased tasks, without the suspects that must wait. */
+  #deliver(tasks: readonly LeasedTask[]): readonly Delivery[] {
+    return tasks
+      .map((task) => this.#host.deliver(task))
+      .filter((delivery, index) => !tasks[index]!.suspect || admitSuspect(delivery));
   }
 
   #cancelTakersIfStopped(): void {
-    if (this.#host.closing.aborted || (this.#stopped.signal.aborted && !this.#isLeasing)) this.cancel(this.#takers);
+    if (this.#isAborted || (this.#stopped.signal.aborted && !this.#isLeasing)) this.cancel(this.#takers);
   }
 
   /** Schedules a lease call for the end of this event loop iteration, so that one call serves all waiting callers. */
@@ -177,13 +241,13 @@ export class Fetcher {
     try {
       const askedAt = performance.now();
       // The root context keeps the call out of the trace of the task that has just ended.
-      const tasks = await connection.call(() => callIn(ROOT_CONTEXT, () => this.#send(demand)), {
+      const tasks = await connection.call(() => callIn(ROOT_CONTEXT, () => this.#send(demand, backoffSignal)), {
         forMs: Number.POSITIVE_INFINITY,
         signal: this.#host.closing,
         backoffSignal,
       });
       this.#hasMore = tasks.length === demand.max;
-      for (const task of tasks) this.#dispatch(this.#host.deliver(task));
+      for (const delivery of this.#deliver(tasks)) this.#dispatch(delivery);
       this.#armStaleTimer();
       const isEarly = performance.now() - askedAt < Math.max(this.#settings.request.waitMs / 2, MIN_POLL_MS);
       if (tasks.length === 0 && isEarly && demand.waitMs !== 0) await connection.pauseBriefly(backoffSignal);
@@ -197,9 +261,9 @@ export class Fetcher {
     }
   }
 
-  async #send(demand: Demand): Promise<readonly LeasedTask[]> {
+  async #send(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
     const { backend } = this.#context;
-    const tasks = await backend.lease({ ...this.#settings.request, ...demand, signal: this.#stopped.signal });
+    const tasks = await backend.lease({ ...this.#settings.request, ...demand, signal });
     if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
     // The subscriber closed during the call. If this release fails, the tasks return when their leases expire.
     await backend.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
@@ -222,7 +286,7 @@ export class Fetcher {
       this.#taken.add(delivery);
       taker.resolve(delivery);
     } else if (this.#host.wantsTasks()) this.#buffer.set(delivery, performance.now());
-    else this.#host.release(delivery);
+    else void delivery.giveBack();
   }
 
   /** When the oldest prefetched task has waited too long, and must be released. Infinity if the user has set `prefetch`. */

@@ -2,9 +2,11 @@ export type { JsonValue, TaskChange, TaskPayload } from '../api/queue.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
 export type { Duration, Rate } from '../core/units.ts';
+export { AttemptEndedError, HandlerHungError } from './attempt-errors.ts';
 export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
 export type { ErrorContext } from './context.ts';
+export type { DrainOptions } from './drain.ts';
 export type { TwoPhase } from './drainable.ts';
 export {
   ClientClosedError,
@@ -21,9 +23,9 @@ export { HttpQueue } from './http-queue.ts';
 export { keyFromEnvironment } from './key.ts';
 export type { PublishCounts, PublishManyOptions } from './publish-many.ts';
 export type { Publisher, PublishOptions, ResultOptions, TaskHandle, TaskToPublish } from './publisher.ts';
-export type { Handler, RunOptions, Subscriber } from './subscriber.ts';
-export type { SubscriberOptions } from './subscriber-options.ts';
-export type { Task, TaskOf } from './task.ts';
+export type { Health, Subscriber } from './subscriber.ts';
+export type { BatchOptions, RunOptions, SubscriberOptions } from './subscriber-options.ts';
+export type { BatchHandler, Handler, Task, TaskOf } from './task.ts';
 export { defineTopics, type TopicSchemas } from './topic-schemas.ts';
 export type {
   AnyTopics,

@@ -1,6 +1,16 @@
-import type { SettleItem } from '../api/queue.ts';
-import { QueueError } from '../core/errors.ts';
-import { isLeaseLost, refusalOf } from './errors.ts';
+/**
+ * The lease keeper extends the leases of one subscriber, and finds out when one of them ends.
+ *
+ * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. A lease
+ * starts when the response arrives, so its local end is late by that response's latency. That is safe: the queue
+ * rejects settlements after the true end.
+ */
+import type { LeasedTask, SettleItem } from '../api/queue.ts';
+import type { EndCause } from '../core/attempt-history.ts';
+import { AttemptEndedError } from './attempt-errors.ts';
+import type { Backend } from './backend.ts';
+import { isLeaseLost } from './errors.ts';
+import { LeaseWatcher } from './lease-watcher.ts';
 
 export interface KeeperOptions {
   readonly leaseMs: number;
@@ -10,41 +20,42 @@ export interface KeeperOptions {
   readonly extend: (leaseId: string) => Promise<SettleItem>;
 }
 
-/**
- * Extends the leases of one subscriber. They share one timer, because most tasks are settled before their first
- * extension.
- */
+const NEVER = Number.POSITIVE_INFINITY;
+
+/** All leases share one timer, because most tasks are settled before their first extension. */
 export class LeaseKeeper {
   readonly options: KeeperOptions;
   readonly #kept = new Set<ActiveLease>();
+  readonly #watcher: LeaseWatcher;
   #timer: NodeJS.Timeout | undefined;
-  #firesAt = Number.POSITIVE_INFINITY;
+  #firesAt = NEVER;
 
-  constructor(options: KeeperOptions) {
+  constructor(options: KeeperOptions, backend: Backend, closing: AbortSignal) {
     this.options = options;
+    this.#watcher = new LeaseWatcher(backend, this.#kept, closing);
   }
 
   /** Schedules a call of `lease.onDue` at `lease.dueAt`. */
   keep(lease: ActiveLease): void {
     this.#kept.add(lease);
+    this.#watcher.start();
     if (lease.dueAt < this.#firesAt) this.#arm(lease.dueAt);
   }
 
   drop(lease: ActiveLease): void {
-    if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(Number.POSITIVE_INFINITY);
+    if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(NEVER);
   }
 
   #arm(at: number): void {
     clearTimeout(this.#timer);
     this.#firesAt = at;
-    if (at < Number.POSITIVE_INFINITY)
-      this.#timer = setTimeout(() => this.#onTimer(), Math.max(0, at - performance.now()));
+    if (at < NEVER) this.#timer = setTimeout(() => this.#onTimer(), Math.max(0, at - performance.now()));
   }
 
   #onTimer(): void {
     const now = performance.now();
     for (const lease of this.#kept) if (lease.dueAt <= now) lease.onDue(now);
-    let next = Number.POSITIVE_INFINITY;
+    let next = NEVER;
     for (const { dueAt } of this.#kept) next = Math.min(next, dueAt);
     this.#arm(next);
   }
@@ -52,63 +63,42 @@ export class LeaseKeeper {
 
 export interface LeaseListener {
   extensionFailed(error: unknown): void;
-  leaseLost(): void;
+  /** The attempt has reached its time-out. The lease may still be valid. */
+  timedOut(reason: AttemptEndedError): void;
+  leaseEnded(reason: AttemptEndedError): void;
 }
 
-/**
- * A lease that the client extends until its task is settled.
- *
- * The clocks of the worker and the queue may differ, so the worker times the lease on its own monotonic clock. The
- * lease starts when the response arrives. An extension moves the local end as far as the queue moved its own end, which
- * `maxRunMs` can limit.
- *
- * The local end is late by the latency of the first response. That is safe: the queue rejects settlements after the
- * true end.
- */
+/** A lease that the client extends until its task is settled. */
 export class ActiveLease {
+  readonly leaseId: string;
+  readonly arrivedAt = performance.now();
   readonly #keeper: LeaseKeeper;
   readonly #listener: LeaseListener;
-  readonly leaseId: string;
-  /** When the lease ends, on the clock of the queue. */
-  #leaseUntil: number;
   #endsAt: number;
   #extendAt = 0;
+  /** The time-out of the task or its topic, counted from `arrivedAt`. */
+  #maxRunMs: number;
+  /** The time-out of the subscriber, counted from the start of the handler. */
+  #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
-  /** The abort reason. Null: not aborted. */
-  #reason: { readonly error: unknown } | null = null;
-  /** Created on first use, because an AbortController costs more than the rest of this object. */
-  #controller: AbortController | null = null;
 
-  constructor(keeper: LeaseKeeper, listener: LeaseListener, leaseId: string, leaseUntil: number) {
+  constructor(keeper: LeaseKeeper, listener: LeaseListener, { leaseId, maxRunMs = NEVER }: LeasedTask) {
     this.#keeper = keeper;
     this.#listener = listener;
     this.leaseId = leaseId;
-    this.#leaseUntil = leaseUntil;
-    this.#endsAt = performance.now() + keeper.options.leaseMs;
+    this.#maxRunMs = maxRunMs;
+    this.#endsAt = this.arrivedAt + keeper.options.leaseMs;
     this.keep();
   }
 
-  /** Aborted when the lease is lost, or the work is cancelled. */
-  get signal(): AbortSignal {
-    if (this.#controller === null) {
-      this.#controller = new AbortController();
-      if (this.#reason !== null) this.#controller.abort(this.#reason.error);
-    }
-    return this.#controller.signal;
-  }
-
-  get isAborted(): boolean {
-    return this.#reason !== null;
-  }
-
-  /** The time of the next extension or of the expiry, on the monotonic clock. */
+  /** The time of the next extension, of the expiry or of the time-out, on the monotonic clock. */
   get dueAt(): number {
-    return Math.min(this.#extendAt, this.#endsAt);
+    return Math.min(this.#extendAt, this.#endsAt, this.arrivedAt + this.#maxRunMs, this.#ownLimit?.at ?? NEVER);
   }
 
   /** Starts or resumes extending the lease. */
   keep(): void {
-    if (this.#isKept || this.isAborted) return;
+    if (this.#isKept) return;
     this.#isKept = true;
     this.#arm(this.#endsAt - this.#keeper.options.leadMs);
   }
@@ -119,20 +109,33 @@ export class ActiveLease {
     this.#keeper.drop(this);
   }
 
-  /** Stops extending the lease, and aborts its signal. */
-  abort(error: unknown): void {
-    this.drop();
-    this.#reason ??= { error };
-    this.#controller?.abort(error);
+  /** Makes the attempt time out `ms` from now, unless the queue's time-out comes first. */
+  limit(ms: number): void {
+    this.#ownLimit = { ms, at: performance.now() + ms };
+    if (this.#isKept) this.#keeper.keep(this);
   }
 
-  /** Marks the lease as lost if it has expired. Otherwise extends it, if an extension is due. */
   onDue(now: number): void {
-    if (now >= this.#endsAt) this.#lose('it ran out before the client could extend it');
+    if (now >= this.arrivedAt + this.#maxRunMs) this.#timeOut(`timed out after ${this.#maxRunMs} ms`);
+    else if (this.#ownLimit !== null && now >= this.#ownLimit.at)
+      this.#timeOut(`timed out after ${this.#ownLimit.ms} ms`);
+    else if (now >= this.#endsAt) this.end('lease-lost', 'The lease ran out before the client could extend it.');
     else if (now >= this.#extendAt) {
-      this.#extendAt = Number.POSITIVE_INFINITY;
+      this.#extendAt = NEVER;
       void this.#extend();
     }
+  }
+
+  /** Records that the lease has ended. It has no effect while the task is being settled. */
+  end(cause: EndCause, detail: string): void {
+    if (!this.#isKept) return;
+    this.drop();
+    this.#listener.leaseEnded(new AttemptEndedError(cause, detail));
+  }
+
+  #timeOut(detail: string): void {
+    this.drop();
+    this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
   #arm(extendAt: number): void {
@@ -143,29 +146,19 @@ export class ActiveLease {
   async #extend(): Promise<void> {
     const { leaseMs, leadMs, extend } = this.#keeper.options;
     const askedAt = performance.now();
-    let answer: SettleItem;
+    let answer: SettleItem | null = null;
     try {
       answer = await extend(this.leaseId);
     } catch (error) {
-      // The connection has used up its retries, so the lease will expire.
       if (this.#isKept) this.#listener.extensionFailed(error);
-      return;
     }
     if (!this.#isKept) return;
-    if (answer.ok) {
-      const leaseUntil = answer.leaseUntil ?? this.#leaseUntil + leaseMs;
-      const wasCut = leaseUntil <= this.#leaseUntil;
-      this.#endsAt = Math.min(askedAt + leaseMs, this.#endsAt + leaseUntil - this.#leaseUntil);
-      this.#leaseUntil = leaseUntil;
-      this.#arm(wasCut ? Number.POSITIVE_INFINITY : this.#endsAt - leadMs);
-    } else if (isLeaseLost(answer.code)) this.#lose(answer.detail);
-    // The topic's `maxRunMs` forbids further extensions. The lease is not lost: it stays valid until its current end.
-    else if (answer.code === 'run-limit') this.#listener.extensionFailed(refusalOf(answer));
+    if (answer?.ok) {
+      this.#endsAt = askedAt + leaseMs;
+      this.#maxRunMs = answer.maxRunMs ?? NEVER;
+      this.#arm(this.#endsAt - leadMs);
+    } else if (answer !== null && isLeaseLost(answer.code)) this.end(answer.cause ?? 'lease-lost', answer.detail);
+    else if (answer?.code === 'run-limit') this.#timeOut('timed out: the topic has a new maxRunMs');
     else this.#arm(performance.now() + leadMs / 4);
-  }
-
-  #lose(why: string): void {
-    this.abort(new QueueError('lease-lost', `The worker has lost its lease: ${why}`));
-    this.#listener.leaseLost();
   }
 }

@@ -17,6 +17,7 @@ import type { QueueMethods } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { Semaphore } from '../core/semaphore.ts';
 import type { ClientContext } from './context.ts';
+import type { DrainPart } from './drain.ts';
 import { ClientClosedError, ConnectionError } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
@@ -65,6 +66,17 @@ export class Operations {
   readonly #short = new Semaphore(CONNECTIONS.short);
   readonly #waiting = new Semaphore(CONNECTIONS.waiting);
 
+  /** A drain waits for the changes that are under way. */
+  readonly part: DrainPart = {
+    runsHandlers: false,
+    work: () => this.#writes.size,
+    idle: () => Promise.allSettled(this.#writes).then(() => {}),
+    windDown: () => {},
+    isWindingDown: () => false,
+    interrupt: () => {},
+    failure: () => null,
+  };
+
   constructor(context: ClientContext) {
     this.#context = context;
     this.#isRemote = context.backend instanceof HttpQueue;
@@ -77,11 +89,6 @@ export class Operations {
     if (!OPERATIONS[name].writes) return call;
     this.#writes.add(call);
     return call.finally(() => this.#writes.delete(call));
-  }
-
-  /** Resolves when the changes that are under way have ended. A drain waits for this. */
-  async written(): Promise<void> {
-    await Promise.allSettled(this.#writes);
   }
 
   /** Rejects all running and later calls with `ClientClosedError`. */

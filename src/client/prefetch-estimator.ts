@@ -11,10 +11,10 @@ export class PrefetchEstimator {
   #countBefore = 0;
 
   /** @param begunAt when the handler began, by `performance.now()` */
-  finished(begunAt: number): void {
+  finished(begunAt: number, tasks: number): void {
     const now = performance.now();
     this.#advanceWindow(now);
-    if (now - begunAt < AHEAD_MS) this.#count++;
+    if (now - begunAt < AHEAD_MS) this.#count += tasks;
   }
 
   get ahead(): number {

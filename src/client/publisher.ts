@@ -11,6 +11,7 @@ import { abortedBy } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable } from './drainable.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
+import { noteResultWait } from './handler-scope.ts';
 import { PublishBatcher } from './publish-batcher.ts';
 import { type PublishCounts, type PublishManyOptions, publishAll } from './publish-many.ts';
 import type { AnyTopics, NameOf, PayloadOf, ResultOf, TopicName } from './topic-types.ts';
@@ -189,11 +190,11 @@ export class Publisher<T = AnyTopics> extends Drainable {
     if (timeoutMs !== undefined) integer(timeoutMs, '/timeoutMs', 0, LONGEST_TIMEOUT_MS);
     if (this.isClosed) throw new ClientClosedError();
     this.beginWork();
-    const { controller, unlink } = abortedBy(this.closing, signal);
+    const { controller, unlink } = abortedBy(this.interrupted, signal);
     const late = (): void => controller.abort(new ResultTimeoutError(topic, id, timeoutMs!));
     const timer = timeoutMs === undefined ? undefined : setTimeout(late, timeoutMs);
     try {
-      return resultOf(await this.#settled(topic, id, controller.signal));
+      return resultOf(await noteResultWait(topic, this.#settled(topic, id, controller.signal)));
     } finally {
       clearTimeout(timer);
       unlink();

@@ -3,16 +3,15 @@ import { jsonText } from '../core/json.ts';
 import type { Backend } from './backend.ts';
 import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';
+import type { Nack } from './nack.ts';
 
 type Items = { readonly [K in keyof SettleRequest]-?: NonNullable<SettleRequest[K]>[number] };
 type Kind = keyof Items;
 /** One item of a settle request, tagged with its kind. */
 type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K] } }[Kind];
 
-export type Nack = Omit<Items['nack'], 'leaseId'>;
-
-/** The approximate size of an item in a call, without its result or reason. */
-const ITEM_BYTES = 100;
+/** An upper bound for the size of an item in a call, without its content and its failure. */
+const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 100;
 
 /** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */
 export class Settlements {
@@ -47,32 +46,36 @@ export class Settlements {
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
   ack(leaseId: string, result: TaskPayload | undefined): Promise<SettleItem> {
-    if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId } }, ITEM_BYTES);
+    if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId } }, bytesOf(leaseId));
     const { value, length } = contentOf(result, '/result');
-    return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value } }, ITEM_BYTES + length);
+    return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value } }, bytesOf(leaseId) + length);
   }
 
   /** Fails an attempt. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
   nack(leaseId: string, nack: Nack): Promise<SettleItem> {
     const [change, length] = copyChange(nack);
     const item = { leaseId, ...nack, ...change };
-    return this.#settlements.add({ kind: 'nack', item }, ITEM_BYTES + (nack.reason?.length ?? 0) + length);
+    const failureBytes = Buffer.byteLength(JSON.stringify([nack.reason, nack.error]));
+    return this.#settlements.add({ kind: 'nack', item }, bytesOf(leaseId) + failureBytes + length);
   }
 
   /** Returns a task to the queue. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
-  release(leaseId: string, asked: TaskChange): Promise<SettleItem> {
+  release(leaseId: string, delayMs: number, asked: TaskChange): Promise<SettleItem> {
     const [change, length] = copyChange(asked);
-    return this.#settlements.add({ kind: 'release', item: { leaseId, ...change } }, ITEM_BYTES + length);
+    return this.#settlements.add(
+      { kind: 'release', item: { leaseId, ...(delayMs !== 0 && { delayMs }), ...change } },
+      bytesOf(leaseId) + length,
+    );
   }
 
   /** Saves a task's progress. @throws QueueError `invalid-input` if the position is neither a JSON value nor bytes */
   progress(leaseId: string, position: TaskPayload): Promise<SettleItem> {
     const { value, length } = contentOf(position, '/position');
-    return this.#settlements.add({ kind: 'progress', item: { leaseId, position: value } }, ITEM_BYTES + length);
+    return this.#settlements.add({ kind: 'progress', item: { leaseId, position: value } }, bytesOf(leaseId) + length);
   }
 
   extend(leaseId: string, leaseMs: number): Promise<SettleItem> {
-    return this.#extensions.add({ leaseId, leaseMs }, ITEM_BYTES);
+    return this.#extensions.add({ leaseId, leaseMs }, bytesOf(leaseId));
   }
 
   async #extend(extend: readonly Items['extend'][]): Promise<readonly SettleItem[]> {
@@ -111,10 +114,10 @@ function copyChange({ priority, payload }: TaskChange): readonly [TaskChange, nu
 }
 
 /**
- * Returns a value with its encoded length. Copies bytes, because the caller may reuse its buffer before the batch is
+ * Returns a value with its encoded length in bytes. Copies bytes, because the caller may reuse its buffer before the batch is
  * sent.
  */
 function contentOf(value: TaskPayload, path: string): { readonly value: TaskPayload; readonly length: number } {
-  if (!(value instanceof Uint8Array)) return { value, length: jsonText(value, path).length };
+  if (!(value instanceof Uint8Array)) return { value, length: Buffer.byteLength(jsonText(value, path)) };
   return { value: new Uint8Array(value), length: Math.ceil(value.length / 3) * 4 };
 }

@@ -2,16 +2,22 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import type { LeaseRequest } from '../api/queue.ts';
-import { LEASE_MS, LEASE_TASKS, WAIT_MS, WORKER_BYTES } from '../core/bounds.ts';
+import { LEASE_MS, LEASE_TASKS, RUN_MS, WAIT_MS, WORKER_BYTES } from '../core/bounds.ts';
+import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
 
 export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'priorities' | 'order' | 'worker'> {
   /**
    * How long a lease lasts, in milliseconds. Default: 30,000. The client extends the lease while the handler runs. If
-   * the worker dies, other workers get its tasks after this time. It must not exceed the topic's `maxRunMs`.
+   * the worker dies, other workers get its tasks after this time.
    */
   readonly leaseMs?: number;
+  /**
+   * The time-out of each attempt, in milliseconds from the start of its handler. If the task or its topic has a `maxRunMs` too,
+   * the shorter one applies. Default: none.
+   */
+  readonly maxRunMs?: number;
   /**
    * How many tasks to lease ahead of free slots. A prefetched task waits for this worker, even if another one is idle.
    * Default: as many as the handlers of `run` finish in 100 milliseconds, and no tasks of topics with limits.
@@ -27,6 +33,20 @@ export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'p
   readonly waitMs?: number;
 }
 
+export interface RunOptions {
+  /** How many calls of the handler may run at the same time. Default: 1. */
+  readonly concurrency?: number;
+}
+
+export interface BatchOptions extends RunOptions {
+  /** The maximum number of tasks in a batch, at most 1,000. Default: 100. */
+  readonly size?: number;
+  /** How long the first task of a batch waits for the batch to fill, in milliseconds. Default: 50. */
+  readonly waitMs?: number;
+}
+
+export type RunSettings = Required<BatchOptions>;
+
 export interface SubscriberSettings {
   /** The fields that all lease calls of the subscriber share. */
   readonly request: Omit<LeaseRequest, 'max' | 'signal'> &
@@ -34,10 +54,12 @@ export interface SubscriberSettings {
   /** The number of tasks to prefetch. Null means that it adapts to the speed of the handlers. */
   readonly prefetch: number | null;
   readonly returnAfterMs: number | null;
+  readonly maxRunMs: number | null;
 }
 
 const OPTIONS: ReadonlySet<string> = new Set<keyof SubscriberOptions>([
   'leaseMs',
+  'maxRunMs',
   'prefetch',
   'returnAfterMs',
   'waitMs',
@@ -50,7 +72,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof SubscriberOptions>([
 /** Validates the options of a subscriber, and applies the defaults. @throws QueueError `invalid-input` */
 export function subscriberSettings(topics: readonly string[], options: SubscriberOptions): SubscriberSettings {
   checkFields(options, '', "a subscriber's options", OPTIONS, '{"leaseMs": 30000}');
-  const { leaseMs, prefetch, returnAfterMs, waitMs, worker = defaultWorker(), ...filters } = options;
+  const { leaseMs, maxRunMs, prefetch, returnAfterMs, waitMs, worker = defaultWorker(), ...filters } = options;
   const presenceMs = optionalInteger(returnAfterMs, '/returnAfterMs', LEASE_MS.min, LEASE_MS.max);
   return {
     request: {
@@ -63,6 +85,29 @@ export function subscriberSettings(topics: readonly string[], options: Subscribe
     },
     prefetch: optionalInteger(prefetch, '/prefetch', 0, LEASE_TASKS),
     returnAfterMs: presenceMs,
+    maxRunMs: optionalInteger(maxRunMs, '/maxRunMs', 1, RUN_MS.max),
+  };
+}
+
+const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency']);
+const BATCH_OPTIONS: ReadonlySet<string> = new Set<keyof BatchOptions>(['concurrency', 'size', 'waitMs']);
+
+/** Validates the arguments of `run`. @throws QueueError `invalid-input` */
+export function runSettings(handler: unknown, options: RunOptions): RunSettings {
+  checkFields(options, '', 'the options of run()', RUN_OPTIONS, '{"concurrency": 10}');
+  return batchSettings(handler, { ...options, size: 1 });
+}
+
+/** Validates the arguments of `runBatch`. @throws QueueError `invalid-input` */
+export function batchSettings(handler: unknown, options: BatchOptions): RunSettings {
+  checkFields(options, '', 'the options of runBatch()', BATCH_OPTIONS, '{"size": 100}');
+  if (typeof handler !== 'function') {
+    throw invalid('/handler', handler, 'a function', 'async (task) => send(task.payload)');
+  }
+  return {
+    concurrency: optionalInteger(options.concurrency, '/concurrency', 1, LEASE_TASKS) ?? 1,
+    size: optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? 100,
+    waitMs: optionalInteger(options.waitMs, '/waitMs', 0, WAIT_MS) ?? 50,
   };
 }
 

@@ -1,36 +1,45 @@
-import type { TaskPayload } from '../api/queue.ts';
-import { LEASE_TASKS } from '../core/bounds.ts';
-import { invalid, textOfError } from '../core/errors.ts';
-import { checkFields } from '../core/fields.ts';
-import { integer } from '../core/numbers.ts';
-import { processing, received, tracer } from '../telemetry/spans.ts';
+import { invalid } from '../core/errors.ts';
+import { received, tracer } from '../telemetry/spans.ts';
 import { untilAborted } from './abort.ts';
+import { AttemptEndedError } from './attempt-errors.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
+import { Delivery, type DeliveryHost } from './delivery.ts';
 import { Drainable } from './drainable.ts';
 import { handled, isRefusal, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
+import { trackScopesUntil } from './handler-scope.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { Presence } from './presence.ts';
+import { eachBatch, eachTask, Runner, type Work } from './runner.ts';
 import { Settlements } from './settlements.ts';
-import { type SubscriberOptions, subscriberSettings } from './subscriber-options.ts';
-import { Delivery, type DeliveryHost, type Task, type TaskResult } from './task.ts';
+import { Slots } from './slots.ts';
+import {
+  type BatchOptions,
+  batchSettings,
+  type RunOptions,
+  type RunSettings,
+  runSettings,
+  type SubscriberOptions,
+  subscriberSettings,
+} from './subscriber-options.ts';
+import { clearanceOf } from './suspects.ts';
+import type { BatchHandler, Handler, Task } from './task.ts';
+import { type WithUnits, withoutUnits } from './with-units.ts';
 
-export interface RunOptions {
-  /** How many tasks to work on at the same time. Default: 1. */
-  readonly concurrency?: number;
+/** The state of a worker's handlers, for a liveness probe. */
+export interface Health {
+  /** False while a subscriber has as many hung handlers as slots. Only a restart of the process ends them. */
+  readonly healthy: boolean;
+  /** The number of handlers that occupy a slot. */
+  readonly running: number;
+  /** The number of handlers that go on although their signal was aborted. */
+  readonly hung: number;
 }
-
-/**
- * Works on one task. When it returns, the task is complete, and the returned JSON value is its result. When it throws, the task
- * has failed, and is tried again later (see `Task.fail`).
- */
-// biome-ignore lint/suspicious/noConfusingVoidType: a handler may return nothing, or settle its task itself
-export type Handler<K extends Task> = (task: K) => TaskResult<K> | void | Promise<TaskResult<K> | void>;
-
-const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency']);
 
 /** The safety margin between the time-out of an extension request and the end of its lease. */
 const SPARE_MS = 1_000;
+/** How often a draining subscriber looks for tasks that handlers wait for. Another worker can take them meanwhile. */
+const AWAITED_POLL_MS = 250;
 
 /**
  * Works on the tasks of some topics. It extends their leases until they are settled.
@@ -40,33 +49,36 @@ const SPARE_MS = 1_000;
 export class Subscriber<K extends Task = Task> extends Drainable implements AsyncIterable<K> {
   readonly #context: ClientContext;
   readonly #fetcher: Fetcher;
+  readonly #runner: Runner;
   readonly #presence: Presence | null;
+  /** The slots of each run. They stay after a drain has ended the run, to serve awaited tasks. */
+  readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
   #consumers = 0;
-  /** The number of settlements in flight for handlers that have returned. */
-  #settling = 0;
-  #onSettled: (() => void)[] = [];
 
   /** Validates the topics and options. Leasing starts later. @throws QueueError `invalid-input`, `topic-invalid` */
   constructor(context: ClientContext, topics: readonly string[], options: SubscriberOptions, onClosed: () => void) {
-    super(context, onClosed);
+    super(context, onClosed, true);
     if (topics.length === 0) throw invalid('/topics', topics, 'at least one topic', '["mail/welcome", "crawl/*"]');
     for (const topic of topics) context.topics.check(topic);
     const settings = subscriberSettings(topics, options);
     const { leaseMs, worker } = settings.request;
+    const { closing } = this;
     const onLeaseError = (error: unknown): void => this.#report(error, 'lease');
+    const counting = { closing, beginWork: () => this.beginWork(), endWork: () => this.endWork() };
     this.#context = context;
     this.#presence =
       settings.returnAfterMs === null
         ? null
         : new Presence(context.backend, worker, settings.returnAfterMs, onLeaseError);
     const leadMs = Math.min(context.requestTimeoutMs + SPARE_MS, leaseMs / 2);
-    const settlements = new Settlements(context, this.closing, leadMs);
+    const settlements = new Settlements(context, closing, leadMs);
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const host: DeliveryHost = {
       settlements,
-      leases: new LeaseKeeper({ leaseMs, leadMs, extend }),
-      extensionFailed: (error, delivery) => this.#report(error, 'extend', delivery),
+      leases: new LeaseKeeper({ leaseMs, leadMs, extend }, context.backend, closing),
+      maxRunMs: settings.maxRunMs,
+      report: this.#report,
       ended: (delivery, error) => {
         this.#fetcher.remove(delivery);
         this.#updatePresence();
@@ -74,21 +86,27 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         this.endWork();
       },
     };
+    this.#runner = new Runner({ ...counting, owner: this.part, report: this.#report });
     this.#fetcher = new Fetcher(context, settings, {
-      closing: this.closing,
+      ...counting,
       wantsTasks: () => this.#consumers > 0 && !this.isDrainPending,
-      beginWork: () => this.beginWork(),
-      endWork: () => this.endWork(),
       deliver: (task) => {
         this.beginWork();
         return new Delivery(task, host);
       },
-      release: (delivery) => void delivery.release().catch((error) => this.#report(error, 'settle', delivery)),
       onLeaseError,
     });
-    this.closing.addEventListener('abort', () => {
-      this.#fetcher.abort(this.closing.reason);
+    trackScopesUntil(closing);
+    closing.addEventListener('abort', () => {
+      for (const delivery of this.#fetcher.abort()) delivery.abandon(closing.reason);
       this.#updatePresence();
+    });
+    this.interrupted.addEventListener('abort', () => {
+      const reason = new AttemptEndedError(
+        'drained',
+        'The worker is stopping, and its drain has reached the deadline.',
+      );
+      for (const delivery of this.#fetcher.abort()) delivery.interrupt(reason);
     });
   }
 
@@ -104,13 +122,25 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
    * @throws QueueError `invalid-input` if an option is invalid
    */
   run(handler: Handler<K>, options: RunOptions = {}): Promise<void> {
-    checkFields(options, '', 'the options of run()', RUN_OPTIONS, '{"concurrency": 10}');
-    const { concurrency = 1 } = options;
-    if (typeof handler !== 'function') {
-      throw invalid('/handler', handler, 'a function', 'async (task) => send(task.payload)');
-    }
-    integer(concurrency, '/concurrency', 1, LEASE_TASKS);
-    return handled(this.#run(handler, concurrency));
+    const settings = runSettings(handler, options);
+    return handled(this.#run(eachTask(handler as Handler<Task>), settings));
+  }
+
+  /**
+   * Like `run`, but the handler gets up to `size` tasks at once. It can return an outcome for each.
+   *
+   *     await subscriber.runBatch(async (tasks) => void (await insert(tasks.map(({ payload }) => payload))), { size: 500 });
+   */
+  runBatch(handler: BatchHandler<K>, options: WithUnits<BatchOptions> = {}): Promise<void> {
+    const settings = batchSettings(handler, withoutUnits<BatchOptions>(options));
+    return handled(this.#run(eachBatch(handler as BatchHandler<Task>), settings));
+  }
+
+  /** Tells whether the handlers of `run` and `runBatch` hang. */
+  health(): Health {
+    const { running, hung } = this.#runner;
+    const slots = [...this.#runs].reduce((sum, { settings }) => sum + settings.concurrency, 0);
+    return { healthy: hung < Math.max(1, slots), running, hung };
   }
 
   /**
@@ -141,10 +171,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         leave = this.#enter();
       }
       const askedAt = Date.now();
-      last = await this.#take(takers);
+      last = await this.#takeOne(takers);
       const by = tracer();
       if (by !== null && last !== null) received(by, [last], askedAt);
-      return last === null ? end() : { done: false, value: asTask<K>(last) };
+      // The cast is safe, because the topic's schema has validated the payload.
+      return last === null ? end() : { done: false, value: last as Task as K };
     };
     const iterator: AsyncIterableIterator<K> = {
       [Symbol.asyncIterator]: () => iterator,
@@ -152,7 +183,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       return: async () => {
         this.#fetcher.cancel(takers);
         const result = end();
-        if (last !== null) await this.#fail(last, 'the worker left the iteration without settling the task');
+        if (last !== null) await this.#runner.fail(last, 'the worker left the iteration without settling the task');
         return result;
       },
     };
@@ -165,83 +196,25 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
 
   protected override releaseUnstarted(): void {
     this.#fetcher.releaseBuffer();
+    const timer = setInterval(() => {
+      for (const slots of this.#runs) void slots.serveAwaited();
+    }, AWAITED_POLL_MS);
+    this.closing.addEventListener('abort', () => clearInterval(timer));
   }
 
-  async #run(handler: Handler<K>, concurrency: number): Promise<void> {
+  async #run(work: Work, settings: RunSettings): Promise<void> {
     this.checkOpen();
     const leave = this.#enter();
-    const slots = Promise.all(Array.from({ length: concurrency }, () => this.#slot(handler)));
+    const slots = new Slots({ fetcher: this.#fetcher, runner: this.#runner, prepare: this.#prepare }, work, settings);
+    this.#runs.add(slots);
     try {
-      await untilAborted(
-        slots.then(() => this.#allSettled()),
-        this.closing,
-      );
+      await untilAborted(slots.run(), this.closing);
     } catch (error) {
+      this.#runs.delete(slots);
       // After close(), run() resolves without waiting for running handlers.
       if (!this.isClosed) throw error;
     } finally {
       leave();
-    }
-  }
-
-  async #slot(handler: Handler<K>): Promise<void> {
-    for (;;) {
-      const buffered = this.#context.topics.isOpen ? this.#fetcher.takeBuffered() : null;
-      const delivery = buffered ?? (await this.#take(null));
-      if (delivery === null) return;
-      await this.#work(delivery, handler);
-      if (this.#settling >= LEASE_TASKS) await this.#allSettled();
-    }
-  }
-
-  /** Runs the handler and starts the settlement. The slot does not wait for the settlement. Never rejects. */
-  async #work(delivery: Delivery, handler: Handler<K>): Promise<void> {
-    this.beginWork();
-    const work = processing(delivery);
-    const begunAt = performance.now();
-    let settle: () => Promise<void>;
-    try {
-      const result = await work.run(() => handler(asTask<K>(delivery)));
-      work.end();
-      settle = () => this.#succeed(delivery, result);
-    } catch (error) {
-      work.end(error);
-      this.#report(error, 'handler', delivery);
-      settle = () => this.#fail(delivery, error);
-    }
-    this.#fetcher.estimator.finished(begunAt);
-    this.#settling++;
-    void work.run(settle).then(this.#hasSettled);
-  }
-
-  readonly #hasSettled = (): void => {
-    this.endWork();
-    if (--this.#settling === 0) for (const resolve of this.#onSettled.splice(0)) resolve();
-  };
-
-  async #allSettled(): Promise<void> {
-    if (this.#settling > 0) await new Promise<void>((resolve) => this.#onSettled.push(resolve));
-  }
-
-  async #succeed(delivery: Delivery, result: unknown): Promise<void> {
-    if (delivery.isSettled || this.isClosed) return;
-    try {
-      await delivery.success(result as TaskPayload | undefined);
-    } catch (error) {
-      this.#report(error, 'settle', delivery);
-      // The result is invalid or too large, and a retry would produce the same result.
-      if (!delivery.isSettled) await this.#fail(delivery, new UnrecoverableError(textOfError(error)));
-    }
-  }
-
-  async #fail(delivery: Delivery, reason: unknown): Promise<void> {
-    if (delivery.isSettled || this.isClosed) return;
-    try {
-      await delivery.fail(reason);
-    } catch (error) {
-      this.#report(error, 'settle', delivery);
-      // The handler has returned, so let the lease expire instead of extending it for ever.
-      if (!delivery.isSettled) delivery.abandon(error);
     }
   }
 
@@ -251,7 +224,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     this.#updatePresence();
     return () => {
       this.#consumers--;
-      if (this.#consumers === 0) this.releaseUnstarted();
+      if (this.#consumers === 0) this.#fetcher.releaseBuffer();
       this.#updatePresence();
     };
   }
@@ -261,31 +234,35 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     this.#presence?.setConnected(!this.isClosed && this.#consumers + this.#fetcher.takenCount > 0);
   }
 
-  /**
-   * Waits for the next task whose payload fits its schema.
-   * @param takers see `Fetcher.takeNext`
-   * @returns null if there are no further tasks
-   */
-  async #take(takers: Set<Taker> | null): Promise<Delivery | null> {
-    const { topics } = this.#context;
+  /** Waits for an iterator's next task. @returns null if there are no further tasks */
+  async #takeOne(takers: Set<Taker>): Promise<Delivery | null> {
     for (;;) {
       const delivery = this.#fetcher.takeBuffered() ?? (await this.#fetcher.takeNext(takers));
-      if (delivery === null || topics.isOpen) return delivery;
-      try {
-        await delivery.parse(topics);
-        if (!delivery.isAborted) return delivery;
-      } catch (error) {
-        this.#report(error, 'handler', delivery);
-        await this.#fail(delivery, isRefusal(error) ? new UnrecoverableError(error.detail) : error);
-      }
+      if (delivery === null) return null;
+      await this.#prepare(delivery);
+      for (let turn = this.#fetcher.nextTurn(); turn !== null; turn = this.#fetcher.nextTurn()) await turn;
+      if (delivery.isOpen) return delivery.begin(null);
     }
   }
 
-  #report(error: unknown, during: ErrorContext['during'], delivery?: Delivery): void {
+  readonly #prepare = (delivery: Delivery): Promise<void> | null => {
+    const clearance = clearanceOf(delivery);
+    return this.#context.topics.isOpen ? clearance : this.#parse(delivery, clearance);
+  };
+
+  /** Parses the payload. If it does not fit its schema, the task becomes a dead letter. */
+  async #parse(delivery: Delivery, clearance: Promise<void> | null): Promise<void> {
+    try {
+      await clearance;
+      await delivery.parse(this.#context.topics);
+    } catch (error) {
+      this.#report(error, 'handler', delivery);
+      await this.#runner.fail(delivery, isRefusal(error) ? new UnrecoverableError(error.detail) : error);
+    }
+  }
+
+  readonly #report = (error: unknown, during: ErrorContext['during'], delivery?: Delivery): void => {
     if (this.isClosed) return;
     this.#context.report(error, { during, ...(delivery && { topic: delivery.topic, id: delivery.id }) });
-  }
+  };
 }
-
-/** Casts a delivery to the user's task type. This is safe, because the topic's schema has validated the payload. */
-const asTask = <K extends Task>(delivery: Delivery): K => delivery as Task as K;

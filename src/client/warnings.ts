@@ -1,6 +1,6 @@
-import { isInstance, textOfError } from '../core/errors.ts';
+import { textOfError } from '../core/errors.ts';
 import type { ErrorContext } from './context.ts';
-import { RetryAfterError } from './errors.ts';
+import { nackOf } from './nack.ts';
 
 const WINDOW_MS = 60_000;
 /** The maximum number of warnings in one window. A handler that fails on every task must not flood the log. */
@@ -13,6 +13,7 @@ const SUBJECTS: Readonly<Record<ErrorContext['during'], string>> = {
   extend: 'failed to extend a lease',
   settle: 'failed to settle a task',
   handler: 'a handler failed',
+  attempt: 'aborted a handler',
   drain: 'failed to drain',
 };
 
@@ -26,7 +27,7 @@ export class Warnings {
 
   report(error: unknown, { during, topic, id }: ErrorContext): void {
     // A RetryAfterError postpones the task on purpose.
-    if (isInstance(error, RetryAfterError)) return;
+    if (during === 'handler' && nackOf(error).delayMs !== undefined) return;
     // Omits the message id, which follows the ~ in a task id, because it may be a URL with a secret token.
     const task = id === undefined ? '' : ` (task ${id.split('~', 1)[0]} of ${topic})`;
     this.show(SUBJECTS[during], error, task);

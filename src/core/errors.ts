@@ -62,6 +62,11 @@ export class QueueError extends Error {
   readonly detail: string;
   readonly issues: readonly InputIssue[];
 
+  /** Also recognises the errors of another copy of this package, such as those of an embedded queue. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return value instanceof Error && value.name === 'QueueError' && 'code' in value && 'issues' in value;
+  }
+
   constructor(
     code: ErrorCode,
     detail: string = ERROR_CODES[code],

@@ -1,6 +1,10 @@
 import type { JsonValue, LeasedTask, Queue, QueueStatus, TaskInfo } from '../api/queue.ts';
 import { type CheckedLease, checkLease } from '../api/validate.ts';
-import { LEASE_TASKS } from '../core/bounds.ts';
+import { AttemptEndedError } from '../client/attempt-errors.ts';
+import { refusalOf } from '../client/errors.ts';
+import { nackOf } from '../client/nack.ts';
+import type { Task } from '../client/task.ts';
+import { LEASE_TASKS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import { allTopics, unsettledOf } from './listing.ts';
@@ -12,7 +16,10 @@ import { type WaitOptions, waitLimits } from './wait-for.ts';
  * Works on a task. A handler that returns completes the task, with the returned JSON value as its result. A handler that
  * throws fails the attempt.
  */
-export type DrainHandler = (task: LeasedTask) => unknown;
+export type DrainHandler = (task: DrainTask) => unknown;
+
+/** A leased task, with the parts of the client's `Task` that concern its attempt. */
+export type DrainTask = LeasedTask & Pick<Task, 'isLastAttempt' | 'signal'> & { snooze(ms: number): Promise<void> };
 
 export interface DrainOptions extends WaitOptions {
   /** Names, or prefixes that end with `*`. Default: all topics. */
@@ -80,9 +87,10 @@ export class Drain {
       const { changes } = this.#pace;
       await this.#leaseMore();
       await this.#pace.settle();
-      // After a write, more tasks may be ready, so the clock must not move yet.
+      // After a write, or the end of a handler, more tasks may start. So the clock must not move yet.
       if (this.#pace.changes !== changes) continue;
       const { ready, delayed, leased } = await this.#counts();
+      if (this.#pace.changes !== changes) continue;
       const isLeased = this.#running > 0 || leased > 0;
       if (!isLeased && ready === 0 && delayed === 0) return this.#report(before, began);
       const hasNoWorker = this.#handler === null && ready > 0 && this.#queue.status().waiting === 0;
@@ -122,28 +130,64 @@ export class Drain {
         })
         .finally(() => {
           this.#running--;
+          this.#pace.changed();
         });
     }
   }
 
   async #work(handler: DrainHandler, task: LeasedTask): Promise<void> {
     const { leaseId } = task;
+    let over: AbortController | undefined;
+    const stopWatching = (): void => over?.abort();
+    let signal: AbortSignal | undefined;
+    const watch = (): AbortSignal => {
+      over = new AbortController();
+      return this.#watch(leaseId, over.signal);
+    };
     let result: JsonValue | undefined;
     try {
+      const returned = handler({
+        ...task,
+        isLastAttempt: task.attempt >= task.maxAttempts,
+        get signal() {
+          signal ??= watch();
+          return signal;
+        },
+        snooze: async (delayMs) => {
+          stopWatching();
+          const [answer] = (await this.#queue.settle({ release: [{ leaseId, delayMs }] })).release;
+          if (!answer!.ok) throw refusalOf(answer!);
+        },
+      });
       // The queue checks whether the result is valid JSON.
-      result = (await handler(task)) as JsonValue | undefined;
+      result = (await returned) as JsonValue | undefined;
     } catch (error) {
+      stopWatching();
       this.#errors.push(error);
-      const reason = error instanceof Error ? error.message : String(error);
-      await this.#queue.settle({ nack: [{ leaseId, reason }] });
+      await this.#queue.settle({ nack: [{ leaseId, ...nackOf(error) }] });
       return;
     }
+    stopWatching();
     const { ack } = await this.#queue.settle({ ack: [result === undefined ? { leaseId } : { leaseId, result }] });
     const answer = ack[0]!;
-    // A lost lease is no error: the task was cancelled, or the queue will deliver it again.
+    // A lost lease is no error: the task was cancelled or snoozed, or the queue will deliver it again.
     if (!answer.ok && answer.code !== 'lease-lost') {
       throw new QueueError('invalid-input', `what the handler returned for ${task.topic} ${task.id}: ${answer.detail}`);
     }
+  }
+
+  /** Makes a signal that aborts when the lease ends before `over` does. */
+  #watch(leaseId: string, over: AbortSignal): AbortSignal {
+    const controller = new AbortController();
+    const watch = async (): Promise<void> => {
+      while (!over.aborted && !controller.signal.aborted) {
+        const { ended } = await this.#queue.watchLeases({ leaseIds: [leaseId], waitMs: WAIT_MS, signal: over });
+        for (const { cause, detail } of over.aborted ? [] : ended)
+          controller.abort(new AttemptEndedError(cause, detail));
+      }
+    };
+    watch().catch((error: unknown) => controller.abort(error));
+    return controller.signal;
   }
 
   async #counts(): Promise<{ readonly ready: number; readonly delayed: number; readonly leased: number }> {

@@ -1,4 +1,4 @@
-export type { DrainHandler, DrainOptions, DrainReport } from './drain.ts';
+export type { DrainHandler, DrainOptions, DrainReport, DrainTask } from './drain.ts';
 export { TestQueue, type TestQueueOptions } from './test-queue.ts';
 export { TestTimeoutError } from './timeout-error.ts';
 export type { TaskFilter, WaitOptions } from './wait-for.ts';

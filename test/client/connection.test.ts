@@ -103,7 +103,7 @@ it('a lease that ends while the server cannot be reached is lost by our own cloc
     await new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
     lost.resolve(task.signal.reason);
   });
-  expect(await lost.promise).toMatchObject({ code: 'lease-lost', detail: expect.stringContaining('it ran out') });
+  expect(await lost.promise).toMatchObject({ code: 'lease-lost', message: expect.stringContaining('ran out') });
 });
 
 it('pauses are 100–200 ms at first, double, and begin anew after a success', async () => {

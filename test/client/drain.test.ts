@@ -1,16 +1,23 @@
 /** The two phases of an end, and cutting short. */
-import { expect, it } from 'vitest';
+import { once } from 'node:events';
+import { expect, it, onTestFinished } from 'vitest';
 import {
   Client,
   ClientClosedError,
   ClientDrainingError,
+  type ClientOptions,
   ConnectionError,
+  type DrainOptions,
   DrainTimeoutError,
   type Task,
 } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, startServer } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { TcpProxy } from '../support/tcp-proxy.ts';
 import { onBoth, stands, startTapped, startWorld, untilState } from './support/queue.ts';
+
+const HOUR_MS = 3_600_000;
 
 onBoth('startDraining', (start) => {
   it('refuses new publishes and leases at once and for good, of all that the client has', async () => {
@@ -194,58 +201,87 @@ onBoth('drain', (start) => {
   });
 });
 
-onBoth('a deadlocked drain times out, and keeps the task,', (start) => {
-  async function startDeadlock() {
-    const { connect, queue, told } = await start();
-    const client = connect({ drainTimeoutMs: 50 });
-    const publisher = client.publisher();
-    const { id } = await publisher.publish('mail', 1);
-    const expectTimeout = async (): Promise<void> => {
-      await expect(client.drain()).rejects.toThrow(DrainTimeoutError);
-      expect(told).toContainEqual({ during: 'drain', error: expect.any(DrainTimeoutError) });
-      expect(await queue.task('mail', id)).toMatchObject({ state: 'leased' });
+onBoth('a drain does not hang', (start) => {
+  it('if a handler awaits it, also through a shared promise, after all other work', async () => {
+    const { connect, queue } = await start();
+    const client = connect();
+    await queue.enqueue('mail', tasksOf(3));
+    const allRun = deferred<void>();
+    const order: unknown[] = [];
+    let begun = 0;
+    let stopping: Promise<void> | undefined;
+    const handler = async ({ payload }: Task) => {
+      if (++begun === 3) allRun.resolve();
+      await allRun.promise;
+      stopping ??= client.drain({ timeoutMs: HOUR_MS });
+      if (payload !== 2) await stopping;
+      order.push(payload);
     };
-    return { client, publisher, expectTimeout };
-  }
-
-  it('if a handler awaits it, also through a shared promise', async () => {
-    const { client, expectTimeout } = await startDeadlock();
-    const stop = deferred<void>();
-    const stopped = stop.promise.then(() => client.drain());
-    stopped.catch(() => {});
-    await client.subscriber('mail').run(async () => {
-      stop.resolve();
-      await stopped;
-    });
-    await expectTimeout();
+    await client.subscriber('mail').run(handler, { concurrency: 3 });
+    await stopping;
+    expect(order[0]).toBe(2);
+    expect(queue.status()).toMatchObject({ delivered: 3, succeeded: 3 });
   });
 
-  it('if the body of an iteration awaits it before it settles its task', async () => {
-    const { client, expectTimeout } = await startDeadlock();
-    for await (const task of client.subscriber('mail')) {
-      await expectTimeout();
-      expect(task.signal.aborted).toBe(true);
+  it.each(['parents', 'children'])('if a handler waits for a task of %s that only this client runs', async (topic) => {
+    const { connect, queue } = await start();
+    const client = connect();
+    const publisher = client.publisher();
+    const { id } = await publisher.publish('parents', 'parent');
+    const handler = async ({ payload }: Task) => {
+      if (payload === 'child') return 'from the child';
+      void client.drain({ timeoutMs: HOUR_MS });
+      return (await publisher.publish(topic, 'child')).result();
+    };
+    await Promise.all(['parents', 'children'].map((name) => client.subscriber(name).run(handler, { concurrency: 2 })));
+    await client.drain();
+    expect(await queue.task('parents', id)).toMatchObject({ state: 'done', attempt: 1, result: 'from the child' });
+  });
+});
+
+onBoth('at its deadline, a drain gives tasks back without using an attempt', (start) => {
+  it('whether handlers throw, return, hang or wait for a result, or the body of a loop awaits the drain', async () => {
+    const { connect, queue } = await start();
+    const client = connect();
+    const publisher = client.publisher();
+    await queue.enqueue('mail', tasksOf(4, { maxAttempts: 1 }));
+    await queue.configure('loop', { maxInFlight: 1 });
+    await queue.enqueue('loop', tasksOf(1, { maxAttempts: 1 }));
+    const signals: AbortSignal[] = [];
+    const handler = async (task: Task) => {
+      signals.push(task.signal);
+      if (task.payload === 0) await new Promise(() => {});
+      if (task.payload === 1) await (await publisher.publish('nobody', 1)).result();
+      await once(task.signal, 'abort');
+      await task.saveProgress('half');
+      if (task.payload === 2) task.signal.throwIfAborted();
+    };
+    const run = client.subscriber('mail').run(handler, { concurrency: 4 });
+    await eventually(() => signals.length === 4 && queue.status().ready === 2);
+    for await (const task of client.subscriber('loop')) {
+      signals.push(task.signal);
+      void client.drain({ timeoutMs: HOUR_MS });
+      await client.drain({ timeoutMs: 0 });
     }
-  });
-
-  it('if a handler waits for the result of a task that only its own subscriber could run', async () => {
-    const { client, publisher, expectTimeout } = await startDeadlock();
-    const waiting = deferred<void>();
-    const run = client.subscriber('mail').run(async () => {
-      const child = await publisher.publish('mail', 2);
-      waiting.resolve();
-      await child.result();
-    });
-    await waiting.promise;
-    await expectTimeout();
     await run;
+    expect(signals.map(({ reason }) => reason.code)).toEqual(Array(5).fill('drained'));
+    const tasks = await queue.lease({ topics: ['mail', 'loop'], max: 9 });
+    expect(tasks.map(({ attempt }) => attempt)).toEqual(Array(5).fill(1));
+    expect(tasks.filter(({ progress }) => progress === 'half')).toHaveLength(2);
   });
+});
 
-  it('if a handler never returns', async () => {
-    const { client, expectTimeout } = await startDeadlock();
-    await client.subscriber('mail').run(() => new Promise(() => void client.drain()));
-    await expectTimeout();
+it('a handler can publish after startDraining(), and other code cannot', async () => {
+  const { connect, queue } = await startWorld('in process');
+  const client = connect();
+  const publisher = client.publisher();
+  await publisher.publish('mail', 1);
+  await client.subscriber('mail').run(async () => {
+    client.startDraining();
+    await publisher.publish('next', 1);
   });
+  expect(queue.status()).toMatchObject({ succeeded: 1, ready: 1 });
+  await expect(publisher.publish('next', 2)).rejects.toThrow(ClientDrainingError);
 });
 
 onBoth('close', (start) => {
@@ -330,25 +366,48 @@ it('tasks that a lease call returns after close() are released', async () => {
   expect(await untilState(queue, 'mail', id, 'ready')).toMatchObject({ attempt: 0 });
 });
 
-it('a drain that loses its connection rejects, and closes', async () => {
+/** Starts a drain of a worker with one task, which ends when the server has become unreachable. */
+async function drainInOutage(options: ClientOptions, drainOptions: DrainOptions) {
   const server = await startServer();
-  const client = new Client(server.url, { onError: () => {} });
-  const handle = await client.publisher().publish('mail', 1);
-  const signal = deferred<AbortSignal>();
-  const run = client.subscriber('mail').run((task) => {
-    signal.resolve(task.signal);
-    return new Promise(() => {});
+  const proxy = new TcpProxy(new URL(server.url).host);
+  const port = await proxy.listen();
+  const failed = deferred<void>();
+  const client = new Client(`http://127.0.0.1:${port}`, { onError: () => failed.resolve(), ...options });
+  onTestFinished(async () => {
+    client.close();
+    await Promise.all([proxy.close(), server.close()]);
   });
-  const result = handle.result();
-  const aborted = await signal.promise;
-  const drained = client.drain();
+  const { id } = await client.publisher().publish('mail', 1);
+  const [begun, isDown] = [deferred<void>(), deferred<void>()];
+  void client.subscriber('mail').run(() => {
+    begun.resolve();
+    return isDown.promise;
+  });
+  await begun.promise;
+  const { target } = proxy;
+  proxy.target = '127.0.0.1:1';
+  proxy.cut();
+  const drained = client.drain(drainOptions);
+  isDown.resolve();
+  await failed.promise;
+  return { drained, task: () => server.queue.task('mail', id), restore: () => Object.assign(proxy, { target }) };
+}
+
+it('a drain outlasts an outage of the server', async () => {
+  const { drained, task, restore } = await drainInOutage({}, { timeoutMs: HOUR_MS });
   expect(await stands(drained)).toBe('pending');
-  await server.close();
-  await expect(drained).rejects.toThrow(ConnectionError);
-  await expect(result).rejects.toThrow(ConnectionError);
-  await run;
-  expect(aborted.aborted).toBe(true);
-  await expect(client.publisher().publish('mail', 2)).rejects.toThrow(ClientClosedError);
+  restore();
+  await drained;
+  expect(await task()).toMatchObject({ state: 'done', attempt: 1 });
+});
+
+it.each([
+  ['retryMs', { retryMs: 0 }, HOUR_MS, ConnectionError],
+  ['its deadline', {}, 0, DrainTimeoutError],
+])('a drain rejects if the outage outlasts %s', async (_, options, timeoutMs, type) => {
+  const { drained, task } = await drainInOutage(options, { timeoutMs });
+  await expect(drained).rejects.toThrow(type);
+  expect(await task()).toMatchObject({ state: 'leased' });
 });
 
 it('a drain without work needs no connection', async () => {

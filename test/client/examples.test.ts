@@ -34,7 +34,7 @@ const EXAMPLES: readonly Example[] = [
   { name: 'ingest', says: /^\{ orders: 1000, different: 1000 \}\n$/ },
   {
     name: 'graceful-stop',
-    says: /^working; .*\nstep 1 begins\nstep 1 done\nstep 2 begins\nstopping\nstep 2 done\nstopped; all running tasks were finished\n$/,
+    says: /^working; .*\nstep 1 begins\nstep 1 done\nstep 2 begins\nstopping\nstep 2 done\nstopped; no task was lost\n$/,
     until: /step 2 begins/,
   },
 ];

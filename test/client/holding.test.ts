@@ -8,10 +8,10 @@ import { startTapped } from './support/queue.ts';
 it('publishes arrive in their order, also if a call is slow', async () => {
   const seen: unknown[] = [];
   const { client } = await startTapped((queue) => ({
-    enqueue: async (topic, tasks) => {
+    enqueueMany: async (tasks, options) => {
       if (tasks[0]!.payload === 0) await setImmediate();
       seen.push(...tasks.map(({ payload }) => payload));
-      return queue.enqueue(topic, tasks);
+      return queue.enqueueMany(tasks, options);
     },
   }));
   const [publisher, all] = [client.publisher(), [...Array(600).keys()]];

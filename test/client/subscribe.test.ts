@@ -134,42 +134,6 @@ onBoth('a handler', (start) => {
     expect(await untilState(queue, 'mail', id, 'done')).toMatchObject({ attempt: 1, result: 'done under one lease' });
   });
 
-  it('has its signal aborted when the lease is lost, and its answer refused', async () => {
-    const { connect, queue, told } = await start();
-    const { id } = await connect().publisher().publish('mail', 1);
-    const reason = deferred<unknown>();
-    void connect()
-      .subscriber('mail', { leaseMs: LEASE_MS })
-      .run(async (task) => {
-        const aborted = new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
-        await queue.cancel('mail', id, { reason: 'not wanted' });
-        await aborted;
-        reason.resolve(task.signal.reason);
-        return 'too late';
-      });
-    expect(await reason.promise).toMatchObject({ code: 'lease-lost' });
-    await eventually(() => told.length > 0);
-    expect(told).toMatchObject([{ during: 'settle', id, error: { code: 'lease-lost' } }]);
-    expect(await queue.task('mail', id)).toMatchObject({ state: 'cancelled', result: null });
-  });
-
-  it('whose topic limits how long it runs is called off then', async () => {
-    const { connect, queue } = await start();
-    await queue.configure('mail', { maxRunMs: 3 * LEASE_MS, maxAttempts: 1 });
-    await connect().publisher().publish('mail', 1);
-    const ranMs = deferred<number>();
-    void connect()
-      .subscriber('mail', { leaseMs: LEASE_MS })
-      .run(async (task) => {
-        const begunAt = performance.now();
-        await new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
-        ranMs.resolve(performance.now() - begunAt);
-      });
-    const ms = await ranMs.promise;
-    expect(ms).toBeGreaterThan(2 * LEASE_MS);
-    expect(ms).toBeLessThan(5 * LEASE_MS);
-  });
-
   it('may throw anything: its task fails, and nothing else does', async () => {
     const { connect, queue } = await start();
     await queue.configure('mail', { maxAttempts: 1 });

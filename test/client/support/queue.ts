@@ -52,6 +52,7 @@ export const tapped = (queue: Queue, calls: Partial<Backend>): Backend => ({
   enqueueMany: (tasks, options) => queue.enqueueMany(tasks, options),
   lease: (request) => queue.lease(request),
   settle: (request) => queue.settle(request),
+  watchLeases: (request) => queue.watchLeases(request),
   task: (topic, id, options) => queue.task(topic, id, options),
   ...calls,
 });

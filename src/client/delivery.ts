@@ -1,0 +1,255 @@
+/**
+ * A delivery is one attempt at a task, and implements `Task`. Every way in which an attempt can end passes through this file:
+ *
+ * | event                                   | signal      | then                                                |
+ * | --------------------------------------- | ----------- | --------------------------------------------------- |
+ * | the worker settles the task             | stays       | ack, nack or release                                |
+ * | time-out                                | `timed-out` | nack                                                |
+ * | cancel, purge, operator, lease runs out | the cause   | nothing: the queue has ended the attempt            |
+ * | deadline of a drain                     | `drained`   | release, when the handler stops or its grace is over |
+ * | `close()`                               | closed      | nothing: the lease runs out                         |
+ */
+import type { LeasedTask, SettleItem, TaskChange, TaskPayload } from '../api/queue.ts';
+import { QueueError, textOfError } from '../core/errors.ts';
+import { isFromKey } from '../core/message-keys.ts';
+import type { Duration } from '../core/units.ts';
+import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
+import type { AttemptEndedError } from './attempt-errors.ts';
+import type { ErrorContext } from './context.ts';
+import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
+import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';
+import { nackOf } from './nack.ts';
+import type { Settlements } from './settlements.ts';
+import type { Task } from './task.ts';
+import type { SchemaRegistry } from './topic-schemas.ts';
+import { withoutUnits } from './with-units.ts';
+
+/** How long a handler has to stop after its signal is aborted. */
+export const ABORT_GRACE_MS = 1_000;
+
+/** The parts of a subscriber that a delivery uses. */
+export interface DeliveryHost {
+  readonly settlements: Settlements;
+  readonly leases: LeaseKeeper;
+  /** The subscriber's time-out for an attempt. */
+  readonly maxRunMs: number | null;
+  report(error: unknown, during: ErrorContext['during'], delivery: Delivery): void;
+  /** Called once, when the task is settled or its lease is lost. @param error set if the settlement failed */
+  ended(delivery: Delivery, error?: unknown): void;
+}
+
+export class Delivery implements Task, LeaseListener {
+  readonly topic: string;
+  readonly id: string;
+  readonly messageId: string | null;
+  readonly metadata: Readonly<Record<string, string>>;
+  readonly priority: number;
+  readonly attempt: number;
+  readonly maxAttempts: number;
+  readonly isLastAttempt: boolean;
+  readonly progress: TaskPayload;
+  readonly enqueuedAt: number;
+  readonly #lease: ActiveLease;
+  readonly #host: DeliveryHost;
+  #payload: unknown;
+  #hasBegun = false;
+  #isSettled = false;
+  #hasEnded = false;
+  /** The reason of the aborted signal. Null: not aborted. */
+  #abort: { readonly reason: unknown } | null = null;
+  /** Created on first use, because an AbortController costs more than the rest of this object. */
+  #controller: AbortController | null = null;
+  #onAbort: (() => void) | null = null;
+  /** Set once a drain has interrupted the handler. */
+  #graceTimer: NodeJS.Timeout | undefined;
+
+  constructor(leased: LeasedTask, host: DeliveryHost) {
+    const { messageId } = leased;
+    this.topic = leased.topic;
+    this.id = leased.id;
+    this.messageId = messageId === null || isFromKey(messageId) ? null : messageId;
+    this.metadata = leased.metadata;
+    this.priority = leased.priority;
+    this.attempt = leased.attempt;
+    this.maxAttempts = leased.maxAttempts;
+    this.isLastAttempt = leased.attempt >= leased.maxAttempts;
+    this.progress = leased.progress;
+    this.enqueuedAt = leased.enqueuedAt;
+    this.#payload = leased.payload;
+    this.#host = host;
+    this.#lease = new ActiveLease(host.leases, this, leased);
+  }
+
+  get payload(): unknown {
+    return this.#payload;
+  }
+
+  get signal(): AbortSignal {
+    if (this.#controller === null) {
+      this.#controller = new AbortController();
+      if (this.#abort !== null) this.#controller.abort(this.#abort.reason);
+    }
+    return this.#controller.signal;
+  }
+
+  get isAborted(): boolean {
+    return this.#abort !== null;
+  }
+
+  /** Whether this worker has settled the task, or is doing so. */
+  get isSettled(): boolean {
+    return this.#isSettled;
+  }
+
+  /** Whether the task is still this worker's to work on. */
+  get isOpen(): boolean {
+    return !this.#isSettled && this.#abort === null;
+  }
+
+  get hasEnded(): boolean {
+    return this.#hasEnded;
+  }
+
+  /** Parses the payload with the schema of its topic. @throws QueueError `invalid-input` if it does not fit */
+  async parse(topics: SchemaRegistry): Promise<void> {
+    this.#payload = await topics.parse(this.topic, this.#payload);
+  }
+
+  /** Marks the task as handed to user code, and starts the subscriber's time-out. */
+  begin(onAbort: (() => void) | null): this {
+    this.#hasBegun = true;
+    this.#onAbort = onAbort;
+    if (this.#host.maxRunMs !== null) this.#lease.limit(this.#host.maxRunMs);
+    return this;
+  }
+
+  extensionFailed(error: unknown): void {
+    this.#host.report(error, 'extend', this);
+  }
+
+  timedOut(reason: AttemptEndedError): void {
+    if (!this.#hasBegun || this.isAborted) {
+      void this.giveBack();
+      return;
+    }
+    this.#host.report(reason, 'attempt', this);
+    const nack = { reason: reason.message, timedOut: true };
+    void this.#inBackground(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
+    this.#abortSignal(reason);
+  }
+
+  leaseEnded(reason: AttemptEndedError): void {
+    if (reason.code === 'lease-lost' || reason.code === 'timed-out') this.#host.report(reason, 'attempt', this);
+    this.abandon(reason);
+  }
+
+  /** Aborts the signal at the deadline of a drain. The lease goes on for the grace, so the handler can still save its progress. */
+  interrupt(reason: AttemptEndedError): void {
+    if (this.#isSettled) return;
+    if (this.#hasBegun) this.#graceTimer = setTimeout(() => this.giveBack(), ABORT_GRACE_MS);
+    else void this.giveBack();
+    this.#abortSignal(reason);
+  }
+
+  /** Releases the task, unless it is settled. Never rejects. */
+  async giveBack(delayMs = 0): Promise<void> {
+    if (!this.#isSettled && !this.#hasEnded) await this.#inBackground(this.snooze(delayMs));
+  }
+
+  /** Aborts the signal without settling the task. If the lease is still valid, the task returns when it expires. */
+  abandon(reason: unknown): void {
+    this.#lease.drop();
+    this.#abortSignal(reason);
+    this.#end();
+  }
+
+  success(result?: unknown): Promise<void> {
+    return handled(
+      this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result as TaskPayload | undefined)),
+    );
+  }
+
+  fail(reason: unknown, change: TaskChange = {}): Promise<void> {
+    // A drain has interrupted the handler, so its failure must not cost an attempt.
+    if (this.#graceTimer !== undefined) return this.release(change);
+    const nack = { ...nackOf(reason), ...change };
+    return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
+  }
+
+  release(change: TaskChange = {}): Promise<void> {
+    return this.snooze(0, change);
+  }
+
+  snooze(ms: number | Duration, change: TaskChange = {}): Promise<void> {
+    const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
+    return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, delayMs, change)));
+  }
+
+  saveProgress(position: TaskPayload): Promise<void> {
+    return handled(this.#save(position));
+  }
+
+  #abortSignal(reason: unknown): void {
+    if (this.#abort !== null) return;
+    this.#abort = { reason };
+    this.#controller?.abort(reason);
+    this.#onAbort?.();
+  }
+
+  #end(error?: unknown): void {
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
+    clearTimeout(this.#graceTimer);
+    this.#host.ended(this, error);
+  }
+
+  /** Reports the failure of a settlement that no caller awaits. A lost lease is no failure: the queue has the task back. */
+  #inBackground(settlement: Promise<void>): Promise<void> {
+    return settlement.catch((error: unknown) => {
+      if (!isRefusal(error) || !isLeaseLost(error.code)) this.#host.report(error, 'settle', this);
+      this.abandon(error);
+    });
+  }
+
+  async #save(position: TaskPayload): Promise<void> {
+    const answer = await this.#host.settlements.progress(this.#lease.leaseId, position);
+    if (!answer.ok) throw refusalOf(answer);
+  }
+
+  #traced(name: SettleName, send: () => Promise<SettleItem>): Promise<SettleItem> {
+    const by = tracer();
+    if (by === null) return send();
+    const about = { name, topics: [this.topic], count: null, tasks: [this] };
+    return settling(by, about, send, (item) => (item.ok ? { id: this.id } : { id: this.id, error: item.code }));
+  }
+
+  async #settle(name: SettleName, send: () => Promise<SettleItem>): Promise<void> {
+    if (this.#isSettled) {
+      if (this.#abort !== null) throw new QueueError('lease-lost', textOfError(this.#abort.reason));
+      throw new QueueError('task-settled', 'This worker has already settled the task');
+    }
+    this.#isSettled = true;
+    this.#lease.drop();
+    let refusal: QueueError;
+    try {
+      const answer = await this.#traced(name, send);
+      if (answer.ok) {
+        this.#end();
+        return;
+      }
+      refusal = refusalOf(answer);
+    } catch (error) {
+      if (!isRefusal(error)) {
+        this.#end(error);
+        throw error;
+      }
+      refusal = error;
+    }
+    if (isLeaseLost(refusal.code) || this.#hasEnded) this.#end();
+    else {
+      this.#isSettled = false;
+      this.#lease.keep();
+    }
+    throw refusal;
+  }
+}

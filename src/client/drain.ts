@@ -1,0 +1,165 @@
+/**
+ * A drain finishes the work of some publishers and subscribers, and then closes them. It goes through these steps:
+ *
+ * 1. The subscribers stop leasing, and finish their tasks. Their handlers can still publish.
+ * 2. The publishers refuse new tasks, and finish their calls.
+ * 3. At the deadline, handlers are aborted and give their tasks back, and waits for results end.
+ * 4. If work is left GIVE_BACK_MS after the deadline, the drain fails.
+ *
+ * An outage of the queue ends no step: each call keeps retrying as usual.
+ */
+import { checkFields } from '../core/fields.ts';
+import { optionalInteger } from '../core/numbers.ts';
+import type { Duration } from '../core/units.ts';
+import { untilAborted } from './abort.ts';
+import type { ClientContext } from './context.ts';
+import { ABORT_GRACE_MS } from './delivery.ts';
+import { DrainTimeoutError } from './errors.ts';
+import { type HandlerScope, runningHandler } from './handler-scope.ts';
+import { withoutUnits } from './with-units.ts';
+
+export interface DrainOptions {
+  /**
+   * How long running handlers may take, in milliseconds. Default: 25,000, which fits into the 30 seconds that Kubernetes
+   * allows. A later call can bring the deadline forward.
+   */
+  readonly timeoutMs?: number | Duration;
+}
+
+/** A publisher or a subscriber, as a drain sees it. */
+export interface DrainPart {
+  readonly runsHandlers: boolean;
+  /** The number of pieces of work in flight. 0 once the part is closed. */
+  work(): number;
+  /** Resolves when `work` is 0. */
+  idle(): Promise<void>;
+  /** Refuses new work, and releases work that has not begun. It can be called again. */
+  windDown(): void;
+  isWindingDown(): boolean;
+  /** Interrupts the work that can be done again elsewhere. */
+  interrupt(): void;
+  /** The first error that left work unfinished during the drain. */
+  failure(): { readonly error: unknown } | null;
+}
+
+interface DrainHost extends Pick<ClientContext, 'report'> {
+  parts(): readonly DrainPart[];
+  /** Aborted by `close()`, which fails the drain. */
+  readonly closing: AbortSignal;
+  close(): void;
+}
+
+const DEFAULT_TIMEOUT_MS = 25_000;
+/** The time after the deadline for handlers to stop, and for the queue to take their tasks back. */
+const GIVE_BACK_MS = ABORT_GRACE_MS + 2_000;
+const OPTIONS: ReadonlySet<string> = new Set<keyof DrainOptions>(['timeoutMs']);
+
+export class Drain {
+  readonly #host: DrainHost;
+  readonly #timedOut = new AbortController();
+  /** The handlers that wait for this drain. */
+  readonly #waiting = new Set<HandlerScope>();
+  #over: Promise<void> | null = null;
+  #isOver = false;
+  #deadline = Number.POSITIVE_INFINITY;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(host: DrainHost) {
+    this.#host = host;
+  }
+
+  /** Starts the drain, or brings its deadline forward. @throws QueueError `invalid-input` */
+  start(options: DrainOptions): Promise<void> {
+    checkFields(options, '', 'the options of drain()', OPTIONS, '{"timeoutMs": 25000}');
+    const timeoutMs = optionalInteger(withoutUnits<DrainOptions>(options).timeoutMs, '/timeoutMs', 0, 2 ** 31 - 1);
+    if (timeoutMs !== null || this.#over === null) this.#setDeadline(timeoutMs ?? DEFAULT_TIMEOUT_MS);
+    this.#over ??= DrainPromise.of(this.#run(), (scope, over) => this.#allBut(scope, over));
+    return this.#over;
+  }
+
+  #setDeadline(timeoutMs: number): void {
+    const deadline = performance.now() + timeoutMs;
+    if (this.#isOver || deadline >= this.#deadline) return;
+    this.#deadline = deadline;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => {
+      this.#deadline = Number.NEGATIVE_INFINITY;
+      this.#timer = setTimeout(() => this.#timedOut.abort(new DrainTimeoutError(timeoutMs)), GIVE_BACK_MS);
+      for (const part of this.#host.parts()) part.interrupt();
+    }, timeoutMs);
+  }
+
+  async #run(): Promise<void> {
+    const { closing } = this.#host;
+    try {
+      closing.throwIfAborted();
+      await untilAborted(untilAborted(this.#finishWork(), this.#timedOut.signal), closing);
+    } catch (error) {
+      if (!closing.aborted) this.#host.report(error, { during: 'drain' });
+      throw error;
+    } finally {
+      this.#isOver = true;
+      clearTimeout(this.#timer);
+      this.#host.close();
+    }
+  }
+
+  async #finishWork(): Promise<void> {
+    await finish(() => this.#host.parts().filter(({ runsHandlers }) => runsHandlers));
+    await finish(() => this.#host.parts());
+    const [failure] = this.#host.parts().flatMap((part) => part.failure() ?? []);
+    if (failure !== undefined) throw failure.error;
+  }
+
+  /**
+   * The wait of a handler for this drain, which in turn waits for that handler. To break the cycle, the handler's wait ends once
+   * no other work is left. The drain then goes on until the handler has returned.
+   */
+  #allBut(scope: HandlerScope, over: Promise<void>): Promise<void> {
+    if (!this.#host.parts().some((part) => part === scope.owner)) return over;
+    this.#waiting.add(scope);
+    const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
+    return new Promise((resolve, reject) => {
+      // The first check comes after a grace, because a handler that started the wait without awaiting it may be about to return.
+      const timer = setInterval(() => {
+        if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
+      }, ABORT_GRACE_MS);
+      over.then(resolve, reject).finally(() => clearInterval(timer));
+    });
+  }
+}
+
+/** Winds parts down, and waits until all are idle at the same time. The work of one part can give another one more. */
+async function finish(parts: () => readonly DrainPart[]): Promise<void> {
+  for (const part of parts()) part.windDown();
+  const findBusy = () => parts().find((part) => part.work() > 0);
+  for (let busy = findBusy(); busy !== undefined; busy = findBusy()) await busy.idle();
+}
+
+type WaitInHandler = (scope: HandlerScope, over: Promise<void>) => Promise<void>;
+
+/** The promise of a drain. `await` calls the `then` of a subclass in the context of the waiting code, which reveals a handler. */
+class DrainPromise extends Promise<void> {
+  static override readonly [Symbol.species] = Promise;
+  #wait!: () => Promise<void>;
+
+  static of(over: Promise<void>, waitInHandler: WaitInHandler): DrainPromise {
+    const promise = new DrainPromise((resolve, reject) => over.then(resolve, reject));
+    promise.#wait = () => {
+      const scope = runningHandler();
+      return scope === null ? over : waitInHandler(scope, over);
+    };
+    // Prevents an unhandled rejection.
+    Promise.prototype.then.call(promise, null, () => {});
+    return promise;
+  }
+
+  // biome-ignore lint/suspicious/noThenProperty: this class is a promise
+  override then<A = void, B = never>(
+    // biome-ignore lint/suspicious/noConfusingVoidType: the signature is that of Promise<void>
+    onDone?: ((value: void) => A | PromiseLike<A>) | null,
+    onFailed?: ((reason: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    return this.#wait().then(onDone, onFailed);
+  }
+}

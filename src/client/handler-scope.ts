@@ -1,0 +1,47 @@
+/** A handler scope is the asynchronous context of one call of a handler. It tells the client which calls come from a handler. */
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+
+export interface HandlerScope {
+  /** The handler's subscriber. */
+  readonly owner: { isWindingDown(): boolean };
+  /** How many pieces of the subscriber's work cannot end before the handler returns. 0: it has returned. */
+  work(): number;
+}
+
+const scopes = new AsyncLocalStorage<HandlerScope>();
+const resultWaits = new Set<{ readonly scope: HandlerScope; readonly topic: string }>();
+
+let subscribers = 0;
+
+/** Tracks scopes until the last subscriber has closed. Before Node 24, tracking slows down every promise of the process. */
+export function trackScopesUntil(closing: AbortSignal): void {
+  subscribers++;
+  closing.addEventListener('abort', () => {
+    if (--subscribers === 0) scopes.disable();
+  });
+}
+
+/** Calls a handler. Its own AsyncResource keeps the stores that it enters from reaching the next task of the slot. */
+export const inHandlerScope = <T>(scope: HandlerScope, call: () => T): T =>
+  new AsyncResource('ebbmark.handler').runInAsyncScope(() => scopes.run(scope, call));
+
+/** Returns the scope of the handler that the caller belongs to. Null: there is none, or it has returned. */
+export function runningHandler(): HandlerScope | null {
+  const scope = scopes.getStore();
+  return scope !== undefined && scope.work() > 0 ? scope : null;
+}
+
+/** Notes that the caller waits for the result of a task of this topic, if the caller is a handler. @returns `wait` */
+export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
+  const scope = runningHandler();
+  if (scope === null) return wait;
+  const entry = { scope, topic };
+  resultWaits.add(entry);
+  return wait.finally(() => resultWaits.delete(entry));
+}
+
+/** The topics with tasks that a drain depends on, because one of its handlers waits for their results. */
+export const topicsAwaitedByDrains = (): ReadonlySet<string> =>
+  new Set(
+    [...resultWaits].filter(({ scope }) => scope.work() > 0 && scope.owner.isWindingDown()).map(({ topic }) => topic),
+  );

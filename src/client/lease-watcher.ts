@@ -1,0 +1,89 @@
+/**
+ * The lease watcher keeps a long poll open on the leases of one subscriber. So a handler learns of a cancel within a
+ * second, however long its lease is. Tasks that are settled quickly are never watched, and cost no call.
+ */
+import { ROOT_CONTEXT } from '@opentelemetry/api';
+import type { EndCause } from '../core/attempt-history.ts';
+import { LEASE_TASKS } from '../core/bounds.ts';
+import { callIn } from '../telemetry/spans.ts';
+import type { Backend } from './backend.ts';
+
+/** How often the watcher looks for new leases. It starts at most one watch in this time. */
+const TICK_MS = 500;
+/** A lease of this age needs a watch. So the watch begins at most TICK_MS + MIN_AGE_MS after the lease. */
+const MIN_AGE_MS = 250;
+const WAIT_MS = 20_000;
+const PAUSE_AFTER_ERROR_MS = 2_000;
+
+interface Lease {
+  readonly leaseId: string;
+  readonly arrivedAt: number;
+  end(cause: EndCause, detail: string): void;
+}
+
+interface Watch {
+  readonly leases: ReadonlyMap<string, Lease>;
+  readonly controller: AbortController;
+}
+
+export class LeaseWatcher {
+  readonly #backend: Backend;
+  readonly #leases: ReadonlySet<Lease>;
+  #timer: NodeJS.Timeout | null = null;
+  #watch: Watch | null = null;
+  #pausedUntil = 0;
+
+  /** @param leases the subscriber's leases, which the caller keeps up to date */
+  constructor(backend: Backend, leases: ReadonlySet<Lease>, closing: AbortSignal) {
+    this.#backend = backend;
+    this.#leases = leases;
+    closing.addEventListener('abort', () => this.#stop());
+  }
+
+  /** Starts the watcher, unless it is running. It stops by itself when no lease is left. */
+  start(): void {
+    this.#timer ??= setInterval(() => this.#tick(), TICK_MS).unref();
+  }
+
+  #stop(): void {
+    clearInterval(this.#timer ?? undefined);
+    this.#timer = null;
+    this.#endWatch();
+  }
+
+  #endWatch(): void {
+    this.#watch?.controller.abort();
+    this.#watch = null;
+  }
+
+  #tick(): void {
+    const now = performance.now();
+    const leases = [...this.#leases];
+    const needsWatch = ({ leaseId, arrivedAt }: Lease) =>
+      now - arrivedAt >= MIN_AGE_MS && !this.#watch?.leases.has(leaseId);
+    if (leases.length === 0) this.#stop();
+    else if (now >= this.#pausedUntil && leases.some(needsWatch)) {
+      this.#endWatch();
+      const watch = {
+        leases: new Map(leases.map((lease) => [lease.leaseId, lease])),
+        controller: new AbortController(),
+      };
+      this.#watch = watch;
+      const ids = [...watch.leases.keys()];
+      for (let from = 0; from < ids.length; from += LEASE_TASKS)
+        void this.#poll(watch, ids.slice(from, from + LEASE_TASKS));
+    }
+  }
+
+  async #poll(watch: Watch, leaseIds: readonly string[]): Promise<void> {
+    const request = { leaseIds, waitMs: WAIT_MS, signal: watch.controller.signal };
+    try {
+      const { ended } = await callIn(ROOT_CONTEXT, () => this.#backend.watchLeases(request));
+      for (const { leaseId, cause, detail } of ended) watch.leases.get(leaseId)?.end(cause, detail);
+    } catch {
+      // Extensions find ended leases too, and report an outage. So a failed watch only makes the news late.
+      if (this.#watch === watch) this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
+    }
+    if (this.#watch === watch) this.#endWatch();
+  }
+}

@@ -1,0 +1,145 @@
+/** The runner calls the handlers of one subscriber, and settles their tasks. It never waits long for a handler that was aborted. */
+import { types } from 'node:util';
+import { invalid, isInstance, textOfError } from '../core/errors.ts';
+import { processing } from '../telemetry/spans.ts';
+import { HandlerHungError } from './attempt-errors.ts';
+import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
+import { UnrecoverableError } from './errors.ts';
+import { type HandlerScope, inHandlerScope } from './handler-scope.ts';
+
+/** What a handler has made of one task. */
+type Outcome = { readonly result: unknown } | { readonly error: unknown };
+
+/** Calls a handler of either kind. @returns one outcome for each task */
+export type Work = (tasks: readonly Delivery[]) => Promise<readonly Outcome[]>;
+
+export const eachTask =
+  (handler: (task: Delivery) => unknown): Work =>
+  async ([task]) => [{ result: await handler(task!) }];
+
+export const eachBatch =
+  (handler: (tasks: readonly Delivery[]) => unknown): Work =>
+  async (tasks) => {
+    // The array is frozen, because the outcomes belong to the tasks by position.
+    const values = (await handler(Object.freeze(tasks))) ?? tasks.map(() => undefined);
+    if (!Array.isArray(values) || values.length !== tasks.length) {
+      const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
+      throw invalid('/outcomes', values, rule, 'tasks.map(() => null)');
+    }
+    return Array.from(values, (value) => (isError(value) ? { error: value } : { result: value }));
+  };
+
+const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
+
+/** The parts of a subscriber that its runner uses. */
+export interface RunnerHost extends Pick<DeliveryHost, 'report'> {
+  readonly owner: HandlerScope['owner'];
+  readonly closing: AbortSignal;
+  beginWork(): void;
+  endWork(): void;
+}
+
+export class Runner {
+  /** The number of handlers that occupy a slot. */
+  running = 0;
+  /** The number of handlers that have ignored their signal, and have not returned yet. */
+  hung = 0;
+  /** The number of settlements in flight for handlers that have returned. */
+  settling = 0;
+  readonly #host: RunnerHost;
+  readonly #onSettled: (() => void)[] = [];
+
+  constructor(host: RunnerHost) {
+    this.#host = host;
+  }
+
+  /** Runs a handler and starts the settlements. Resolves when the slot is free, without waiting for them. Never rejects. */
+  async run(tasks: readonly Delivery[], work: Work): Promise<void> {
+    this.#host.beginWork();
+    this.running++;
+    const spans = tasks.map(processing);
+    // A batch has no single parent span.
+    const call = tasks.length === 1 ? () => spans[0]!.run(() => work(tasks)) : () => work(tasks);
+    const outcomes = await this.#untilHung(tasks, call);
+    this.running--;
+    for (const [index, task] of tasks.entries()) {
+      const [span, outcome] = [spans[index]!, outcomes[index]!];
+      if ('error' in outcome) span.end(outcome.error);
+      else span.end();
+      this.#host.beginWork();
+      this.settling++;
+      void span.run(() => this.#settle(task, outcome)).then(this.#hasSettled);
+    }
+    this.#host.endWork();
+  }
+
+  async allSettled(): Promise<void> {
+    if (this.settling > 0) await new Promise<void>((resolve) => this.#onSettled.push(resolve));
+  }
+
+  /** Fails a task that user code has not settled. Never rejects. */
+  async fail(task: Delivery, reason: unknown): Promise<void> {
+    if (task.isSettled || task.hasEnded) return;
+    try {
+      await task.fail(reason);
+    } catch (error) {
+      this.#host.report(error, 'settle', task);
+      // The handler has returned, so let the lease expire instead of extending it for ever.
+      if (!task.isSettled) task.abandon(error);
+    }
+  }
+
+  /** Waits for a handler until it returns, or until it has outlived the signals of all its tasks by the grace. */
+  #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
+    return new Promise((resolve) => {
+      let state: 'running' | 'hung' | 'returned' = 'running';
+      let timer: NodeJS.Timeout | undefined;
+      let live = tasks.length;
+      const onHung = (): void => {
+        state = 'hung';
+        this.hung++;
+        const error = new HandlerHungError(ABORT_GRACE_MS, tasks[0]!.signal.reason);
+        this.#host.report(error, 'handler', tasks[0]!);
+        resolve(tasks.map(() => ({ error })));
+      };
+      const onAbort = (): void => {
+        if (--live === 0 && state === 'running' && !this.#host.closing.aborted)
+          timer = setTimeout(onHung, ABORT_GRACE_MS);
+      };
+      const onReturn = (outcomes: readonly Outcome[]): void => {
+        clearTimeout(timer);
+        if (state === 'hung') this.hung--;
+        state = 'returned';
+        resolve(outcomes);
+      };
+      const scope: HandlerScope = {
+        owner: this.#host.owner,
+        work: () => (state === 'running' ? 1 + tasks.filter(({ hasEnded }) => !hasEnded).length : 0),
+      };
+      for (const task of tasks) task.begin(onAbort);
+      inHandlerScope(scope, call).then(onReturn, (error: unknown) => onReturn(tasks.map(() => ({ error }))));
+    });
+  }
+
+  readonly #hasSettled = (): void => {
+    this.#host.endWork();
+    if (--this.settling === 0) for (const resolve of this.#onSettled.splice(0)) resolve();
+  };
+
+  async #settle(task: Delivery, outcome: Outcome): Promise<void> {
+    // An aborted handler may have returned before its work was done, so its outcome says nothing.
+    if (task.isAborted) return task.giveBack();
+    if ('error' in outcome) {
+      this.#host.report(outcome.error, 'handler', task);
+      return this.fail(task, outcome.error);
+    }
+    if (task.isSettled) return;
+    try {
+      await task.success(outcome.result);
+    } catch (error) {
+      this.#host.report(error, 'settle', task);
+      // The result is invalid or too large, and a retry would produce the same result.
+      await this.fail(task, new UnrecoverableError(`${textOfError(error)} (the handler had finished)`));
+    }
+  }
+}

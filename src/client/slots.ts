@@ -1,0 +1,63 @@
+/** The slots of one `run` or `runBatch`. A slot is a loop that takes tasks from the fetcher, and passes them to the runner. */
+import { LEASE_TASKS } from '../core/bounds.ts';
+import type { Delivery } from './delivery.ts';
+import type { Fetcher } from './fetcher.ts';
+import type { Runner, Work } from './runner.ts';
+import type { RunSettings } from './subscriber-options.ts';
+
+export interface SlotsHost {
+  readonly fetcher: Fetcher;
+  readonly runner: Runner;
+  /** Gets a task ready for user code. Null: it is ready now. Never rejects, but may settle the task. */
+  prepare(delivery: Delivery): Promise<void> | null;
+}
+
+export class Slots {
+  readonly settings: RunSettings;
+  readonly #host: SlotsHost;
+  readonly #work: Work;
+  /** The number of loops that occupy a slot. */
+  #loops = 0;
+
+  constructor(host: SlotsHost, work: Work, settings: RunSettings) {
+    this.#host = host;
+    this.#work = work;
+    this.settings = settings;
+  }
+
+  /** Works on tasks until the fetcher stops. @throws the error of a lease call that the queue has refused */
+  async run(): Promise<void> {
+    const { fetcher, runner } = this.#host;
+    const { concurrency, size, waitMs } = this.settings;
+    await Promise.all(Array.from({ length: concurrency }, () => this.#loop(() => fetcher.takeMany(size, waitMs))));
+    await runner.allSettled();
+  }
+
+  /** During a drain, lends a free slot to the tasks that the draining handlers wait for. Never rejects. */
+  async serveAwaited(): Promise<void> {
+    const { concurrency, size } = this.settings;
+    if (this.#loops < concurrency) await this.#loop(() => this.#host.fetcher.takeAwaited(size));
+  }
+
+  async #loop(take: () => Promise<readonly Delivery[]>): Promise<void> {
+    const { fetcher, runner, prepare } = this.#host;
+    this.#loops++;
+    try {
+      for (let taken = await take(); taken.length > 0; taken = await take()) {
+        for (const task of taken) {
+          const preparing = prepare(task);
+          if (preparing !== null) await preparing;
+        }
+        for (let turn = fetcher.nextTurn(); turn !== null; turn = fetcher.nextTurn()) await turn;
+        const tasks = taken.filter(({ isOpen }) => isOpen);
+        if (tasks.length === 0) continue;
+        const begunAt = performance.now();
+        await runner.run(tasks, this.#work);
+        fetcher.estimator.finished(begunAt, tasks.length);
+        if (runner.settling >= LEASE_TASKS) await runner.allSettled();
+      }
+    } finally {
+      this.#loops--;
+    }
+  }
+}

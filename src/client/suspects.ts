@@ -1,0 +1,29 @@
+/**
+ * A suspect is a task whose workers have died while they had it (`LeasedTask.suspect`). It may be the cause, or only a neighbour
+ * of the cause. A process runs one suspect at a time, so further crashes cost the innocent ones no attempt.
+ *
+ * The state belongs to the module, because a crash ends all subscribers of the process.
+ */
+import type { Delivery } from './delivery.ts';
+
+/** A suspect that must wait is snoozed for one to two times this many milliseconds. */
+const SNOOZE_MS = 1_000;
+
+let current: Delivery | null = null;
+const snoozes = new Set<Promise<void>>();
+
+/** Admits a suspect, or snoozes it if the process has another one. It cannot wait here, where a crash would end its lease too. */
+export function admitSuspect(delivery: Delivery): boolean {
+  if (current === null || current.hasEnded) {
+    current = delivery;
+    return true;
+  }
+  const snooze = delivery.giveBack(Math.round(SNOOZE_MS * (1 + Math.random())));
+  snoozes.add(snooze);
+  void snooze.then(() => snoozes.delete(snooze));
+  return false;
+}
+
+/** Resolves when the queue has the other suspects back, so that this task may start. Null: it may start at once. */
+export const clearanceOf = (delivery: Delivery): Promise<void> | null =>
+  delivery === current ? Promise.all(snoozes).then(() => {}) : null;

@@ -1,0 +1,229 @@
+/** How a subscriber's attempts end, and what they leave behind. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { once } from 'node:events';
+import { expect, it } from 'vitest';
+import {
+  AttemptEndedError,
+  HandlerHungError,
+  QueueError,
+  type Task,
+  UnrecoverableError,
+} from '../../src/client/index.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import type { Queue } from '../../src/index.ts';
+import { eventually } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { onBoth, startTapped, startWorld, untilState } from './support/queue.ts';
+
+/** So long that no extension can be what tells the worker. */
+const leaseMs = 3_600_000;
+const aborted = ({ signal }: Task) => (signal.aborted ? null : once(signal, 'abort'));
+
+function compute(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
+onBoth('the signal says why the attempt has ended', (start) => {
+  it('after a cancel, a purge, an operator, a lost lease, and each kind of time-out', async () => {
+    const { connect, queue } = await start();
+    const ends: Readonly<Record<string, (task: Task) => Promise<unknown>>> = {
+      cancel: ({ topic, id }) => queue.cancel(topic, id),
+      purge: ({ topic }) => queue.purge(topic),
+      operator: ({ topic, id }) => queue.endAttempt(topic, id),
+      lost: () => queue.endLeases('lost'),
+    };
+    const topics = [...Object.keys(ends), 'task', 'topic', 'subscriber'];
+    await queue.configure('*', { maxAttempts: 1 });
+    await queue.configure('topic', { maxRunMs: 300 });
+    const client = connect();
+    const endings = topics.map(async (topic) => {
+      const { id } = await queue.enqueue(topic, { payload: 1, ...(topic === 'task' && { maxRunMs: 300 }) });
+      const reason = deferred<unknown>();
+      const options = { leaseMs, worker: topic, ...(topic === 'subscriber' && { maxRunMs: 50 }) };
+      void client.subscriber(topic, options).run(async (task) => {
+        await ends[topic]?.(task);
+        await aborted(task);
+        reason.resolve(task.signal.reason);
+        return 'too late';
+      });
+      const error = (await reason.promise) as AttemptEndedError;
+      expect(error).toBeInstanceOf(AttemptEndedError);
+      const { state, attempts } = await queue.task(topic, id!, { waitMs: 60_000 });
+      return [topic, error.code, state, attempts.at(-1)!.outcome];
+    });
+    expect(await Promise.all(endings)).toEqual([
+      ['cancel', 'cancelled', 'cancelled', 'cancelled'],
+      ['purge', 'purged', 'cancelled', 'cancelled'],
+      ['operator', 'aborted', 'dead', 'aborted'],
+      ['lost', 'lease-lost', 'dead', 'lapsed'],
+      ['task', 'timed-out', 'dead', 'timed-out'],
+      ['topic', 'timed-out', 'dead', 'timed-out'],
+      ['subscriber', 'timed-out', 'dead', 'timed-out'],
+    ]);
+  });
+});
+
+it('a time-out that the topic gets later ends a running attempt, also in an iteration', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', { payload: 1 });
+  for await (const task of connect().subscriber('t', { leaseMs: 2_000 })) {
+    await queue.configure('t', { maxRunMs: 100 });
+    await aborted(task);
+    expect(task.signal.reason).toMatchObject({ code: 'timed-out' });
+    await expect(task.success()).rejects.toMatchObject({ code: 'lease-lost' });
+    break;
+  }
+});
+
+it('a time-out beyond the range of a timer does not fire at once', async () => {
+  const { connect, queue } = await startWorld('in process');
+  const maxRunMs = 366 * 86_400_000;
+  const { id } = await queue.enqueue('t', { payload: 1, maxRunMs });
+  let polls = 0;
+  void connect()
+    .subscriber('t', { maxRunMs })
+    .run(() => eventually(() => ++polls > 2));
+  expect(await untilState(queue, 't', id!, 'done')).toMatchObject({ attempt: 1 });
+});
+
+it('a hung handler is reported and loses its slot, and the worker is unhealthy until it returns', async () => {
+  const { connect, queue, told } = await startWorld('in process');
+  const { id } = await queue.enqueue('t', { payload: 'hang', maxAttempts: 1, maxRunMs: 200 });
+  const next = await queue.enqueue('t', { payload: 'next' });
+  const client = connect();
+  const stuck = deferred<void>();
+  void client.subscriber('t').run(({ payload }) => (payload === 'hang' ? stuck.promise : null));
+  expect(client.health()).toEqual({ healthy: true, running: 0, hung: 0 });
+  await untilState(queue, 't', next.id!, 'done');
+  expect(client.health()).toEqual({ healthy: false, running: 0, hung: 1 });
+  expect(told).toEqual([
+    { during: 'attempt', topic: 't', id, error: expect.any(AttemptEndedError) },
+    { during: 'handler', topic: 't', id, error: expect.any(HandlerHungError) },
+  ]);
+  stuck.resolve();
+  await eventually(() => client.health().healthy);
+});
+
+it('handlers that compute leave the event loop a turn between them, whatever the concurrency', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(8));
+  const turnsSeen: number[] = [];
+  let turns = 0;
+  const handler = (): void => {
+    turnsSeen.push(turns);
+    setImmediate(() => turns++);
+    compute(10);
+  };
+  void connect().subscriber('t', { prefetch: 8 }).run(handler, { concurrency: 4 });
+  await queue.drained('t');
+  // The turn that a handler asks for may come after the start of the next one, but not later.
+  for (const [index, seen] of turnsSeen.entries()) expect(seen).toBeGreaterThanOrEqual(index - 1);
+});
+
+onBoth('attempts count failures only', (start) => {
+  it('a snooze uses none, and the handler knows the last one', async () => {
+    const { connect, queue } = await start();
+    await queue.configure('t', { backoffMs: 0 });
+    const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 2 });
+    const seen: unknown[] = [];
+    void connect()
+      .subscriber('t')
+      .run((task) => {
+        seen.push([task.attempt, task.isLastAttempt]);
+        if (seen.length < 3) return task.snooze(5);
+        if (seen.length === 3) throw new Error('once');
+        return task.snooze(3_600_000);
+      });
+    await eventually(() => seen.length === 4);
+    expect(await untilState(queue, 't', id!, 'delayed')).toMatchObject({ attempt: 1 });
+    expect(seen).toEqual([...Array(3).fill([1, false]), [2, true]]);
+  });
+});
+
+it('suspects run one at a time, and the others are back in the queue before one starts', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2, { maxAttempts: 2 }));
+  await queue.lease({ max: 2, worker: 'crashed' });
+  await queue.endLeases('crashed');
+  await eventually(async () => (await queue.topic('t')).counts.ready === 2);
+  const seen: unknown[] = [];
+  const handler = async ({ attempt }: Task) => void seen.push([attempt, (await queue.topic('t')).counts.leased]);
+  void connect().subscriber('t').run(handler, { concurrency: 2 });
+  await queue.drained('t');
+  expect(seen).toEqual(Array(2).fill([2, 1]));
+});
+
+onBoth('a failure', (start) => {
+  it('keeps its class, code, causes and stack', async () => {
+    const { connect, queue } = await start();
+    const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 1 });
+    class MailError extends Error {
+      readonly code = 550;
+    }
+    void connect()
+      .subscriber('t')
+      .run(function sendMail() {
+        const error = new MailError('rejected\0', { cause: new RangeError('mailbox full') });
+        throw Object.assign(error, { request: { error } });
+      });
+    const [attempt] = (await untilState(queue, 't', id!, 'dead')).attempts;
+    expect(attempt).toMatchObject({
+      reason: 'rejected\0',
+      error: {
+        name: 'MailError',
+        code: '550',
+        causes: [{ name: 'RangeError', message: 'mailbox full' }],
+        stack: expect.stringMatching(/^ {4}at sendMail .*attempts\.test\.ts/),
+      },
+    });
+  });
+});
+
+it('errors of another copy of the package keep their meaning', async () => {
+  const copyOf = (path: string) => import(/* @vite-ignore */ `${new URL(path, import.meta.url).pathname}?copy`);
+  const copy = await copyOf('../../src/client/errors.ts');
+  expect(copy.UnrecoverableError).not.toBe(UnrecoverableError);
+  expect(new (await copyOf('../../src/core/errors.ts')).QueueError('busy')).toBeInstanceOf(QueueError);
+  const { connect, queue } = await startWorld('in process');
+  const [dead, later] = await queue.enqueue('t', tasksOf(2));
+  void connect()
+    .subscriber('t')
+    .run(({ payload }) => Promise.reject(payload ? new copy.RetryAfterError(leaseMs) : new copy.UnrecoverableError()));
+  expect(await untilState(queue, 't', dead!.id!, 'dead')).toMatchObject({ attempt: 1, reason: 'UnrecoverableError' });
+  const { dueAt, enqueuedAt } = await untilState(queue, 't', later!.id!, 'delayed');
+  expect(dueAt! - enqueuedAt).toBeGreaterThanOrEqual(leaseMs);
+});
+
+it('a task does not see the asynchronous context that the task before it has entered', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(3));
+  const tenant = new AsyncLocalStorage<unknown>();
+  const seen: unknown[] = [];
+  void connect()
+    .subscriber('t')
+    .run(({ payload }) => {
+      seen.push(tenant.getStore());
+      tenant.enterWith(payload);
+    });
+  await queue.drained('t');
+  expect(seen).toEqual(Array(3).fill(undefined));
+});
+
+it.each([
+  ['within a mebibyte of UTF-8', 1024 * 1024, 0],
+  ['in halves if a proxy finds them too large', 200_000, 1],
+])('settlements are sent %s', async (_, limit, refusedAtLeast) => {
+  let refused = 0;
+  const { client, queue } = await startTapped((queue: Queue) => ({
+    settle: async (request) => {
+      if (Buffer.byteLength(JSON.stringify(request)) <= limit) return queue.settle(request);
+      refused++;
+      throw new QueueError('body-too-large');
+    },
+  }));
+  await queue.enqueue('t', tasksOf(20));
+  void client.subscriber('t').runBatch((tasks) => tasks.map(() => '語'.repeat(30_000)));
+  await queue.drained('t');
+  expect(queue.status()).toMatchObject({ delivered: 20, succeeded: 20 });
+  expect(Math.min(refused, 1)).toBe(refusedAtLeast);
+});

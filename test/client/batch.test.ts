@@ -1,0 +1,83 @@
+/** Handlers for batches of tasks. */
+import { once } from 'node:events';
+import { expect, it } from 'vitest';
+import { UnrecoverableError } from '../../src/client/index.ts';
+import type { Queue } from '../../src/index.ts';
+import { eventually } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { onBoth, startWorld } from './support/queue.ts';
+
+async function outcomesIn(queue: Queue) {
+  await queue.drained('t');
+  const { tasks } = await queue.tasks('t');
+  const sorted = tasks.toSorted((a, b) => Number(a.payload) - Number(b.payload));
+  return sorted.map(({ state, attempt, result, reason }) => [state, attempt, result ?? reason]);
+}
+
+onBoth('a batch handler', (start) => {
+  it('gets full batches, and the rest after the wait', async () => {
+    const { connect, queue } = await start();
+    await queue.enqueue('t', tasksOf(25));
+    const batches: unknown[][] = [];
+    void connect()
+      .subscriber('t', { prefetch: 0 })
+      .runBatch((tasks) => void batches.push(tasks.map(({ payload }) => payload)), { size: 10 });
+    await queue.drained('t');
+    expect(batches.map(({ length }) => length)).toEqual([10, 10, 5]);
+    expect(batches.flat()).toEqual([...Array(25).keys()]);
+  });
+
+  it('has an outcome for each task', async () => {
+    const { connect, queue } = await start();
+    await queue.configure('t', { backoffMs: 0 });
+    await queue.enqueue('t', tasksOf(4));
+    void connect()
+      .subscriber('t')
+      .runBatch(async (tasks) => {
+        if (tasks.length === 1) return ['second try'];
+        await tasks[3]!.success('own');
+        return ['first try', new Error('once'), new UnrecoverableError('never'), new Error('ignored')];
+      });
+    expect(await outcomesIn(queue)).toEqual([
+      ['done', 1, 'first try'],
+      ['done', 2, 'second try'],
+      ['dead', 1, 'never'],
+      ['done', 1, 'own'],
+    ]);
+  });
+});
+
+it.each([
+  ['throws', () => Promise.reject(new Error('database down')), 'database down'],
+  ['returns too few outcomes', () => ['one'], 'for each of the 2 tasks'],
+])('a batch handler that %s fails all of its tasks', async (_, handler, reason) => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
+  void connect().subscriber('t').runBatch(handler);
+  expect(await outcomesIn(queue)).toEqual(Array(2).fill(['dead', 1, expect.stringContaining(reason)]));
+});
+
+it('a cancel aborts only its own task of a batch', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2));
+  void connect()
+    .subscriber('t')
+    .runBatch(async ([first, second]) => {
+      await Promise.all([once(first!.signal, 'abort'), queue.cancel('t', first!.id)]);
+      return ['too late', second!.signal.aborted];
+    });
+  expect(await outcomesIn(queue)).toEqual([
+    ['cancelled', 1, null],
+    ['done', 1, false],
+  ]);
+});
+
+it('a drain does not wait for a batch to fill', async () => {
+  const { connect, queue } = await startWorld('in process');
+  const client = connect();
+  void client.subscriber('t').runBatch(() => {}, { waitMs: 60_000 });
+  await queue.enqueue('t', tasksOf(2));
+  await eventually(() => queue.status().leased === 2);
+  await client.drain();
+  expect(queue.status()).toMatchObject({ succeeded: 2 });
+});

@@ -1,0 +1,12 @@
+import { threadId } from 'node:worker_threads';
+import { UnrecoverableError } from '../../../dist/client/errors.js';
+
+export default function handle({ payload, isLastAttempt }) {
+  if (payload instanceof Uint8Array) return payload.reverse();
+  if (payload === 'spin') for (;;);
+  if (payload === 'exit') process.exit(3);
+  if (payload === 'kill') process.kill(process.pid, 'SIGKILL');
+  if (payload === 'signal') process.kill(process.pid, 'SIGTERM');
+  if (payload === 'refuse') throw Object.assign(new UnrecoverableError('not an image'), { code: 'E_IMAGE' });
+  return { where: `${process.pid}/${threadId}`, isLastAttempt };
+}

@@ -1,0 +1,63 @@
+/** Handlers in real threads and processes. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { threadId } from 'node:worker_threads';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import type { TaskInput } from '../../src/index.ts';
+import { isolated } from '../../src/threads/index.ts';
+import { tempDir } from '../support/temp.ts';
+import { startWorld } from './support/queue.ts';
+
+const HANDLER = new URL('./support/isolated-handler.mjs', import.meta.url);
+
+it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a time-out ends it', async (runtime) => {
+  const { connect, queue } = await startWorld('in process');
+  const handler = isolated(HANDLER, { runtime, size: 1 });
+  onTestFinished(() => handler.close());
+  const client = connect();
+  void client.subscriber('t').run(handler);
+  const run = async (task: TaskInput) => {
+    const { id } = await queue.enqueue('t', { maxAttempts: 1, ...task });
+    return queue.task('t', id!, { waitMs: 60_000 });
+  };
+  const { result: first } = await run({ payload: 1 });
+  expect(first).toEqual({ where: expect.any(String), isLastAttempt: true });
+  expect(first).not.toMatchObject({ where: `${process.pid}/${threadId}` });
+  expect([...((await run({ payload: new Uint8Array([1, 2]) })).result as Uint8Array)]).toEqual([2, 1]);
+  expect((await run({ payload: 'refuse', maxAttempts: 9 })).attempts).toMatchObject([
+    {
+      outcome: 'dead',
+      reason: 'not an image',
+      error: { name: 'UnrecoverableError', code: 'E_IMAGE', stack: expect.stringContaining('isolated-handler.mjs') },
+    },
+  ]);
+  expect((await run({ payload: 'spin', maxRunMs: 300 })).attempts).toMatchObject([{ outcome: 'timed-out' }]);
+  expect(await run({ payload: 'exit' })).toMatchObject({ state: 'dead' });
+  if (runtime === 'process') {
+    expect(await run({ payload: 'kill' })).toMatchObject({ state: 'dead' });
+    expect(await run({ payload: 'signal' })).toMatchObject({ state: 'done' });
+    const pid = Number.parseInt((first as { where: string }).where, 10);
+    await vi.waitFor(() => expect(() => process.kill(pid, 0)).toThrow('ESRCH'), 20_000);
+  }
+  const last = await run({ payload: 1 });
+  expect(last.state).toBe('done');
+  expect(last.result).not.toEqual(first);
+  expect(client.health()).toMatchObject({ hung: 0 });
+});
+
+it('a module that failed to load once is loaded again for the next task', async () => {
+  const { connect, queue } = await startWorld('in process');
+  const path = join(tempDir(), 'handler.mjs');
+  writeFileSync(path, 'throw new Error("half deployed")');
+  const handler = isolated(path, { size: 1 });
+  onTestFinished(() => handler.close());
+  const onError = () => writeFileSync(path, 'export default () => "loaded"');
+  void connect({ onError }).subscriber('t').run(handler);
+  await queue.configure('t', { backoffMs: 0 });
+  const { id } = await queue.enqueue('t', { payload: 1 });
+  expect(await queue.task('t', id!, { waitMs: 60_000 })).toMatchObject({ attempt: 2, result: 'loaded' });
+});
+
+it('refuses a relative path, which a thread could not resolve', () => {
+  expect(() => isolated('./resize.mjs')).toThrow(/is not a file: URL or an absolute path; for example/);
+});

@@ -1,0 +1,32 @@
+import { runInNewContext } from 'node:vm';
+import { expect, test } from 'vitest';
+import { describeFailure } from '../../src/core/attempt-error.ts';
+import { ATTEMPT_ERROR } from '../../src/core/bounds.ts';
+
+const refused = (address: string) => Object.assign(new Error(`connect ${address}`), { code: 'ECONNREFUSED' });
+
+test('an error without a message takes that of its first cause', () => {
+  expect(describeFailure(new AggregateError([refused('::1'), refused('127.0.0.1')]))).toMatchObject({
+    reason: 'connect ::1',
+    error: { name: 'AggregateError', causes: [{ code: 'ECONNREFUSED' }, { message: 'connect 127.0.0.1' }] },
+  });
+});
+
+test('causes end at a cycle and at their bound', () => {
+  const cyclic = new Error('a');
+  cyclic.cause = new Error('b', { cause: cyclic });
+  expect(describeFailure(cyclic).error!.causes).toEqual([{ name: 'Error', message: 'b' }]);
+  const wide = new AggregateError(Array.from({ length: 99 }, (_, index) => `cause ${index}`));
+  expect(describeFailure(wide).error!.causes).toHaveLength(ATTEMPT_ERROR.causes);
+});
+
+test('a long message leaves room for the frames', () => {
+  expect(describeFailure(new Error('x'.repeat(9_000))).error!.stack).toMatch(/^ {4}at .*attempt-error\.test\.ts/);
+});
+
+test('an error of another realm is an error', () => {
+  expect(describeFailure(runInNewContext('new TypeError("no")'))).toMatchObject({
+    reason: 'no',
+    error: { name: 'TypeError' },
+  });
+});
