@@ -1,6 +1,6 @@
 /** One GET request, with limits on its time, its size and its address. The caller follows redirects. */
-import { pipeline, type Readable } from 'node:stream';
-import { createGunzip } from 'node:zlib';
+import { pipeline, type Readable, type Transform } from 'node:stream';
+import { createBrotliDecompress, createGunzip, createInflate } from 'node:zlib';
 import { Agent, request } from 'undici';
 import { AddressRefused, guardedConnector } from './address-guard.ts';
 import { normaliseUrl } from './url.ts';
@@ -10,6 +10,13 @@ export const PRODUCT = 'ebbmark-crawler';
 const MAX_RETRY_AFTER_MS = 3_600_000;
 /** Errors of a connection that an outage of the host or of the network causes. An unknown name is not among them. */
 const OUTAGE_CODE = /^(ECONN|E(HOST|NET)(UNREACH|DOWN)|ETIMEDOUT|EPIPE|EAI_AGAIN|UND_ERR_(SOCKET|CONNECT_TIMEOUT))/;
+/** The crawler asks only for gzip, but object stores send a file in the encoding that it was uploaded in. */
+const DECODERS = new Map<string, () => Transform>([
+  ['gzip', createGunzip],
+  ['x-gzip', createGunzip],
+  ['deflate', createInflate],
+  ['br', createBrotliDecompress],
+]);
 
 export interface FetchOptions {
   readonly contact?: string;
@@ -97,8 +104,9 @@ const remedyOf = (status: number): Remedy => (status === 500 || status === 501 ?
 async function read(body: Readable, encoding: string, maxBytes: number): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let bytes = 0;
-  for await (const chunk of encoding === 'gzip' ? pipeline(body, createGunzip(), () => {}) : body) {
-    if (encoding !== 'gzip' && encoding !== 'identity') throw new PageError('unknown content-encoding', 'none');
+  const decoder = DECODERS.get(encoding)?.();
+  for await (const chunk of decoder ? pipeline(body, decoder, () => {}) : body) {
+    if (!decoder && encoding !== 'identity') throw new PageError('unknown content-encoding', 'none');
     chunks.push(chunk);
     bytes += chunk.length;
     if (bytes >= maxBytes) break;

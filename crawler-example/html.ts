@@ -5,6 +5,8 @@ import { PRODUCT } from './fetch.ts';
 const TITLE_CHARS = 300;
 /** The parser's time grows with the square of the nesting. A page of open `<b>` could block the crawler for minutes. */
 const MAX_NESTING = 5_000;
+/** The parser searches all open elements at each end tag. So a page with many end tags gets a lower limit. */
+const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'poster', 'background'];
@@ -36,10 +38,11 @@ export function parseHtml(html: string, robotsTag: string): Parsed {
   let styles = '';
   let inside: 'title' | 'style' | null = null;
   let nesting = 0;
+  const maxNesting = Math.min(MAX_NESTING, Math.floor(MAX_NESTING_TIMES_END_TAGS / countEndTags(html)));
   const parser = new Parser({
     onopentag(tag, attributes) {
-      if (++nesting > MAX_NESTING) {
-        error = `elements are nested more than ${MAX_NESTING} deep`;
+      if (++nesting > maxNesting) {
+        error = `elements are nested more than ${maxNesting} deep`;
         parser.pause();
       }
       const { href, name = '', content } = attributes;
@@ -68,6 +71,12 @@ export function parseHtml(html: string, robotsTag: string): Parsed {
     base,
     error,
   };
+}
+
+function countEndTags(html: string): number {
+  let count = 0;
+  for (let at = html.indexOf('</'); at >= 0; at = html.indexOf('</', at + 2)) count++;
+  return count;
 }
 
 function elementLinks(tag: string, attributes: Readonly<Record<string, string>>): string[] {

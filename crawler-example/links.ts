@@ -1,5 +1,5 @@
 /** Finds the links of a response: in HTML, in a style sheet, or in a sitemap (sitemaps.org). */
-import { gunzipSync } from 'node:zlib';
+import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
 import type { Answer } from './fetch.ts';
 import { cssLinks, type Parsed, parseHtml, refreshLinks } from './html.ts';
@@ -8,6 +8,7 @@ import { normaliseUrl } from './url.ts';
 /** The limits of a sitemap. More links on one page are noise or a trap. */
 const MAX_LINKS = 50_000;
 const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
+const SNIFFED_BYTES = 1024;
 const SITEMAP_ROOT = /<(urlset|sitemapindex)[\s>]/;
 
 export interface PageLinks {
@@ -21,11 +22,13 @@ export interface PageLinks {
 
 /** @throws if a compressed sitemap is damaged or too large */
 export function readLinks(url: string, { headers, body }: Pick<Answer, 'headers' | 'body'>): PageLinks {
-  const type = String(headers['content-type']);
-  const isGzip = /\.xml\.gz$/.test(new URL(url).pathname) && body[0] === 0x1f && body[1] === 0x8b;
-  const bytes = isGzip ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
-  // Servers send sitemaps with all kinds of content types, so the root element decides.
-  const isSitemap = SITEMAP_ROOT.test(bytes.toString('latin1', 0, 1024));
+  const unzipped = unzipStart(body);
+  const start = (unzipped ?? body).toString('latin1', 0, SNIFFED_BYTES);
+  // Browsers also take a response without a type as HTML, if it begins with a tag.
+  const type = String(headers['content-type'] || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : ''));
+  // Servers send sitemaps with all kinds of names and content types, so the root element decides.
+  const isSitemap = SITEMAP_ROOT.test(start);
+  const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = { hrefs: sitemapLinks(bytes.toString()) };
   else if (/^text\/css/i.test(type)) parsed = { hrefs: cssLinks(decode(bytes, type)) };
@@ -43,6 +46,16 @@ export function readLinks(url: string, { headers, body }: Pick<Answer, 'headers'
   };
 }
 
+/** The beginning of a gzip file's content. Null: the body is no such file. */
+function unzipStart(body: Buffer): Buffer | null {
+  if (body[0] !== 0x1f || body[1] !== 0x8b) return null;
+  try {
+    return gunzipSync(body.subarray(0, SNIFFED_BYTES), { finishFlush: constants.Z_SYNC_FLUSH });
+  } catch {
+    return null;
+  }
+}
+
 function sitemapLinks(xml: string): string[] {
   const locations = xml.matchAll(/<loc>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))/g);
   return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
@@ -50,7 +63,7 @@ function sitemapLinks(xml: string): string[] {
 
 /** A byte order mark, the header or the first 1,024 bytes name the encoding. The default is UTF-8. */
 function decode(body: Buffer, type: string): string {
-  const start = body.toString('latin1', 0, 1024);
+  const start = body.toString('latin1', 0, SNIFFED_BYTES);
   const mark = { '\xff\xfe': 'utf-16le', '\xfe\xff': 'utf-16be', '\xef\xbb': 'utf-8' }[start.slice(0, 2)];
   try {
     return new TextDecoder(mark ?? /charset=["']?([\w-]+)/i.exec(`${type} ${start}`)?.[1]).decode(body);

@@ -42,9 +42,13 @@ export class Scope {
     return next.filter((link) => link.depth <= this.#maxDepth && !isTrap(link.url) && this.#hasHostOf(link));
   }
 
-  /** The sitemaps of a robots.txt. They can be on any host, but their entries must be in the scope. */
-  sitemapsOf({ site }: Link, urls: readonly string[]): Link[] {
-    return this.#maxDepth < 1 ? [] : urls.map((url) => ({ url, depth: 1, hops: 0, site }));
+  /**
+   * The sitemaps of the robots.txt of a link's host. They can be on any host, but their entries must be in the scope.
+   * The sitemaps of other hosts do not count: each could name a further host, without end.
+   */
+  sitemapsOf(link: Link, urls: readonly string[]): Link[] {
+    if (this.#maxDepth < 1 || !this.#hasHostOf(link)) return [];
+    return urls.map((url) => ({ url, depth: 1, hops: 0, site: link.site }));
   }
 
   #hasHostOf({ url, site }: Link): boolean {

@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { gzipSync } from 'node:zlib';
+import { brotliCompressSync, deflateSync, gzipSync } from 'node:zlib';
 import { expect, it } from 'vitest';
 import { newGet, parseRetryAfter } from '../../crawler-example/fetch.ts';
 import { send, serve, site } from './support/web.ts';
@@ -13,6 +13,15 @@ it('names the crawler and its owner, and decompresses the answer', async () => {
     send(r, { headers: GZIP, body: gzipSync(headers['user-agent']!) }),
   );
   expect(String((await get(origin)).body)).toBe('ebbmark-crawler/0.1 (+me@example.org)');
+});
+
+it.each([
+  ['x-gzip', gzipSync],
+  ['deflate', deflateSync],
+  ['br', brotliCompressSync],
+])('decodes %s, although it has not asked for it', async (encoding, encode) => {
+  const { origin } = await serve(site({ '/': { headers: { 'content-encoding': encoding }, body: encode('text') } }));
+  expect(String((await get(origin)).body)).toBe('text');
 });
 
 it('returns a redirect without following it', async () => {

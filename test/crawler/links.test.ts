@@ -53,7 +53,17 @@ describe('readLinks', () => {
     const xml = Buffer.from(`<?xml version="1.0"?><${root} xmlns="x">${entries}</${root}>`);
     const expected = { isSitemap: true, links: ['http://docs.test/1?a&b', 'http://docs.test/2?a&amp'] };
     expect(parse(xml, { 'content-type': 'text/plain' })).toMatchObject(expected);
-    expect(readLinks('http://docs.test/map.xml.gz', { headers: {}, body: gzipSync(xml) })).toMatchObject(expected);
+    expect(readLinks('http://docs.test/map?page=1', { headers: {}, body: gzipSync(xml) })).toMatchObject(expected);
+  });
+
+  it('does not unpack a compressed file that is no sitemap', () => {
+    const body = Buffer.concat(Array(51).fill(gzipSync(Buffer.alloc(1024 * 1024, '<a>'))));
+    expect(readLinks('http://docs.test/dump.xml.gz', { headers: {}, body })).toMatchObject({ links: [], error: null });
+  });
+
+  it('takes a response without a type as HTML, if it begins with a tag', () => {
+    const linksOf = (text: string) => parse(text, { 'content-type': undefined }).links;
+    expect([linksOf('\n<a href=x>'), linksOf('text <a href=x>')]).toEqual([['http://docs.test/a/x'], []]);
   });
 
   it('leaves out what rel=nofollow marks', () => {
@@ -110,6 +120,8 @@ describe('readLinks', () => {
       links: ['http://docs.test/a/x'],
       error: 'elements are nested more than 5000 deep',
     });
+    // Each end tag that matches no element costs a search through all open elements.
+    expect(parse('<b>'.repeat(4_999) + '</i>'.repeat(1_000_000)).error).toBe('elements are nested more than 500 deep');
     const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
     expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
     // A regular expression that backtracks would never get through these.

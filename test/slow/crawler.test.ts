@@ -137,7 +137,12 @@ describe('a crawl', () => {
     const sitemap = (root: string, ...urls: string[]): Answer => ({
       body: `<${root}>${urls.map((url) => `<loc>${url}</loc>`).join('')}</${root}>`,
     });
-    const cdn = await serve(site({ '/index.xml': () => sitemap('sitemapindex', `${web.origin}/pages.xml`, '/no') }));
+    const cdn = await serve(
+      site({
+        '/robots.txt': { body: 'Sitemap: /foreign.xml' },
+        '/index.xml': () => sitemap('sitemapindex', `${web.origin}/pages.xml`, '/no'),
+      }),
+    );
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
       site({
         '/robots.txt': { body: `Sitemap: ${cdn.origin}/index.xml` },
