@@ -187,6 +187,17 @@ def test_calls_that_need_broadcasts_raise(server: Server) -> None:
                 call()
 
 
+def test_a_task_for_an_exchange_reaches_its_queue_or_raises(server: Server, topic: str) -> None:
+    kombu = import_module("kombu")
+    with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
+        app.conf.task_queues = [kombu.Queue(topic, kombu.Exchange("media", "topic"), routing_key="video.#")]
+        # A worker publishes a retry in the same way: with an exchange and a routing key, but without a queue.
+        app.send_task("work", exchange="media", routing_key="video.cut")
+        assert len(server.tasks(topic)) == 1
+        with pytest.raises(ValueError, match="no queue is bound to the exchange media"):
+            app.send_task("work", exchange="media", routing_key="audio.cut")
+
+
 def connect(server: Server) -> Any:
     """A connection of kombu, which has no types."""
     return import_module("kombu").Connection(server.url, transport="ebbmark.celery:Transport")

@@ -23,6 +23,7 @@ from .._leasing import Lease, Leasing
 from .._log import log
 from .._tagged_json import reason_of
 from ._messages import is_in_worker, message_of, payload_of, timing_of
+from ._routing import bind_task_queues
 
 if TYPE_CHECKING:
     from ._transport import Transport
@@ -59,6 +60,11 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         """Queues whose consumers want no acknowledgements."""
 
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any) -> Any:
+        if exchange and "task" in message["headers"]:
+            bind_task_queues(self, exchange, routing_key)
+        return super().basic_publish(message, exchange, routing_key, **options)
 
     def _put(self, queue: str, message: dict[str, Any], **_: Any) -> None:
         self.connection.ebbmark.publisher().publish(

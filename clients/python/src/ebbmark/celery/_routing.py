@@ -1,0 +1,26 @@
+"""Routes Celery's tasks through named exchanges.
+
+The server keeps no bindings, and kombu knows only those of its own connection. It drops a message that matches none.
+"""
+# kombu has no types.
+# pyright: basic
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from kombu.common import maybe_declare
+
+
+def bind_task_queues(channel: Any, exchange: str, routing_key: str) -> None:
+    """Binds the app's `task_queues` to the exchange. Raises ValueError if no queue would get the task."""
+    celery = sys.modules.get("celery")
+    for queue in list(celery.current_app.amqp.queues.values()) if celery else ():
+        if any(binding.exchange and binding.exchange.name == exchange for binding in (queue, *queue.bindings)):
+            maybe_declare(queue, channel)
+    if not channel._lookup(exchange, routing_key):
+        raise ValueError(
+            f"no queue is bound to the exchange {exchange} with the routing key {routing_key}; "
+            'add one to task_queues, or name it: apply_async(queue="reports")'
+        )
