@@ -199,6 +199,38 @@ test('each request is settled by its own lease, keeps its data, and a foreign ta
   expect(await Promise.all(states)).toEqual(['dead', 'done', 'ready']);
 });
 
+test('a page that Crawlee gives up becomes a dead letter, and one that succeeds at a retry is done', async () => {
+  const server = await serverForTest();
+  const program = await project.write(
+    'given-up.mjs',
+    `import { BasicCrawler } from 'crawlee';
+     import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     await new BasicCrawler({
+       requestQueue: new EbbmarkRequestManager({ name: 'given-up', url: '${server.url}' }),
+       maxRequestRetries: 1,
+       requestHandler({ request }) {
+         if (request.url.includes('bad') || request.retryCount === 0) throw new Error('no room');
+       },
+     }).run(['http://bad/', 'http://good/']);`,
+  );
+  await project.node(program);
+  const states = ['bad', 'good'].map(async (host) => (await server.queue.tasks(`given-up/${host}`)).tasks[0]?.state);
+  expect(await Promise.all(states)).toEqual(['dead', 'done']);
+});
+
+test('requests are added even if they exceed the largest body together', async () => {
+  const server = await serverForTest();
+  const program = await project.write(
+    'large.mjs',
+    `import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const queue = new EbbmarkRequestManager({ name: 'large', url: '${server.url}' });
+     const userData = { text: 'x'.repeat(500_000) };
+     await queue.addRequestsBatched(Array.from({ length: 20 }, (_, page) => ({ url: 'http://a/' + page, userData })));`,
+  );
+  await project.node(program);
+  expect((await server.queue.topic('large/a')).counts.ready).toBe(20);
+});
+
 test('requests that a full topic refuses are added when it has room', async () => {
   const server = await serverForTest();
   await server.queue.configure('full/*', { maxWaiting: 1 });

@@ -13,6 +13,12 @@ declare module '@crawlee/core' {
     url: string;
     uniqueKey: string;
     handledAt?: string;
+    state: RequestState;
+  }
+
+  export enum RequestState {
+    ERROR_HANDLER = 5,
+    ERROR = 6,
   }
 
   export type Source = (Partial<RequestOptions> & { requestsFromUrl?: string }) | Request;

@@ -2,8 +2,20 @@ import type { Request, Source } from '@crawlee/core';
 import { HttpQueue, keyFromEnvironment, QueueError } from 'ebbmark/client';
 import { Forefront, NORMAL_PRIORITY } from './forefront.ts';
 import { Leases, MAX_BATCH } from './leases.ts';
-import { fromPayload, infoOf, messageIdOf, type OperationInfo, toPayload, topicOf, toRequest } from './requests.ts';
+import {
+  fromPayload,
+  hasFailed,
+  infoOf,
+  messageIdOf,
+  type OperationInfo,
+  toPayload,
+  topicOf,
+  toRequest,
+} from './requests.ts';
 import { RETRIED_CODES, retry } from './retry.ts';
+
+/** By default, the server takes 8 MiB in one call. Escapes and message ids can more than double a batch. */
+const MAX_BATCH_BYTES = 2 * 1024 * 1024;
 
 export interface RequestManagerOptions {
   /** The name of the queue. Crawlers with the same name share it. */
@@ -77,16 +89,24 @@ export class EbbmarkRequestManager {
     const addedRequests: OperationInfo[] = [];
     const requestsOverLimit: Source[] = [];
     const batch: Request[] = [];
+    let batchBytes = 0;
     let remaining = maxNewRequests;
     const flush = async (): Promise<void> => {
+      batchBytes = 0;
       const infos = await this.#add(batch.splice(0), forefront);
       remaining -= infos.filter((info) => !info.wasAlreadyPresent).length;
       addedRequests.push(...infos);
     };
     for await (const given of sources) {
       const source = typeof given === 'string' ? { url: given } : given;
-      if (remaining <= 0) requestsOverLimit.push(source);
-      else if (batch.push(toRequest(source)) >= Math.min(batchSize, MAX_BATCH, remaining)) await flush();
+      if (remaining <= 0) {
+        requestsOverLimit.push(source);
+        continue;
+      }
+      const request = toRequest(source);
+      batch.push(request);
+      batchBytes += Buffer.byteLength(JSON.stringify(request));
+      if (batch.length >= Math.min(batchSize, MAX_BATCH, remaining) || batchBytes >= MAX_BATCH_BYTES) await flush();
     }
     if (batch.length > 0) await flush();
     return { addedRequests, requestsOverLimit, waitForAllRequestsToBeAdded: Promise.resolve<OperationInfo[]>([]) };
@@ -118,13 +138,20 @@ export class EbbmarkRequestManager {
     }
   }
 
-  /** @returns null if this crawler does not have the request's lease */
+  /**
+   * Acknowledges a request. If Crawlee has given it up, it becomes a dead letter, so that it can be crawled again.
+   * @returns null if this crawler does not have the request's lease
+   */
   async markRequestHandled(request: Request): Promise<OperationInfo | null> {
     const task = this.#leases.active.get(request.id ?? '');
     if (task === undefined) return null;
-    const isAcked = await this.#leases.settle({ ack: [{ leaseId: task.leaseId }] });
+    const { leaseId } = task;
+    const reason = 'Crawlee gave it up; its log has the error';
+    const isSettled = await this.#leases.settle(
+      hasFailed(request) ? { nack: [{ leaseId, dead: true, reason }] } : { ack: [{ leaseId }] },
+    );
     this.#leases.forget(task);
-    if (!isAcked) return null;
+    if (!isSettled) return null;
     this.#counts = { handled: this.#counts.handled + 1, pending: Math.max(0, this.#counts.pending - 1) };
     request.handledAt ??= new Date().toISOString();
     return infoOf(request, { requestId: task.id, wasAlreadyPresent: true, wasAlreadyHandled: true });

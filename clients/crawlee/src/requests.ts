@@ -1,6 +1,6 @@
 /** Maps Crawlee's requests to tasks: a request's host selects the topic, and its unique key is the message id. */
 import { createHash } from 'node:crypto';
-import { Request, type RequestOptions, type Source } from '@crawlee/core';
+import { Request, type RequestOptions, RequestState, type Source } from '@crawlee/core';
 import type { TaskPayload } from 'ebbmark/client';
 
 const MAX_TOPIC_BYTES = 255;
@@ -39,6 +39,10 @@ export function toPayload(request: Request): TaskPayload {
 /** @throws if the payload is no request */
 export const fromPayload = (payload: unknown): Request =>
   new Request(typeof payload === 'string' ? JSON.parse(payload) : payload);
+
+/** Whether Crawlee has given up a request that it marks as handled. */
+export const hasFailed = ({ state }: Request): boolean =>
+  state === RequestState.ERROR_HANDLER || state === RequestState.ERROR;
 
 export function topicOf(queueName: string, url: string): string {
   const { hostname } = new URL(url);

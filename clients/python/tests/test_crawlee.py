@@ -18,9 +18,11 @@ from typing import Any
 
 import pytest
 from crawlee import Request, RequestState
+from crawlee.crawlers import BasicCrawler, BasicCrawlingContext
 from crawlee.storages import RequestQueue
 from support import PATIENCE, REPOSITORY, Server, Site, eventually, programs_of
 
+from ebbmark import QueueError
 from ebbmark.crawlee import EbbmarkStorageClient
 
 EXAMPLE = programs_of(REPOSITORY / "docs/crawlee.md")["books.py"]
@@ -95,15 +97,52 @@ def test_a_request_from_first_to_last(in_queue: Callable[..., None]) -> None:
     in_queue(use)
 
 
-def test_a_refused_request_is_reported_as_unprocessed(server: Server) -> None:
-    async def add() -> None:
-        queue = await EbbmarkStorageClient(server.url).create_rq_client(name="refused")
-        large = Request.from_url("http://a.example/large", user_data={"a": "x" * 1_100_000})
-        response = await queue.add_batch_of_requests([large, Request.from_url("http://a.example/")])
-        assert [request.url for request in response.unprocessed_requests] == [large.url]
-        assert len(response.processed_requests) == 1
+@pytest.mark.parametrize("in_background", [False, True])
+def test_a_refused_request_is_an_error_and_its_page_is_not_acknowledged(
+    in_queue: Callable[..., None], in_background: bool
+) -> None:
+    async def use(queue: RequestQueue) -> None:
+        await queue.add_request("http://a.example/")
+        page = await queue.fetch_next_request()
+        assert page is not None
+        links = [page, Request.from_url("http://a.example/large", user_data={"a": "x" * 1_100_000})]
+        with pytest.raises(QueueError, match="bytes"):
+            await queue.add_requests(links, batch_size=1 if in_background else 2)
+            await queue.mark_request_as_handled(page)
+        assert await queue.get_handled_count() == 0
+        if in_background:
+            with pytest.raises(QueueError, match="bytes"):
+                await queue.is_finished()
 
-    asyncio.run(add())
+    in_queue(use)
+
+
+def test_a_page_that_crawlee_gives_up_becomes_a_dead_letter(server: Server) -> None:
+    async def main() -> None:
+        queue = await RequestQueue.open(name="given-up", storage_client=EbbmarkStorageClient())
+        crawler = BasicCrawler(request_manager=queue, max_request_retries=1, configure_logging=False)
+
+        @crawler.router.default_handler
+        async def handle(context: BasicCrawlingContext) -> None:
+            if "bad" in context.request.url:
+                raise OSError("no room")
+
+        await crawler.run(["http://bad/", "http://good/"])
+
+    asyncio.run(main())
+    assert [server.tasks(f"given-up/{host}")[0]["state"] for host in ("bad", "good")] == ["dead", "done"]
+
+
+def test_a_restart_keeps_the_key_value_store_of_a_named_queue() -> None:
+    async def start() -> object:
+        storage = EbbmarkStorageClient()
+        await storage.create_rq_client(name="files")
+        store = await storage.create_kvs_client()
+        record = await store.get_value(key="file")
+        await store.set_value(key="file", value="content")
+        return record and record.value
+
+    assert [asyncio.run(start()) for _ in range(2)] == [None, "content"]
 
 
 def test_requests_come_back_as_they_were(in_queue: Callable[..., None]) -> None:

@@ -10,14 +10,9 @@ from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
-from crawlee import Request
+from crawlee import Request, RequestState
 from crawlee.storage_clients._base import RequestQueueClient
-from crawlee.storage_clients.models import (
-    AddRequestsResponse,
-    ProcessedRequest,
-    RequestQueueMetadata,
-    UnprocessedRequest,
-)
+from crawlee.storage_clients.models import AddRequestsResponse, ProcessedRequest, RequestQueueMetadata
 
 from .._batcher import answer_to_come
 from .._engine import awaited
@@ -61,12 +56,15 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         """By unique key and URL. Requests for different hosts can have the same unique key."""
         self._fronts: dict[str, int] = {}
         """The highest priority that waits, by topic, if something was put in front there."""
+        self._background_error: BaseException | None = None
+        """Why a background add has failed. Crawlee ignores that error, so later calls raise it."""
 
     # ── adding ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def add_batch_of_requests(
         self, requests: Sequence[Request], *, forefront: bool = False
     ) -> AddRequestsResponse:
+        """Raises the error of a request that the queue cannot keep. Crawlee would drop an "unprocessed" request."""
         hosts = [_host_of(request.url) for request in requests]
         priorities = {host: self._next_front(host) if forefront else _BACK for host in set(hosts)}
         answers = await asyncio.gather(
@@ -77,24 +75,18 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             return_exceptions=True,
         )
 
-        response = AddRequestsResponse(processed_requests=[], unprocessed_requests=[])
+        processed: list[ProcessedRequest] = []
         for request, answer in zip(requests, answers, strict=True):
-            error = answer if isinstance(answer, BaseException) else refusal_of(answer)
-            if isinstance(error, (QueueError, TypeError, ValueError)):
-                log.error("failed to add %s: %s", request.url, error)
-                response.unprocessed_requests.append(
-                    UnprocessedRequest(unique_key=request.unique_key, url=request.url, method=request.method)
-                )
-            elif isinstance(answer, BaseException):
+            if isinstance(answer, BaseException):
+                log.error("failed to add %.300s: %s", request.url, answer)
+                if asyncio.current_task() in _background_adds():
+                    self._background_error = answer
                 raise answer
-            else:
-                response.processed_requests.append(
-                    _processed(request, answer["deduplicated"], answer.get("settled", False))
-                )
-        return response
+            processed.append(_processed(request, answer["deduplicated"], answer.get("settled", False)))
+        return AddRequestsResponse(processed_requests=processed, unprocessed_requests=[])
 
     async def _add(self, request: Request, host: str, priority: int, forefront: bool) -> wire.Enqueued:
-        answer = self._frontier.add(
+        published = self._frontier.add(
             host,
             _payload_of(request),
             message_id=_id_of(request.unique_key),
@@ -102,7 +94,10 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             # `replace` also moves a request that already waits to the front.
             on_duplicate="replace" if forefront else None,
         )
-        return await awaited(answer)
+        answer = await awaited(published)
+        if error := refusal_of(answer):
+            raise error
+        return answer
 
     def _next_front(self, host: str) -> int:
         """Each batch in front goes above the last one, as long as there are priorities."""
@@ -135,8 +130,13 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         if entry is not None and (adds := _background_adds() - entry.earlier_adds):
             # A crash after the acknowledgement would lose the links that are still on their way.
             await asyncio.wait(adds)
+        if self._background_error is not None:
+            raise self._background_error
         lease = self._take(request)
-        if lease is None or not await self._settle(lease, "ack"):
+        # Crawlee also calls this for a page that it gives up. As a dead letter, the page can be crawled again.
+        has_failed = request.state == RequestState.ERROR
+        fields = encode_fields(dead=True, reason="Crawlee gave it up; its log has the error") if has_failed else b""
+        if lease is None or not await self._settle(lease, "nack" if has_failed else "ack", fields):
             return None
         request.handled_at = request.handled_at or datetime.now(timezone.utc)
         return _processed(request, True, True)
@@ -161,6 +161,8 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
     async def is_finished(self) -> bool:
         """Also false while other crawlers work on requests of this queue: they may find further pages."""
+        if self._background_error is not None:
+            raise self._background_error
         return not self._in_progress and await self._run(self._frontier.is_drained())
 
     def _take(self, request: Request) -> Lease | None:
@@ -204,6 +206,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         await self._run(self._leasing.give_back_all())
         self._in_progress.clear()
         self._fronts.clear()
+        self._background_error = None
         if self._name is None and (await self._run(self._frontier.counts()))["leased"] > 0:
             log.warning(
                 "purged the queue %s, on which another crawler may be working; crawlers share a queue with a name, "

@@ -50,10 +50,7 @@ class EbbmarkStorageClient(StorageClient):
         alias: str | None = None,
         configuration: Configuration | None = None,
     ) -> DatasetClient:
-        if self._has_named_queue:
-            # The queue goes on after a restart, so Crawlee must not delete the results of its handled requests.
-            configuration = configuration or Configuration.get_global_configuration()
-            configuration = configuration.model_copy(update={"purge_on_start": False})
+        configuration = self._keep_results(configuration)
         return await self._others.create_dataset_client(id=id, name=name, alias=alias, configuration=configuration)
 
     async def create_kvs_client(
@@ -64,6 +61,7 @@ class EbbmarkStorageClient(StorageClient):
         alias: str | None = None,
         configuration: Configuration | None = None,
     ) -> KeyValueStoreClient:
+        configuration = self._keep_results(configuration)
         return await self._others.create_kvs_client(id=id, name=name, alias=alias, configuration=configuration)
 
     async def create_rq_client(
@@ -82,3 +80,9 @@ class EbbmarkStorageClient(StorageClient):
         client = EbbmarkRequestQueueClient(frontier, subscriber, name)
         await self._purge_if_needed(client, configuration or Configuration.get_global_configuration())
         return client
+
+    def _keep_results(self, configuration: Configuration | None) -> Configuration | None:
+        """A named queue goes on after a restart, so Crawlee must not delete the results of its handled requests."""
+        if not self._has_named_queue:
+            return configuration
+        return (configuration or Configuration.get_global_configuration()).model_copy(update={"purge_on_start": False})
