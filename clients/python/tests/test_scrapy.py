@@ -180,7 +180,7 @@ def test_a_killed_crawl_spider_keeps_its_requests_and_its_feed(server: Server, t
             eventually(lambda: site.held and "done" in [task["state"] for task in server.tasks(f"{topic}/127.0.0.1")])
         site.answers.set()
         assert urls_in("items.jsonl") == ["/"]
-        with crawling(topic, *settings, run="manual.py -O items.jsonl") as crawler:
+        with crawling(topic, *settings, run="manual.py -a stem=items -O %(stem)s.jsonl") as crawler:
             assert "append with -o, not -O" in crawler.communicate(timeout=PATIENCE)[1]
         with open("items.jsonl", "a") as feed:
             feed.write('{"url": "torn')
@@ -193,6 +193,8 @@ def test_a_killed_crawl_spider_keeps_its_requests_and_its_feed(server: Server, t
 FAILING = """
         if response.url.endswith("/callback"):
             raise KeyError("in the callback")
+        if response.url.endswith("/feed"):
+            yield {"url": "", "bytes": b"no JSON"}
 
 class Pipeline:
     def process_item(self, item):
@@ -204,13 +206,25 @@ class Pipeline:
 
 def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server, topic: str) -> None:
     server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks", {"tasks": [{"payload": 1}]})
-    with site_of({"/": ["/callback", "/pipeline", "/good"], "/callback": [], "/pipeline": [], "/good": []}):
+    pages = ["/callback", "/pipeline", "/feed", "/good"]
+    with site_of({"/": pages, **{page: [] for page in pages}}):
         Path("quotes.py").write_text(Path("quotes.py").read_text() + FAILING)
-        with crawling(topic, "DOWNLOAD_DELAY=0", 'ITEM_PIPELINES={"quotes.Pipeline": 1}') as crawler:
+        pipelines = 'ITEM_PIPELINES={"quotes.Pipeline": 1}'
+        with crawling(topic, "DOWNLOAD_DELAY=0", pipelines, run="quotes.py -o items.jsonl") as crawler:
+            assert "4 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
+    tasks = server.tasks(f"{topic}/127.0.0.1")
+    assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 4}
+    assert {"KeyError: 'in the callback'", "OSError: in the pipeline"} < {task["reason"] for task in tasks}
+
+
+def test_a_page_that_cannot_be_downloaded_becomes_a_dead_letter(server: Server, topic: str) -> None:
+    with site_of({"/": []}) as site:
+        site.detours = [(503, "/")] * 2
+        change("manual.py", f'"{site.url}"', f'"{site.url}", "http://127.0.0.1:1/", *["{site.url}missing"] * 2')
+        with crawling(topic, "DOWNLOAD_DELAY=0", "RETRY_TIMES=0", run="manual.py") as crawler:
             assert "3 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
     tasks = server.tasks(f"{topic}/127.0.0.1")
-    assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 3}
-    assert {"KeyError: 'in the callback'", "OSError: in the pipeline"} < {task["reason"] for task in tasks}
+    assert Counter(task["state"] for task in tasks) == {"done": 1, "dead": 3}
 
 
 @pytest.mark.parametrize(
@@ -219,6 +233,8 @@ def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server,
         (", meta=dict(a=object())", "", "request_refused"),
         (", meta=dict(a='x' * 1_100_000)", "", "request_refused"),
         ("", "-o /dev/full:jsonlines", "feed_failed"),
+        # An item that is larger than the file's buffer fails in `write`, and not in `flush`.
+        ("", "-o /dev/full:jsonlines -a padding=1000000", "feed_failed"),
     ],
 )
 def test_a_request_or_item_that_cannot_be_kept_stops_the_crawler_and_keeps_the_page(
@@ -226,6 +242,7 @@ def test_a_request_or_item_that_cannot_be_kept_stops_the_crawler_and_keeps_the_p
 ) -> None:
     with site_of({"/": ["/1"], "/1": []}):
         change("quotes.py", "a[href^='/']\"", f"a[href^='/']\"{options}")
+        change("quotes.py", '{"title"', '{"padding": " " * int(getattr(self, "padding", 0)), "title"')
         with crawling(topic, "DOWNLOAD_DELAY=0", run=f"quotes.py {feed}") as crawler:
             log = crawler.communicate(timeout=PATIENCE)[1]
     assert "the crawler stops" in log and f"'finish_reason': '{reason}'" in log

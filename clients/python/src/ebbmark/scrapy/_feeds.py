@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import mmap
+import re
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlparse
 
+from scrapy import Spider, signals
 from scrapy.extensions.feedexport import FeedExporter
 from w3lib.url import file_uri_to_path
 
@@ -16,26 +19,40 @@ if TYPE_CHECKING:
     from scrapy.crawler import Crawler
 
 _JSON_LINES = ("jsonlines", "jsonl", "jl")
+_PARAMETER = re.compile(r"%\((\w+)\)[-\d.]*[a-z]")
+"""A parameter in the address of a feed, such as `%(name)s`."""
 
 
 class Feeds:
-    def __init__(self, crawler: Crawler) -> None:
+    """Takes over the export of items, because Scrapy only logs the errors of a signal's handlers."""
+
+    def __init__(self, crawler: Crawler, spider: Spider) -> None:
+        self._spider = spider
         extensions = crawler.extensions.middlewares if crawler.extensions else ()
         self._exporters = [extension for extension in extensions if isinstance(extension, FeedExporter)]
+        for exporter in self._exporters:
+            crawler.signals.disconnect(exporter.item_scraped, signals.item_scraped)
 
     def prepare(self, is_resumed: bool) -> None:
         """Raises ValueError if a feed would overwrite the items of an earlier run of this crawl."""
         for exporter in self._exporters:
             feeds: dict[str, dict[str, Any]] = exporter.feeds  # pyright: ignore[reportUnknownMemberType]
             for uri, options in feeds.items():
-                _prepare(uri, options, is_resumed)
+                parameters = exporter._get_uri_params(self._spider, options["uri_params"]) if "%(" in uri else {}
+                _prepare(_PARAMETER.sub(partial(_fill, parameters), uri), options, is_resumed)
 
-    def flush(self) -> None:
-        """Passes the exported items to the operating system. Raises OSError."""
+    def export(self, item: object) -> None:
+        """Passes an item to the operating system. Raises OSError, or another error if a format cannot hold the item."""
         for exporter in self._exporters:
+            exporter.item_scraped(item, self._spider)
             for slot in exporter.slots:
                 if slot.file is not None and "postprocessing" not in slot.feed_options:
                     slot.file.flush()
+
+
+def _fill(parameters: dict[str, Any], match: re.Match[str]) -> str:
+    # A spider can still set an attribute when it opens.
+    return match[0] % parameters if match[1] in parameters else match[0]
 
 
 def _prepare(uri: str, options: dict[str, Any], is_resumed: bool) -> None:

@@ -25,6 +25,7 @@ from .._client import Client
 from .._errors import ClientClosedError
 from .._frontier import PATIENCE, Frontier, limits_for
 from .._log import log
+from ._downloads import watch_downloads
 from ._duplicates import Duplicates
 from ._feeds import Feeds
 from ._prefetcher import Prefetcher
@@ -72,11 +73,11 @@ class Scheduler(BaseScheduler):
             raise RuntimeError("ebbmark.scrapy.Scheduler does not know this release of Scrapy; use 2.14 to 2.19")
         self._soon = _caller()
         self._codec = RequestCodec(spider)
-        self._feeds = Feeds(self.crawler)
+        self._feeds = Feeds(self.crawler, spider)
         assert self.crawler.stats is not None and self.crawler.request_fingerprinter is not None
         self._count = self.crawler.stats.inc_value
         self._duplicates = Duplicates(self.crawler.request_fingerprinter)
-        # Handlers run in the order of their connection, so the feeds have exported the item by then.
+        watch_downloads(self.crawler, self._fail_request)
         self.crawler.signals.connect(self._store_item, signals.item_scraped)
         self.crawler.signals.connect(self._fail_page, signals.item_error)
         self.crawler.signals.connect(self._fail_page, signals.spider_error)
@@ -189,16 +190,22 @@ class Scheduler(BaseScheduler):
         for request in [request for request in self._working if request not in self._slot.inprogress]:
             self._prefetcher.done(self._working.pop(request))
 
-    def _store_item(self) -> None:
+    def _store_item(self, item: object, response: object) -> None:
         try:
-            self._feeds.flush()
+            self._feeds.export(item)
         except OSError as error:
             self._stop("feed_failed", f"failed to write a feed: {error}")
+        except Exception as error:
+            self._fail_request(getattr(response, "request", None), error)
+            raise
 
     def _fail_page(self, failure: Failure, response: object) -> None:
         """A callback or a pipeline has raised, so some results of the page are missing."""
-        if lease := self._working.pop(cast("Request", getattr(response, "request", None)), None):
-            self._give_up(lease, failure.value)  # pyright: ignore[reportUnknownMemberType]
+        self._fail_request(getattr(response, "request", None), cast("Any", failure).value)
+
+    def _fail_request(self, request: Request | None, error: object) -> None:
+        if request in self._working:
+            self._give_up(self._working.pop(request), error)
 
     def _give_up(self, lease: Lease, error: object) -> None:
         self._dead_letters += 1
