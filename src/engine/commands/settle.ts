@@ -144,6 +144,8 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   try {
     const topic = state.topic(row.topic);
     if (topic.damage !== null) throw damageError(topic);
+    // A purge ends all leases at once, although it cancels their tasks in steps.
+    if (row.era < topic.era) return lost(state, item, row);
     assertLease(row);
     const terms = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);
     return { leaseId: input.leaseId, ok: true, ...terms };
@@ -208,15 +210,14 @@ function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'r
 
 /** Checks the new priority and payload of a nack or a release, and stores a large payload. @returns the changed columns */
 function applyChange(engine: Engine, topic: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
-  const { settings, era } = topic;
+  const { settings } = topic;
   const { priority, payload } = input;
   const fault = priority === undefined ? null : priorityFault(priority, settings);
   if (fault !== null) throw invalid('/priority', priority, fault, '9');
   const noMemory = engine.memory.refusalOfPriority(topic, row.priority, priority ?? row.priority);
   if (noMemory !== null) throw noMemory;
   const change = priority === undefined ? {} : { priority };
-  // A purged task is about to be cancelled, so it keeps its payload.
-  if (payload === undefined || row.era < era) return change;
+  if (payload === undefined) return change;
   const value = encodePayload(payload, '/payload', engine.maxPayloadBytes);
   // A task may always return with its old size, even to a full topic. Only growth needs room.
   const bytes = taskBytes({ ...row, payload: value });

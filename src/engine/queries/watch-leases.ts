@@ -72,8 +72,9 @@ export function whyEnded(state: State, row: TaskRow | null): Why {
   const topic = state.topic(row.topic);
   const task = row.status === 'moved' ? resolvePointer(state, topic, uidKey(row.uid), row.uid) : row;
   if (task === null) return LOST;
+  const isPurged = task.era < topic.era && (task.status === 'cancelled' || task.status === 'leased');
+  if (isPurged) return { cause: 'purged', detail: 'The topic was purged.' };
   if (task.status === 'cancelled') {
-    if (task.era < topic.era) return { cause: 'purged', detail: 'The topic was purged.' };
     return { cause: 'cancelled', detail: `The task was cancelled${task.reason === null ? '.' : `: ${task.reason}`}` };
   }
   const last = parseHistory(task.history).at(-1);

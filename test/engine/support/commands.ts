@@ -9,7 +9,7 @@ interface Command {
 
 const count = (world: World, ...where: readonly string[]): number => uidsOf(standingsOf(world), where).length;
 
-const LEASED = ['leased', 'lapsing', 'leased, and purged'];
+const LEASED = ['leased', 'lapsing'];
 
 const enqueue = (topic: string, task: object): Command => ({
   isPossible: (world, mostTasks) => count(world, 'ready', 'dead', ...LEASED) < mostTasks,

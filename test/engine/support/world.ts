@@ -123,7 +123,7 @@ export function standingsOf(snapshot: Snapshot): Standings {
   const stands = (row: TaskRow | DelayedRow): string => {
     if (row.status !== 'ready' && row.status !== 'leased') return row.status;
     if (row.status === 'leased' && row.leaseUntil! <= snapshot.now + RETRY_MS) return 'lapsing';
-    if (isPurged(snapshot, row)) return row.status === 'leased' ? 'leased, and purged' : 'cancelled';
+    if (isPurged(snapshot, row)) return 'cancelled';
     return 'tier' in row && row.tier === DEAD_TIER ? 'dead' : row.status;
   };
   const standings = new Map<string, string>();
