@@ -148,7 +148,7 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     };
   }
 
-  /** Makes a publisher, which adds tasks. One is enough for a program. */
+  /** Makes a publisher, which adds tasks. Make one, and keep it: each stays in memory until it is drained or closed. */
   publisher(): Publisher<T> {
     return this.#add((onClosed) => new Publisher<T>(this.#context, onClosed));
   }

@@ -51,6 +51,8 @@ export class Delivery implements Task, LeaseListener {
   readonly enqueuedAt: number;
   readonly #lease: ActiveLease;
   readonly #host: DeliveryHost;
+  /** Set if the handler has returned while its own settlement was in flight. No other code would learn of a refusal. */
+  onRefused: ((error: QueueError) => void) | null = null;
   #payload: unknown;
   #hasBegun = false;
   #isSettled = false;
@@ -249,6 +251,7 @@ export class Delivery implements Task, LeaseListener {
     else {
       this.#isSettled = false;
       this.#lease.keep();
+      this.onRefused?.(refusal);
     }
     throw refusal;
   }

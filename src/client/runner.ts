@@ -94,7 +94,6 @@ export class Runner {
     return new Promise((resolve) => {
       let state: 'running' | 'hung' | 'returned' = 'running';
       let timer: NodeJS.Timeout | undefined;
-      let live = tasks.length;
       const onHung = (): void => {
         state = 'hung';
         this.hung++;
@@ -103,8 +102,8 @@ export class Runner {
         resolve(tasks.map(() => ({ error })));
       };
       const onAbort = (): void => {
-        if (--live === 0 && state === 'running' && !this.#host.closing.aborted)
-          timer = setTimeout(onHung, ABORT_GRACE_MS);
+        if (!tasks.some(({ isOpen }) => isOpen) && state === 'running' && !this.#host.closing.aborted)
+          timer ??= setTimeout(onHung, ABORT_GRACE_MS);
       };
       const onReturn = (outcomes: readonly Outcome[]): void => {
         clearTimeout(timer);
@@ -129,6 +128,12 @@ export class Runner {
   async #settle(task: Delivery, outcome: Outcome): Promise<void> {
     // An aborted handler may have returned before its work was done, so its outcome says nothing.
     if (task.isAborted) return task.giveBack();
+    if (task.isSettled)
+      task.onRefused = (error) => {
+        task.onRefused = null;
+        this.#host.report(error, 'settle', task);
+        void this.fail(task, error);
+      };
     if ('error' in outcome) {
       this.#host.report(outcome.error, 'handler', task);
       return this.fail(task, outcome.error);

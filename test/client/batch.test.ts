@@ -1,7 +1,7 @@
 /** Handlers for batches of tasks. */
 import { once } from 'node:events';
 import { expect, it } from 'vitest';
-import { UnrecoverableError } from '../../src/client/index.ts';
+import { type Task, UnrecoverableError } from '../../src/client/index.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -80,4 +80,25 @@ it('a drain does not wait for a batch to fill', async () => {
   await eventually(() => queue.status().leased === 2);
   await client.drain();
   expect(queue.status()).toMatchObject({ succeeded: 2 });
+});
+
+it('a batch handler that settles one task and hangs on the next is reported', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2));
+  const subscriber = connect().subscriber('t', { maxRunMs: 200 });
+  const handle = async ([first]: readonly Task[]) => {
+    await first!.success();
+    await new Promise(() => {});
+  };
+  void subscriber.runBatch(handle, { size: 2 });
+  await eventually(() => subscriber.health().hung > 0);
+});
+
+it('a task fails if the queue refuses a settlement that its handler did not await', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
+  void connect()
+    .subscriber('t')
+    .runBatch((tasks) => void tasks[0]!.snooze(1_500.5), { size: 1 });
+  expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
 });
