@@ -117,10 +117,11 @@ def test_odd_errors_and_results_fail_only_their_tasks(client: Client, topic: str
     def handle(task: Task[int]) -> object:
         if task.payload < len(errors):
             raise errors[task.payload]
-        return {1, 2}
+        # Python refuses to print an integer this large.
+        return {1, 2} if task.payload == len(errors) else 10**5_000
 
     with in_background(client, client.subscriber(topic).run, handle):
-        for index, said in enumerate(["Unprintable", r"ValueError: \?xxx", "GeneratorExit", "is not a JSON value"]):
+        for index, said in enumerate(["Unprintable", r"ValueError: \?xxx", "GeneratorExit", *["is not a JSON value"] * 2]):
             with pytest.raises(TaskFailedError, match=said):
                 client.publisher().publish(topic, index, max_attempts=1).result()
 

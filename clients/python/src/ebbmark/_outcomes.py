@@ -52,5 +52,8 @@ def _settle(task: BaseTask[Any], outcome: object, done: Future[None], is_retry: 
         answer = task._fail(outcome) if is_failure else task._success(outcome)
     except EbbmarkError as error:
         finish(error)
+    except Exception as error:
+        # An encoder can fail in any way. That must fail the task, not the worker.
+        finish(invalid("result", f"a value that raises {type(error).__name__}", "a JSON value", '{"n": 1}'))
     else:
         answer.add_done_callback(lambda _: finish(answer.exception()))
