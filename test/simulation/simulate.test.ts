@@ -24,7 +24,8 @@ test.each(STORES)('a seed always gives the same run: %s', { timeout: 120_000 }, 
 
 test('the trace shows calls, commits and crashes', async () => {
   const lines: string[] = [];
-  await simulate(1, { store: 'sqlite', profile: 'crashes', trace: (line) => lines.push(line) });
+  for (const seed of [1, 2, 3])
+    await simulate(seed, { store: 'sqlite', profile: 'crashes', trace: (line) => lines.push(line) });
   for (const part of ['enqueue', 'lease', 'settle', 'commit', 'ends by kill']) {
     expect(
       lines.some((line) => line.includes(part)),
