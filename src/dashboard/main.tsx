@@ -91,6 +91,8 @@ function Frame({ route }: { readonly route: Route }) {
   // The page renders before /me has answered, but without buttons.
   const caller = me.data ?? NOBODY;
   const { name } = caller;
+  // The address of a task lies below its topic, but the menu counts it among the tasks.
+  const current = route.path[2] !== undefined && seesTopics(caller) ? 'tasks' : route.path[0];
   return (
     <MeContext.Provider value={caller}>
       <div class="frame">
@@ -110,7 +112,7 @@ function Frame({ route }: { readonly route: Route }) {
         <aside>
           <nav aria-label="Pages">
             {PAGES.filter(({ icon, isOpen }) => icon && isOpen(caller)).map(({ name, title, icon }) => (
-              <a key={name} href={to([name])} aria-current={name === route.path[0] ? 'page' : undefined}>
+              <a key={name} href={to([name])} aria-current={name === current ? 'page' : undefined}>
                 <Icon of={icon!} />
                 {title}
               </a>

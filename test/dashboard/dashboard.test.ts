@@ -67,6 +67,19 @@ it.each(Object.entries(EMPTY))('%s is accessible on an empty server', async (has
   await expectAccessible(page);
 });
 
+it('lists topics with leased or dead tasks before those that only come first by name', async () => {
+  const { queue, url } = await serverForTest();
+  await queue.enqueue('a', { payload: 1, delayMs: 3_600_000 });
+  for (const topic of ['dead', 'leased']) await queue.enqueue(topic, { payload: 1 });
+  await queue.lease({ topics: ['leased'], leaseMs: 600_000 });
+  const [doomed] = await queue.lease({ topics: ['dead'] });
+  await queue.settle({ nack: [{ leaseId: doomed!.leaseId, dead: true }] });
+  const page = await open('#/topics', {}, url);
+  await expect
+    .poll(() => page.locator('tbody th a').allTextContents(), { timeout: 30_000 })
+    .toEqual(['leased', 'dead', 'a']);
+});
+
 it('loads at most 90 KB at first', async () => {
   const page = await open('#/');
   await page.getByText('Most ready tasks').waitFor();
@@ -251,7 +264,7 @@ describe('an operator', () => {
     const leased = await scene.queue.lease({ topics: ['busy'], max: 100, leaseMs: 600_000 });
     await scene.queue.settle({ ack: leased.toSpliced(90, 1).map(({ leaseId }) => ({ leaseId })) });
     const page = await open('#/topics/busy');
-    await page.getByText('after which 9 tasks ended').waitFor();
+    await page.getByText('9 later tasks ended already').waitFor();
     expect(await page.locator('[data-label$="cursor"]').allTextContents()).toEqual(['90', '100']);
     expect(await page.locator('.bar rect.leased').getAttribute('width')).toBe('1%');
     await page.getByText('The completion scanner').waitFor();

@@ -59,7 +59,7 @@ const CASES: Readonly<Record<string, Case>> = {
       await queue.configure(topic, { maxInFlight: 1 });
       await leaseOne(queue, topic);
     },
-    says: 'The handler may hang.',
+    says: 'The handler may be hanging.',
     button: 'End this attempt',
     asks: 'the attempt counts as failed',
   },

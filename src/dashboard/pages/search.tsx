@@ -48,7 +48,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
   return (
     <>
       <PageTitle title={text === '' ? 'Search' : `Results for “${text}”`}>
-        <Filter label="Only topics with the prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
+        <Filter label="Topic prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
       </PageTitle>
       {found === null ? (
         <>
@@ -57,6 +57,17 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
         </>
       ) : (
         <>
+          <p class="quiet">
+            Searched the names of {counted(found.activeTopics, 'active topic')}, and the task ids and message ids{' '}
+            {found.searchedTopics < found.activeTopics
+              ? `of the largest ${count(found.searchedTopics)}. Enter a prefix to reach the others.`
+              : 'in them.'}
+            {isInContent && (
+              <span class="below">
+                Short ids, payloads and errors: {content ? coverage(content) : (byText.error?.message ?? 'searching…')}
+              </span>
+            )}
+          </p>
           {found.tasks.length > 0 && (
             <Card title="Tasks with this id">
               <TaskTable key={text} tasks={found.tasks} showsTopics />
@@ -75,23 +86,6 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
               </Empty>
             </Card>
           )}
-          <Card title="What was searched">
-            <ul class="rows quiet">
-              <li>Names: all {counted(found.activeTopics, 'active topic')}.</li>
-              <li>
-                Task ids and message ids:{' '}
-                {found.searchedTopics < found.activeTopics
-                  ? `the largest ${count(found.searchedTopics)} topics. Enter a prefix to reach the others.`
-                  : 'all these topics.'}
-              </li>
-              {isInContent && (
-                <li>
-                  Short ids, payloads and errors:{' '}
-                  {content ? coverage(content) : (byText.error?.message ?? 'searching…')}
-                </li>
-              )}
-            </ul>
-          </Card>
         </>
       )}
     </>

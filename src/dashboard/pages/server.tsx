@@ -62,9 +62,9 @@ function Own() {
             <Budget name="Memory for other requests" {...budgets.memory.rest} show={size} />
             <Budget
               name="Memory for topics"
-              now={queue.topicMemory * 100}
-              limit={100}
-              show={(share) => `${Math.round(share)} %`}
+              now={queue.topicMemory}
+              limit={1}
+              text={`${Math.round(queue.topicMemory * 100)} %`}
             />
             {refused.length > 0 && (
               <p class="error">
@@ -133,14 +133,13 @@ function Budget(props: {
   readonly now: number;
   readonly limit: number;
   readonly show?: (value: number) => string;
+  readonly text?: string;
 }) {
-  const { name, now, limit, show = count } = props;
+  const { name, now, limit, show = count, text = `${show(now)} of ${show(limit)}` } = props;
   return (
     <label class="budget">
       {name}
-      <span>
-        {show(now)} of {show(limit)}
-      </span>
+      <span>{text}</span>
       <progress max={limit} value={now} class={now > limit * 0.8 ? 'dead' : 'ready'} />
     </label>
   );

@@ -68,14 +68,20 @@ function Ranked({ prefix, query }: Props) {
     withQuery(path('admin', 'topics'), { prefix, sort: sort === 'name' ? null : sort, limit: LIMIT }),
   );
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
-  // The ranking omits topics without ready tasks. They fill up the default list, which a healthy queue would leave empty.
+  // The ranking omits topics without ready tasks, so a healthy queue would leave the default list empty.
+  // Other topics fill it up: first those with leased or dead tasks, then the rest by name.
+  const ranking = (by: TopicSort) =>
+    sort === 'ready' ? withQuery(path('admin', 'topics'), { prefix, sort: by }) : null;
+  const leased = useLive<TopTopics>(ranking('leased')).data;
+  const dead = useLive<TopTopics>(ranking('dead')).data;
   const named = useLive<TopicPage>(sort === 'ready' ? withQuery(path('topics'), { prefix, limit: LIMIT }) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes } = live.data;
   const ranked = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
-  const others =
-    sort === 'ready' ? (named?.topics ?? []).filter(({ topic }) => !ranked.some((one) => one.topic === topic)) : [];
-  const topics = [...ranked, ...others].slice(0, LIMIT);
+  const others = sort === 'ready' ? [leased, dead, named].flatMap((list) => list?.topics ?? []) : [];
+  const topics = [...ranked, ...others]
+    .filter(({ topic }, index, all) => all.findIndex((one) => one.topic === topic) === index)
+    .slice(0, LIMIT);
   const sections = ['topics', 'charts', 'settings'].map((one) => ({
     title: capitalized(one),
     href: toPrefix(prefix, { tab: one }),

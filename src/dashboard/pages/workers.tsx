@@ -39,7 +39,7 @@ export function Workers() {
                     ) : waiting > 0 ? (
                       <Badge tone="done">Idle</Badge>
                     ) : (
-                      <Badge tone="neutral">Seen lately</Badge>
+                      <Badge tone="neutral">Recently active</Badge>
                     )}
                   </td>
                   <td class="chips wrapping">

@@ -63,7 +63,7 @@ function BlockingTask({ topic, id }: { readonly topic: string; readonly id: stri
   return task.state === 'leased' ? (
     <p>
       <b>{last.worker ?? 'A worker'}</b> has been running {link} for <b>{brief(runMs)}</b>.
-      {runMs > SLOW_MS && ' The handler may hang.'}
+      {runMs > SLOW_MS && ' The handler may be hanging.'}
     </p>
   ) : (
     <p>

@@ -59,7 +59,8 @@ export function Chart(props: Props) {
     <figure class="card chart">
       <figcaption>
         <h3>
-          {title} {props.axis === 'rate' && cutAt(all) !== null && <small>↑ peak {show(Math.max(...all))}</small>}
+          {title}{' '}
+          {props.axis === 'rate' && cutAt(all) !== null && <small>peak cut off: {show(Math.max(...all))}</small>}
         </h3>
         <time>{timeText(at[index]!, at.at(-1)! - at[0]!)}</time>
         <div>

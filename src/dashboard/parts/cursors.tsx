@@ -52,8 +52,8 @@ export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly 
               <Bar of={log} scale={scale} />
               {log.oldestUnsettled !== null && overtaken(log) > 0 && (
                 <small>
-                  ▼ waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one task</a>, after which{' '}
-                  {counted(overtaken(log), 'task')} ended.
+                  ▼ waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one task</a>;{' '}
+                  {counted(overtaken(log), 'later task')} ended already.
                 </small>
               )}
             </td>

@@ -31,7 +31,10 @@ export function Slower() {
       !slower.some((one) => one.measure === measure && one.scope !== scope && one.scope.startsWith(scope.slice(0, -1))),
   );
   return (
-    <Card title="Slower than yesterday" aside={<small>95th percentile, this hour and the last</small>}>
+    <Card
+      title="Slower than yesterday"
+      aside={<small>95th percentile: the last 1–2 hours against 24–48 hours ago</small>}
+    >
       {slower.length === 0 ? (
         <p class="padded quiet">No busy topic waits or runs much longer than yesterday.</p>
       ) : (
