@@ -221,8 +221,14 @@ module.exports = {
   ],
   options: {
     doNotFollow: { path: NOT_OURS },
-    // They have packages of their own.
-    exclude: { path: '^(examples/frameworks|bench/peers/(queues|node_modules))/' },
+    exclude: {
+      path: [
+        // They have packages of their own.
+        '^(examples/frameworks|bench/peers/(queues|node_modules))/',
+        // It runs in a thread without a TypeScript loader, so it imports the build, which may not exist yet.
+        '^test/client/support/isolated-handler\\.mjs$',
+      ],
+    },
     tsPreCompilationDeps: true,
     tsConfig: { fileName: 'tsconfig.json' },
     enhancedResolveOptions: { exportsFields: ['exports'], conditionNames: ['import', 'node', 'types'] },

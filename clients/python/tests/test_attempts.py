@@ -121,7 +121,9 @@ def test_odd_errors_and_results_fail_only_their_tasks(client: Client, topic: str
         return {1, 2} if task.payload == len(errors) else 10**5_000
 
     with in_background(client, client.subscriber(topic).run, handle):
-        for index, said in enumerate(["Unprintable", r"ValueError: \?xxx", "GeneratorExit", *["is not a JSON value"] * 2]):
+        for index, said in enumerate(
+            ["Unprintable", r"ValueError: \?xxx", "GeneratorExit", *["is not a JSON value"] * 2]
+        ):
             with pytest.raises(TaskFailedError, match=said):
                 client.publisher().publish(topic, index, max_attempts=1).result()
 

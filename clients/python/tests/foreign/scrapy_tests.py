@@ -66,6 +66,7 @@ class Reopened:
         crawler.settings.set("EBBMARK_CRAWL", jobdir)
         crawler.engine._slot = SimpleNamespace(inprogress=set(), nextcall=SimpleNamespace(schedule=lambda: None))
         crawler.engine.scraper = SimpleNamespace(enqueue_scrape=None)
+        crawler.extensions = SimpleNamespace(middlewares=())
         crawler.request_fingerprinter = build_from_crawler(RequestFingerprinter, crawler)
         scheduler = build_from_crawler(Patient, crawler)
         await ensure_awaitable(scheduler.open(Spider.from_crawler(crawler, name="spider")))
