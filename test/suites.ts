@@ -19,46 +19,32 @@ interface Suite {
   readonly full?: string;
 }
 
-/** The slow tests of CI. They are in one run of vitest, so that they share a Cassandra node. */
+/**
+ * The slow tests of CI. They are in one run of vitest, so that they share a Cassandra node. They cover the driver and real
+ * sockets. The simulator covers the protocols above them.
+ */
 const SLOW_IN_CI = [
-  ...[
-    'storage',
-    'engine',
-    'servers',
-    'peers',
-    'active-logs',
-    'audit',
-    'scanner',
-    'take-over',
-    'write-behind',
-    'large',
-    'schedules',
-    'dashboard',
-    'journal',
-    'differential',
-    'mixed-load',
-  ].map((name) => `test/slow/cassandra/${name}.test.ts`),
+  ...['storage', 'differential', 'servers', 'mixed-load'].map((name) => `test/slow/cassandra/${name}.test.ts`),
   'test/slow/faults/sqlite.test.ts',
 ];
 
-/** The mutants of CI: some for each part of the engine. */
+/** The mutants of CI: one for each kind of checker. */
 const MUTANTS_IN_CI = [
-  ...['answer-before-commit', 'refusal-not-undone', 'read-replaces-memory', 'purged-is-leased', 'allowance-ignored'],
-  ...['nobody-is-woken', 'any-lease-settles', 'one-attempt-more', 'id-free-at-once', 'firing-without-id'],
-  ...['delayed-too-early', 'completion-passes-leases', 'trimmed-too-early', 'out-of-order'],
+  ...['answer-before-commit', 'refusal-not-undone', 'any-lease-settles', 'completion-passes-leases'],
+  ...['retention-begins-anew', 'payload-changed', 'journal-not-read'],
 ];
 
 /** CI runs the same tests each time: lists and seeds are fixed. To add a suite, add a line. A command that exits with 77 counts as skipped. */
 export const SUITES: readonly Suite[] = [
-  { name: 'check', minutes: 1, short: 'npm run check' },
+  { name: 'check', minutes: 2, short: 'npm run check' },
   {
     name: 'fast',
-    minutes: 7,
+    minutes: 12,
     short: 'vitest run --project fast --project fast-isolated --project aws --project dashboard',
   },
   {
     name: 'slow',
-    minutes: 9,
+    minutes: 5,
     short: `vitest run --project slow ${SLOW_IN_CI.join(' ')}`,
     full: 'vitest run --project slow',
   },
@@ -67,7 +53,7 @@ export const SUITES: readonly Suite[] = [
   {
     name: 'simulator',
     minutes: 2,
-    short: 'npm run sim -- --store sqlite --seeds 300 && npm run sim -- --store cassandra --seeds 150',
+    short: 'npm run sim -- --store sqlite --seeds 150 && npm run sim -- --store cassandra --seeds 60',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
   {

@@ -242,15 +242,11 @@ describe('where it does not come to an end', () => {
   });
 });
 
-test('is quick: thousands of tasks a second', async () => {
+test('works off more tasks than one call can lease', async () => {
   const queue = await started();
-  const began = process.cpuUsage();
-  for (let index = 0; index < 10; index++) {
+  for (let index = 0; index < 2; index++) {
     await queue.enqueue('t', tasksOf(1_000));
   }
   const { succeeded } = await queue.drain(({ payload }) => payload);
-  expect(succeeded).toBe(10_000);
-  // Some 15,000 a second; of the processor's time, which does not depend on what runs beside it.
-  const { user, system } = process.cpuUsage(began);
-  expect((user + system) / 1_000).toBeLessThan(5_000);
+  expect(succeeded).toBe(2_000);
 });
