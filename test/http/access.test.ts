@@ -62,7 +62,12 @@ const ackFor = async (topic: string) => ({
   ack: leasesOf(await server.queue.lease({ topics: [topic], leaseMs: 600_000 })),
 });
 const watchFor = async (topic: string) => ({ leaseIds: (await ackFor(topic)).ack.map(({ leaseId }) => leaseId) });
-const afterLease = (topic: string) => server.queue.lease({ topics: [topic], leaseMs: 600_000 }).then(() => ({}));
+/** The back-off outlasts the tests: a task that became ready by itself would change a later snapshot. */
+const afterLease = async (topic: string) => {
+  await server.queue.configure(topic, { backoffMs: 86_400_000, maxBackoffMs: 86_400_000 });
+  await ackFor(topic);
+  return {};
+};
 
 const KEYED: Readonly<Record<string, Keyed>> = {
   enqueue: ['POST /v1/topics/{topic}/tasks', ['produce'], 201, FORBIDDEN, { tasks: [{ payload: 1 }] }],
