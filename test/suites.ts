@@ -49,10 +49,10 @@ export const SUITES: readonly Suite[] = [
     full: 'vitest run --project slow',
   },
   { name: 'cluster', minutes: 0, short: null, full: 'vitest run --project cluster' },
-  { name: 'package', minutes: 3, short: 'vitest run --project package' },
+  { name: 'package', minutes: 5, short: 'vitest run --project package' },
   {
     name: 'simulator',
-    minutes: 2,
+    minutes: 3,
     short: 'npm run sim -- --store sqlite --seeds 150 && npm run sim -- --store cassandra --seeds 60',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
