@@ -1,10 +1,15 @@
 import { readdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { QueueError } from '../../core/errors.ts';
 import type { App } from '../app.ts';
 
-/** The output of `npm run build` for the dashboard. The same relative path works from `src` and from `dist`. */
-const DIRECTORY = new URL('../../../dist/dashboard/', import.meta.url);
+/**
+ * The output of `npm run build` for the dashboard. The same relative path works from `src` and from `dist`.
+ * It is no `new URL()`, because Next.js would try to bundle the folder as a module, and fail.
+ */
+const DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), '../../../dist/dashboard');
 const TYPES: Readonly<Record<string, string>> = {
   html: 'text/html',
   js: 'text/javascript',
@@ -27,7 +32,7 @@ const CSP = [
 /** A cache of the dashboard's gzipped files, by name. The first request fills it. */
 let files: ReadonlyMap<string, Buffer> | undefined;
 const readFiles = (): ReadonlyMap<string, Buffer> =>
-  new Map(readdirSync(DIRECTORY).map((name) => [name, gzipSync(readFileSync(new URL(name, DIRECTORY)))]));
+  new Map(readdirSync(DIRECTORY).map((name) => [name, gzipSync(readFileSync(join(DIRECTORY, name)))]));
 
 /** Serves the dashboard. Its links are relative, so it works under any path of a proxy. */
 export function dashboardRoutes(app: App, basePath: string): void {
