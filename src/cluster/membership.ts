@@ -34,7 +34,7 @@ export interface Session {
   readonly members: ShardManager;
 }
 
-/** All that a server takes from outside, apart from its database. The simulator passes in its own. */
+/** The injected dependencies of a server, apart from its database. The simulator injects simulated ones. */
 export interface ServerContext {
   readonly env: Environment & Omit<EngineOptions, 'cluster'>;
   readonly log: QueueLogger;

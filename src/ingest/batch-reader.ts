@@ -38,7 +38,7 @@ export class BatchReader<R> {
   /** The positions before and after the latest batch. */
   #before: string | null = null;
   #last: string | null;
-  /** What follows the current chunk, once the reader has ended or failed. */
+  /** The `after` value of the final batch. Null: the reader has neither ended nor failed. */
   #ending: ReadBatch<R>['after'] | null = null;
 
   constructor(context: ReadContext<R>, input: Input, from: string | null, stopping: AbortSignal) {

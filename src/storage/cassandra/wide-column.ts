@@ -129,7 +129,7 @@ export interface StoreLog {
   warn(fields: object, message: string): void;
 }
 
-/** All that the store takes from outside. The simulator passes in its own. */
+/** The injected dependencies of the store. The simulator injects simulated ones. */
 export interface Connection {
   readonly database: WideColumnDatabase;
   readonly runtime: Runtime;

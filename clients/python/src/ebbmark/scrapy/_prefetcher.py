@@ -198,7 +198,7 @@ class Prefetcher:
     async def _watch(self) -> None:
         try:
             while True:
-                # What is on its way now may reach the server after the question.
+                # An enqueue call in flight may reach the server after the is_drained() call.
                 changes, is_quiet = self._changes, not self._adding
                 is_drained = await self._frontier.is_drained(_WAIT_SECONDS)
                 if is_drained and is_quiet and changes == self._changes:
