@@ -6,7 +6,7 @@ import type { Queue } from '../api/queue.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
-import { guardRequests } from './auth/request-guard.ts';
+import { guardRequests, type HostRules } from './auth/request-guard.ts';
 import { Revocations } from './auth/revocations.ts';
 import { contextOf, Handshakes, httpsOptions, type ServerTls } from './auth/tls-handshakes.ts';
 import { addSchemas } from './compiled-schemas.ts';
@@ -40,7 +40,7 @@ import { operationRoutes } from './routes/operations.ts';
 import { serviceRoutes } from './routes/probes.ts';
 import { statusRoute } from './routes/status.ts';
 
-export interface ServerOptions {
+export interface ServerOptions extends HostRules {
   /** The largest request body, in bytes after decompression. Default: 8 MiB. */
   readonly maxBodyBytes?: number;
   /** The limits on concurrent work: memory, tasks and connections. The defaults are in `overload/sizing.ts`. */
@@ -48,11 +48,6 @@ export interface ServerOptions {
   /** Returns the number of leased tasks, faster than `queue.status()`. */
   readonly leasedCount?: () => number;
   readonly timeouts?: Timeouts;
-  /**
-   * Whether to accept requests for any host name. Default: only loopback names. That prevents DNS rebinding, in which a web
-   * page points its own name to this address so that its scripts can call the server.
-   */
-  readonly anyHost?: boolean;
   /** The server logs failures, but never payloads. At the level `debug`, it also logs each request. */
   readonly log?: HttpLogger;
   /** The API keys of the store. Without them, the server requires no keys, and allows every call. */
@@ -171,7 +166,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   readsJson(app);
   // Without this, Node would answer `100 Continue` before the request is admitted.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
-  guardRequests(app, context, options.anyHost ?? false);
+  guardRequests(app, context, options);
   controlAccess(app, context, queue, keys);
   admitRequests(app, context, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
@@ -198,7 +193,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   };
 }
 
-export interface StatusServerOptions extends Pick<ServerOptions, 'anyHost' | 'log' | 'logLinesDropped'> {
+export interface StatusServerOptions extends HostRules, Pick<ServerOptions, 'log' | 'logLinesDropped'> {
   /** The budgets of the main server, which the page shows. */
   readonly budgets?: Budgets;
 }
@@ -214,7 +209,7 @@ export function createStatusServer(
   app.server.maxConnections = STATUS_CONNECTIONS;
   app.setValidatorCompiler(validatorCompiler([]));
   handleErrors(app, log);
-  guardRequests(app, { isStopping: () => false }, options.anyHost ?? false);
+  guardRequests(app, { isStopping: () => false }, options);
   statusRoute(app, statusCache(queue, budgets, logLinesDropped));
   let stopping: Promise<void> | null = null;
   return {

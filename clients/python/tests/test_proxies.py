@@ -118,7 +118,7 @@ def test_https_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     authority.configure_trust(context)
     pem = str(tmp_path / "server.pem")
     with (
-        server_of_its_own(EBBMARK_TLS_CERT=pem, EBBMARK_TLS_KEY=pem, EBBMARK_ALLOW_PUBLIC="on") as server,
+        server_of_its_own(EBBMARK_TLS_CERT=pem, EBBMARK_TLS_KEY=pem, EBBMARK_ALLOWED_HOSTS="queue.invalid") as server,
         http_proxy(server.port, login=LOGIN) as (address, seen),
     ):
         monkeypatch.setenv("HTTPS_PROXY", f"http://ada:wrong@{address}")

@@ -80,6 +80,11 @@ export function readListen(text: string): Read<ListenAddress> {
   return { value: { host, port, loopback: LOOPBACK.check(host, isIPv6(host) ? 'ipv6' : 'ipv4') } };
 }
 
+export function readHostNames(text: string): Read<readonly string[]> {
+  const names = text === '' ? [] : text.split(',').map((name) => name.trim().toLowerCase());
+  return names.every((name) => /^[\w.-]+$/.test(name)) ? { value: names } : { fault: '' };
+}
+
 export function readSwitch(text: string): Read<boolean> {
   return text === 'on' || text === 'off' ? { value: text === 'on' } : { fault: '' };
 }

@@ -4,6 +4,7 @@ import {
   type ListenAddress,
   one,
   readCount,
+  readHostNames,
   readListen,
   readOptional,
   readSize,
@@ -76,10 +77,21 @@ export const SETTINGS = {
     flag: 'allow-public',
     fallback: 'off',
     about:
-      'Allow calls without API keys on every address, so that anyone who reaches the port can do anything. `--require-keys on` still asks for keys. On loopback: accept calls for any host name.',
+      'Allow calls without API keys on every address, so that anyone who reaches the port can do anything. `--require-keys on` still asks for keys.',
     rule: 'on or off',
     example: 'on',
     read: readSwitch,
+  }),
+  allowedHosts: one<readonly string[]>({
+    env: 'EBBMARK_ALLOWED_HOSTS',
+    flag: 'allowed-hosts',
+    placeholder: 'names',
+    fallback: '',
+    about:
+      'Host names by which callers reach a server that asks for no API keys, separated by commas. The server refuses other names, which keeps web pages out. It always accepts `localhost`, and with `--allow-public` all IP addresses.',
+    rule: 'a list of host names without ports',
+    example: 'queue.example.org,ebbmark',
+    read: readHostNames,
   }),
   requireKeys: one<KeyRule>({
     env: 'EBBMARK_REQUIRE_KEYS',
@@ -264,6 +276,7 @@ export const SERVER_SETTINGS = [
   'tlsClientCa',
   ...CALL_SETTINGS,
   'allowPublic',
+  'allowedHosts',
   'requireKeys',
   'maxBodyBytes',
   'maxMemoryBytes',

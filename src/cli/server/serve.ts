@@ -92,6 +92,8 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     throw storeFailure(error, settings.store, 'serve');
   });
   if (newFile !== null) log.info({ path: newFile }, 'created a new store');
+  const ownName = settings.advertise === null ? [] : [new URL(settings.advertise).hostname];
+  const hosts = { anyAddress: settings.allowPublic, allowedHosts: [...settings.allowedHosts, ...ownName] };
   const open: { stop(graceMs?: number): Promise<void> }[] = [queue];
   let server: HttpServer;
   let url: string;
@@ -108,7 +110,8 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
       },
       leasedCount: () => queue.leasedCount,
       // The Host check prevents DNS rebinding. API keys prevent that too, so they make the check unnecessary.
-      anyHost: settings.allowPublic || asksForKeys,
+      anyHost: asksForKeys,
+      ...hosts,
       log,
       keys: asksForKeys ? queue.keys : undefined,
       logLinesDropped: dropped,
@@ -122,7 +125,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     url = await server.listen(host, port);
     if (statusAddress !== null) {
       const statusServer = createStatusServer(queue, {
-        anyHost: !statusAddress.loopback,
+        ...hosts,
         log,
         budgets: server.budgets,
         logLinesDropped: dropped,

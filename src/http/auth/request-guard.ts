@@ -1,10 +1,24 @@
 /** Protects the server from web pages (DNS rebinding, CSRF), and refuses API calls during a shutdown. */
 import type { IncomingHttpHeaders } from 'node:http';
+import { isIP } from 'node:net';
 import { QueueError } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
 
+/**
+ * The values of the Host header that a server accepts beside the loopback names. The check prevents DNS rebinding, in which a
+ * web page points its own name to the server's address so that its scripts can call the server.
+ */
+export interface HostRules {
+  /** Whether to turn the check off. That is safe if calls need API keys. */
+  readonly anyHost?: boolean;
+  /** Whether to accept IP addresses. DNS rebinding needs a name, so they are safe. */
+  readonly anyAddress?: boolean;
+  /** Host names in lower case, without ports. */
+  readonly allowedHosts?: readonly string[];
+}
+
 /** Checks every request before its body is read. */
-export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, anyHost: boolean): void {
+export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, hosts: HostRules): void {
   app.addHook('onRequest', (request, reply, done) => {
     const { headers } = request;
     reply.headers(SECURITY_HEADERS);
@@ -15,7 +29,7 @@ export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isSt
           'The request has no Host header, which HTTP/1.1 requires (RFC 9112, section 3.2)',
         ),
       );
-    } else if (!anyHost && headers.host !== undefined && !isLoopbackHost(headers.host)) {
+    } else if (headers.host !== undefined && !acceptsHost(hosts, headers.host)) {
       done(new QueueError('forbidden', FOREIGN_HOST));
     } else if (!isSafe(request.method) && isCrossOrigin(headers)) {
       // Prevents CSRF: any web page can make a browser send a bodiless POST to this server, without a CORS preflight.
@@ -34,8 +48,14 @@ const SECURITY_HEADERS = {
 };
 
 const FOREIGN_HOST =
-  'This server accepts only the host names localhost, 127.x.x.x and [::1]; if a proxy passes on other names, start it with --allow-public (EBBMARK_ALLOW_PUBLIC=on)';
-const isLoopbackHost = (host: string): boolean => /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d*)?$/i.test(host);
+  'This server asks for no API keys, so it refuses host names that it does not know; to allow this one, start it with --allowed-hosts NAME (EBBMARK_ALLOWED_HOSTS)';
+const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d*)?$/i;
+
+function acceptsHost({ anyHost = false, anyAddress = false, allowedHosts = [] }: HostRules, host: string): boolean {
+  if (anyHost || LOOPBACK_HOST.test(host)) return true;
+  const name = host.replace(/:\d*$/, '').toLowerCase();
+  return allowedHosts.includes(name) || (anyAddress && isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0);
+}
 
 const isSafe = (method: string): boolean => method === 'GET' || method === 'HEAD' || method === 'OPTIONS';
 
