@@ -1,30 +1,66 @@
-# Ebbmark on one Cassandra node:
+# Two servers behind a proxy, on one Cassandra node:
 #
 #     docker compose up --build --wait
 #
-# Then open http://127.0.0.1:8080/status. For production, run three nodes and set replication=3: see docs/cassandra.md.
+# Then open http://127.0.0.1:8080/ui/. For production, run three nodes and set replication=3: see docs/cassandra.md.
+x-confined: &confined
+  init: true
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+x-store: &store cassandra://cassandra/ebbmark?dc=datacenter1&replication=1
+
 services:
+  proxy:
+    <<: *confined
+    image: haproxy:3.2-alpine
+    depends_on:
+      ebbmark:
+        condition: service_healthy
+    volumes:
+      - ./deploy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro
+    ports:
+      - 127.0.0.1:8080:8080
+    healthcheck:
+      test: [CMD, wget, -q, -O, /dev/null, "http://127.0.0.1:8080/readyz"]
+      interval: 2s
+      start_period: 30s
+    restart: unless-stopped
+
   ebbmark:
+    <<: *confined
+    image: ebbmark
+    pull_policy: never
+    deploy:
+      replicas: 2
+    depends_on:
+      migrate:
+        condition: service_completed_successfully
+    environment:
+      EBBMARK_STORE: *store
+      EBBMARK_MIGRATE: "off"
+      EBBMARK_LISTEN: 0.0.0.0:8080
+      # Only this machine and these containers reach the servers, so they ask for no API keys.
+      EBBMARK_ALLOW_PUBLIC: "on"
+      # Workers in this file call http://proxy:8080. The servers refuse other names, which keeps web pages out.
+      EBBMARK_ALLOWED_HOSTS: proxy
+    stop_grace_period: 30s
+    restart: unless-stopped
+
+  # Creates the keyspace, and ends.
+  migrate:
+    <<: *confined
     build:
       context: .
       dockerfile: deploy/Dockerfile
     image: ebbmark
+    command: [migrate]
     depends_on:
       cassandra:
         condition: service_healthy
     environment:
-      EBBMARK_STORE: cassandra://cassandra/ebbmark?dc=datacenter1&replication=1
-      # The address inside the container. Only this machine reaches it, through the port below, so it needs no API keys.
-      EBBMARK_LISTEN: 0.0.0.0:8080
-      EBBMARK_ALLOW_PUBLIC: "on"
-    ports:
-      - 127.0.0.1:8080:8080
-    init: true
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
-    stop_grace_period: 30s
-    restart: unless-stopped
+      EBBMARK_STORE: *store
 
   cassandra:
     image: cassandra:5.0

@@ -6,20 +6,20 @@
 # It listens on loopback, which nothing outside the container reaches. Set EBBMARK_LISTEN=0.0.0.0:8080, and either create an
 # API key first (docs/keys.md), or set EBBMARK_ALLOW_PUBLIC=on and let only trusted programs reach the port.
 
-FROM node:20-slim AS build
-# npm compiles better-sqlite3 if it finds no prebuilt one.
-RUN apt-get update && apt-get install -y --no-install-recommends g++ make python3 && rm -rf /var/lib/apt/lists/*
+FROM node:24-slim AS build
 WORKDIR /app
 # Docker keeps the installed packages until one of these two files changes.
 COPY package.json package-lock.json ./
-RUN npm ci --no-audit --no-fund
+RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY tsconfig.json ./
 COPY scripts scripts
 COPY schema schema
 COPY src src
-RUN npm run build && npm prune --omit=dev --no-audit --no-fund
+RUN npm run build
+# Removes the development packages. The lock file has better-sqlite3 12, for Node 20; version 13 brings its binaries.
+RUN npm install --no-save --omit=dev --ignore-scripts --no-audit --no-fund better-sqlite3@13
 
-FROM node:20-slim
+FROM node:24-slim
 # The root file system may be read-only, so SQLite puts its temporary files beside the store.
 ENV NODE_ENV=production \
     EBBMARK_STORE=sqlite:/data/ebbmark.db \
@@ -28,11 +28,11 @@ WORKDIR /app
 COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
 COPY package.json LICENSE ./
-RUN install -d -o node -g node /data
+RUN chmod +x dist/bin.cjs && ln -s /app/dist/bin.cjs /usr/local/bin/ebbmark && install -d -o node -g node /data
 USER node
 VOLUME /data
 EXPOSE 8080
 HEALTHCHECK --interval=5s --timeout=5s --start-period=30s --retries=3 \
   CMD ["node", "-e", "fetch('http://127.0.0.1:8080/readyz').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))"]
-ENTRYPOINT ["node", "/app/dist/cli.js"]
+ENTRYPOINT ["ebbmark"]
 CMD ["serve"]

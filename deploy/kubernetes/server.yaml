@@ -1,7 +1,7 @@
 # The server, with a SQLite file on a volume: kubectl apply -f server.yaml
 #
 # A SQLite file belongs to one server, so never raise `replicas`. A StatefulSet stops the old pod before it starts the
-# next one. For several servers, use Cassandra: see docs/cassandra.md.
+# next one. For several servers, take cassandra.yaml.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -36,7 +36,7 @@ spec:
             - |
               [ -s /data/admin.key ] && exit
               umask 077
-              node dist/cli.js keys create admin --role admin --role produce --role consume --store "$EBBMARK_STORE" > /data/admin.key.new
+              ebbmark keys create admin --role admin --role produce --role consume --store "$EBBMARK_STORE" > /data/admin.key.new
               mv /data/admin.key.new /data/admin.key
           securityContext: &rights
             allowPrivilegeEscalation: false
@@ -52,6 +52,8 @@ spec:
           env:
             - name: EBBMARK_LISTEN
               value: 0.0.0.0:8080
+            - name: NODE_OPTIONS
+              value: --max-old-space-size=1024
           ports:
             - name: http
               containerPort: 8080
@@ -77,12 +79,13 @@ spec:
               port: http
             periodSeconds: 2
             failureThreshold: 150
+          # Twice the heap: requests in progress may take half as much again, outside of it.
           resources:
             requests:
               cpu: 250m
-              memory: 512Mi
+              memory: 2Gi
             limits:
-              memory: 1Gi
+              memory: 2Gi
           securityContext: *rights
           volumeMounts: *mounts
   volumeClaimTemplates:

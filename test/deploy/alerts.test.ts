@@ -1,10 +1,11 @@
-/** The rules of deploy/alerts.yml, against what a running server tells, and the book that they lead to. */
+/** The rules of deploy/alerts.yml and the panels of deploy/grafana.json, against what a running server tells, and the book that they lead to. */
 import { readFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import type { Tree } from '@lezer/common';
 import { parser } from '@prometheus-io/lezer-promql';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
+import dashboard from '../../deploy/grafana.json' with { type: 'json' };
 import { type Family, parseMetrics, type Sample } from '../http/support/prometheus.ts';
 import { startServer } from '../http/support/server.ts';
 
@@ -83,29 +84,33 @@ test('there are alerts, each once', () => {
   expect(new Set(rules.map(({ alert }) => alert)).size).toBe(rules.length);
 });
 
-describe.each(rules.map((rule) => [rule.alert, rule] as const))('%s', (_name, rule) => {
+function testExpression(expression: string): void {
   test('is PromQL', () => {
-    expect(texts(parser.parse(rule.expr), rule.expr, '⚠')).toEqual([]);
-    expect(metricsIn(rule.expr).length).toBeGreaterThan(0);
+    expect(texts(parser.parse(expression), expression, '⚠')).toEqual([]);
+    expect(metricsIn(expression).length).toBeGreaterThan(0);
   });
 
   test('asks for what a server tells, by labels that it has', () => {
     const known = [...families.values()].flatMap(({ name, type }) =>
       type === 'histogram' ? ['_bucket', '_sum', '_count'].map((suffix) => name + suffix) : [name],
     );
-    const missing = metricsIn(rule.expr).filter((name) => ![...known, ...OF_PROMETHEUS].includes(name));
+    const missing = metricsIn(expression).filter((name) => ![...known, ...OF_PROMETHEUS].includes(name));
     expect(missing).toEqual([]);
-    for (const { name, equal } of selectorsIn(rule.expr)) {
+    for (const { name, equal } of selectorsIn(expression)) {
       const wanted = Object.entries(equal);
       const fits = (sample: Sample) =>
         sample.name === name && wanted.every(([label, value]) => sample.labels[label] === value);
       if (wanted.length > 0) expect(samples.some(fits), `${name} ${JSON.stringify(equal)}`).toBe(true);
     }
     const labels = new Set(samples.flatMap((sample) => Object.keys(sample.labels)));
-    for (const label of texts(parser.parse(rule.expr), rule.expr, 'LabelName')) {
+    for (const label of texts(parser.parse(expression), expression, 'LabelName')) {
       expect([...labels, ...OF_SCRAPE]).toContain(label);
     }
   });
+}
+
+describe.each(rules.map((rule) => [rule.alert, rule] as const))('%s', (_name, rule) => {
+  testExpression(rule.expr);
 
   test('says what is the matter, how bad it is, and where to read on', () => {
     expect(rule.alert).toMatch(/^Ebbmark([A-Z][a-z]+)+$/);
@@ -122,6 +127,14 @@ describe.each(rules.map((rule) => [rule.alert, rule] as const))('%s', (_name, ru
     expect(path).toBe('docs/monitoring.md');
     expect(anchor).toBe(rule.alert.toLowerCase());
     expect(anchors).toContain(anchor);
+  });
+});
+
+describe.each(dashboard.panels)('the panel $title', ({ targets, description }) => {
+  for (const { expr } of targets) testExpression(expr.replaceAll('$__rate_interval', '5m'));
+
+  test('names only alerts that exist', () => {
+    expect(rules.map(({ alert }) => alert)).toEqual(expect.arrayContaining(description?.match(/Ebbmark\w+/g) ?? []));
   });
 });
 

@@ -16,7 +16,7 @@ export type Shell = 'bash' | 'zsh';
 
 /** Commands that need more than this machine has. The shell only reads them. */
 const ELSEWHERE =
-  /\b(docker|kubectl|systemctl|nodetool|sudo|pip|scrapy|celery)\b|cassandra:\/\/|instrumentation\.mjs|docs\.example\.org|crawl-data|AWS_|my-logs/;
+  /\b(docker|kubectl|systemctl|nodetool|sudo|pip|scrapy|celery)\b|cassandra:\/\/|\/\/10\.0\.|instrumentation\.mjs|docs\.example\.org|crawl-data|AWS_|my-logs/;
 /** Commands that go on until somebody ends them. */
 const LASTING = /\bebbmark serve\b|\bnpm start\b/;
 /** A program that ends on SIGTERM works until then. */
