@@ -7,7 +7,11 @@ const UID_LENGTH = 26;
 /** @param id a task id or a uid */
 export const shortIdOf = (id: string): string => `${fourDigits(id, 0x811c9dc5)}-${fourDigits(id, 0x9e3779b9)}`;
 
-export const isShortId = (text: string): boolean => /^[0-9a-z]{4}-[0-9a-z]{4}$/i.test(text);
+/** Reads a short id as people type it: in any case, with or without the hyphen, with O for 0, and I or L for 1. Null: it is none. */
+export function parseShortId(text: string): string | null {
+  const parts = /^([0-9a-z]{4})[- ]?([0-9a-z]{4})$/i.exec(text);
+  return parts && `${parts[1]}-${parts[2]}`.toUpperCase().replaceAll('O', '0').replace(/[IL]/g, '1');
+}
 
 function fourDigits(id: string, seed: number): string {
   let hash = seed;

@@ -11,18 +11,21 @@ import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule-task.ts';
 import type { Engine } from './engine.ts';
 import { deadLetterSummary, joinLetters } from './queries/dead-letters.ts';
+import { findTasks, scanTasks } from './queries/find-tasks.ts';
 import { taskByMessageId } from './queries/get-task.ts';
 import { backlogs, history, trends } from './queries/history.ts';
 import { listTasks } from './queries/list-tasks.ts';
 import {
   mergeFoundTasks,
+  mergeScans,
   mergeSearches,
   mergeTopicPages,
   mergeTopTopics,
   mergeWorkers,
   sumOf,
 } from './queries/merge-answers.ts';
-import { findTasks, search } from './queries/search.ts';
+import { mergeOverviews, overview } from './queries/overview.ts';
+import { search } from './queries/search.ts';
 import { topTopics } from './queries/top-topics.ts';
 import { cursors, infoOf, known, topic, topics } from './queries/topic-info.ts';
 import { waitForDrain, waitForTask } from './queries/wait-for.ts';
@@ -71,6 +74,8 @@ export const bindOperations = (
   },
   search: (request, only) => search(engine, request, only ?? null),
   findTasks: (request, only) => findTasks(engine, request, only ?? null),
+  scanTasks: (request, only) => scanTasks(engine, request, only ?? null),
+  overview: (request, only) => overview(engine, request, only ?? null),
   discardDeadLetters: (request, only) => discardDeadLetters(engine, request, only ?? null),
   history: (scope, { span }) => history(engine, scope, span),
   trends: () => trends(engine),
@@ -97,6 +102,8 @@ export const MERGES: {
   workers: mergeWorkers,
   search: mergeSearches,
   findTasks: mergeFoundTasks,
+  scanTasks: mergeScans,
+  overview: mergeOverviews,
   discardDeadLetters: (answers) => ({ discarded: answers.reduce((sum, { discarded }) => sum + discarded, 0) }),
   recentEvents: (answers) => ({ intervals: answers.flatMap(({ intervals }) => intervals) }),
   backlogs: (answers, { scopes }) => ({

@@ -105,6 +105,8 @@ const KEYED: Readonly<Record<string, Keyed>> = {
   inspect: ['GET /v1/admin/topics/{topic}', OBSERVE, 200, NO_TOPIC],
   search: ['GET /v1/admin/search', OBSERVE, 200, [200, { activeTopics: 0 }]],
   findTasks: ['GET /v1/admin/tasks', OBSERVE, 200, [200, { tasks: [], matchingTopics: 0 }]],
+  scanTasks: ['GET /v1/admin/tasks/scan', OBSERVE, 200, [200, { tasks: [], searchedTasks: 0 }]],
+  overview: ['GET /v1/admin/overview', OBSERVE, 200, [200, { count: 0, counts: { ready: 0 } }]],
   discardDeadLetters: ['POST /v1/admin/dead-letters/discard', ADMIN, 200, [200, { discarded: 0 }], { reason: '' }],
   me: ['GET /v1/me', ROLES, 200, [200, { requiresKeys: true, name: 'test', prefixes: ['other/'] }]],
   createKey: ['POST /v1/admin/keys', ADMIN, 201, NOT_FOR_SOME, { name: 'made', roles: ['consume'] }],

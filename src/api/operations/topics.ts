@@ -93,9 +93,22 @@ export const TOPIC_OPERATIONS = {
   },
   findTasks: {
     summary: 'List the newest tasks across topics',
-    description: 'Each server reads its 50 largest topics with the prefix. With a filter, it reads about 20,000 tasks of up to 200 topics.',
+    description: 'Each server reads up to 20,000 tasks: of 50 recently changed topics with the prefix, and of the 50 largest. With a filter, it reads the 200 largest.',
     http: 'GET /v1/admin/tasks', tag: 'admin', roles: OBSERVERS,
     query: S.FindTasksRequest, output: S.FoundTasks,
+    route: 'all', scope: 'filter', writes: false,
+  },
+  scanTasks: {
+    summary: 'List all tasks across topics, page by page',
+    description: 'The topics come in the order of their names. For one page, each server reads up to 20,000 tasks of 500 topics. So even an empty page may be followed by more.',
+    http: 'GET /v1/admin/tasks/scan', tag: 'admin', roles: OBSERVERS,
+    query: S.ScanTasksRequest, output: S.ScannedTasks,
+    route: 'all', scope: 'filter', writes: false,
+  },
+  overview: {
+    summary: 'Rank topics in all orders at once',
+    http: 'GET /v1/admin/overview', tag: 'admin', roles: OBSERVERS,
+    query: S.OverviewRequest, output: S.Overview,
     route: 'all', scope: 'filter', writes: false,
   },
   topTopics: {

@@ -75,15 +75,31 @@ export const RankedTopic = Strict({
 
 export const TopicPrefix = Strict({ prefix: Text(), topics: Count(), counts: TopicCounts });
 
-export const TopTopics = Strict({
+const sums = {
   count: Count('The number of active topics with the prefix.'),
   counts: TopicCounts,
-  topics: List(RankedTopic),
   prefixes: List(
     TopicPrefix,
     'Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics.',
   ),
+};
+
+export const TopTopics = Strict({ ...sums, topics: List(RankedTopic) });
+
+export const OverviewRequest = Strict({
+  prefix: PrefixFilter,
+  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of topics in each order. Default: 20.', 20)),
 });
+
+const Ranking = List(RankedTopic);
+export const Rankings = Strict(
+  Object.fromEntries(TOPIC_SORTS.map((sort) => [sort, Ranking])) as Record<
+    (typeof TOPIC_SORTS)[number],
+    typeof Ranking
+  >,
+  'The first topics for each `sort` of `topTopics`.',
+);
+export const Overview = Strict({ ...sums, topics: Rankings });
 
 export const DeadLetterQuery = Strict({ prefix: PrefixFilter });
 

@@ -1,6 +1,6 @@
 /** The schemas of searches across topics. */
-import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
-import { PrefixFilter } from './common.ts';
+import { MESSAGE_ID_BYTES, TOPIC_BYTES } from '../../core/bounds.ts';
+import { NextPage, PrefixFilter } from './common.ts';
 import { Count, Flag, List, Optional, Strict, Text, Within } from './schema.ts';
 import { TaskInfo, taskFilters } from './tasks.ts';
 import { TopicSummary } from './topics.ts';
@@ -36,5 +36,18 @@ export const FoundTasks = Strict({
   matchingTopics: Count('The number of topics with the prefix that have tasks in this state.'),
   searchedTopics: Count('The number of these topics that the servers have read.'),
   searchedTasks: Count('The number of tasks that they have read.'),
-  isComplete: Flag('False: there may be more tasks. Use a longer prefix, or list the tasks of one topic.'),
+  isComplete: Flag('False: there may be more tasks. `scanTasks` finds them all.'),
+});
+
+export const ScanTasksRequest = Strict({
+  prefix: PrefixFilter,
+  ...taskFilters,
+  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of tasks from each server. Default: 50.', 50)),
+  after: Optional(Text('The `after` of the page before.', { maxLength: 2 * TOPIC_BYTES })),
+});
+
+export const ScannedTasks = Strict({
+  tasks: List(TaskInfo, 'Previews of the tasks.'),
+  searchedTasks: Count('The number of tasks that the servers have read for this page.'),
+  after: NextPage,
 });

@@ -60,6 +60,12 @@ export class Activity {
     return { intervals: ended.map((interval) => ({ at: interval.at, scopes: busiestOf(interval) })) };
   }
 
+  /** The topics with the latest events. Those of the latest interval come first. */
+  recentTopics(): readonly string[] {
+    const events = this.#intervals.flatMap(({ topics }) => [...topics.values()].filter(countEvents));
+    return [...new Set(events.map(({ scope }) => scope).reverse())];
+  }
+
   /** One entry for each worker and interval. */
   workers(now: number): readonly WorkerActivity[] {
     return this.#recent(now).flatMap(({ workers }) =>

@@ -13,7 +13,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
-import { isShortId, shortIdOf } from '../../core/short-id.ts';
+import { parseShortId, shortIdOf } from '../../core/short-id.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -39,7 +39,11 @@ interface Page extends Pick<ListRequest, 'state'> {
   readonly topic: Topic;
   /** The text to search for, in lower case. */
   readonly text: string;
+  /** The text as a short id. Null: it is none. */
+  readonly shortId: string | null;
   readonly reason: string | undefined;
+  /** The only log to read. Undefined: all logs. */
+  readonly tier: number | undefined;
   readonly maxRows: number;
   readonly preview: boolean;
   readonly limit: number;
@@ -75,13 +79,23 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
 export async function readPage(
   engine: Engine,
   topic: Topic,
-  { state, reason, order, contains = '', preview = false, limit }: ListRequest & { readonly limit: number },
+  request: ListRequest & { readonly limit: number; readonly tier?: number },
   maxRows: number,
   start: Cursor | null = null,
 ): Promise<ReadPage> {
+  const { state, reason, order, contains = '', preview = false, limit, tier } = request;
   const page: Page = {
     ...{ topic, ...(state === undefined ? {} : { state }), text: String(contains).toLowerCase(), preview, limit },
-    ...{ reason, maxRows, found: new Map(), foundBytes: 0, readRows: 0, readBytes: 0 },
+    ...{
+      shortId: parseShortId(String(contains)),
+      reason,
+      tier,
+      maxRows,
+      found: new Map(),
+      foundBytes: 0,
+      readRows: 0,
+      readBytes: 0,
+    },
   };
   return withReserved(engine.loader.budget.pages, ANSWER_BYTES, () => collect(engine, page, order, start));
 }
@@ -96,7 +110,7 @@ async function collect(
   const result = () => ({ tasks: [...page.found.values()], readRows: page.readRows, readBytes: page.readBytes });
   for (const log of topic.logs.toSorted((a, b) => rankOf(a.tier) - rankOf(b.tier))) {
     const rank = rankOf(log.tier);
-    if ((start !== null && rank < start.rank) || !mayHave(log, state)) continue;
+    if ((start !== null && rank < start.rank) || !mayHave(log, state) || (page.tier ?? log.tier) !== log.tier) continue;
     const reader = readerOf(engine, log, order, state);
     const at = await fill(engine, page, reader, rank === start?.rank ? start.at : reader.first);
     if (at !== null) return { ...result(), after: `${rank}-${at}` };
@@ -104,8 +118,8 @@ async function collect(
   return result();
 }
 
-function mayHave({ tier, ready, delayed, leased }: Log, state: ListRequest['state']): boolean {
-  if (state === 'dead') return tier === DEAD_TIER;
+export function mayHave({ tier, ready, delayed, leased }: Log, state: ListRequest['state']): boolean {
+  if (state === 'dead') return tier === DEAD_TIER && ready > 0;
   if (state === 'ready') return tier !== DEAD_TIER && ready > 0;
   if (state === 'delayed') return delayed > 0;
   if (state === 'leased') return leased > 0;
@@ -191,18 +205,19 @@ async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTas
 
 /** Adds a task to the page if it matches the filters. @returns whether the page is full */
 function add(page: Page, task: AnyTask, now: number): boolean {
-  const { topic, text, preview, found } = page;
-  if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, text)) return false;
+  const { topic, preview, found } = page;
+  if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, page)) return false;
   if (page.reason !== undefined && failureKind(task) !== page.reason) return false;
   found.set(task.uid, (preview ? previewOf : infoOf)(topic, task, now));
   page.foundBytes += preview ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' }) : sizeOf(task);
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
-/** Whether a visible field of the task contains the text. @param text in lower case */
-const hasText = ({ uid, payload, metadata, messageId, reason, history }: AnyTask, text: string): boolean =>
+/** Whether a visible field of the task contains the page's text, or the text is one of the task's ids. */
+const hasText = ({ uid, payload, metadata, messageId, reason, history }: AnyTask, { text, shortId }: Page): boolean =>
   text === '' ||
-  (isShortId(text) && shortIdOf(uid).toLowerCase() === text) ||
+  (shortId !== null && shortIdOf(uid) === shortId) ||
+  (text.length >= uid.length && text.startsWith(uid.toLowerCase())) ||
   [payload, metadata, messageId, reason, history].some(
     (part) => typeof part === 'string' && part.toLowerCase().includes(text),
   );
@@ -248,7 +263,8 @@ function readerOf(
     return { first: '0', read, after };
   }
   const isUnsettled = state === 'ready' || state === 'delayed' || state === 'leased' || state === 'dead';
-  const [low, high] = [isUnsettled ? log.completionCursor : log.trimmed, state === 'leased' ? log.scanCursor : nextId];
+  const wasLeased = state === 'leased' || state === 'done';
+  const [low, high] = [isUnsettled ? log.completionCursor : log.trimmed, wasLeased ? log.scanCursor : nextId];
   const size = store.segmentSize;
   const isHole = (id: number): boolean => log.holes?.has(Math.floor(id / size)) ?? false;
   const between = async (from: number, to: number) =>
@@ -278,7 +294,7 @@ interface Cursor {
   readonly at: string;
 }
 
-function readCursor(text: string | undefined): Cursor | null {
+export function readCursor(text: string | undefined): Cursor | null {
   if (text === undefined) return null;
   const match = /^(\d{1,2})-(\d{1,15}(\.[0-9A-Z]{27})?)$/.exec(text);
   const rank = Number(match?.[1]);

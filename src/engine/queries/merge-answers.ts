@@ -3,6 +3,7 @@ import type {
   FindTasksRequest,
   FoundTasks,
   RankedTopic,
+  ScannedTasks,
   SearchResult,
   TaskInfo,
   TopicCounts,
@@ -109,7 +110,24 @@ export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: 
   };
 }
 
-const changedAt = ({ settledAt, attempts, enqueuedAt }: TaskInfo): number =>
+/** The cursor of a scan is `POSITION~TOPIC`. Without a position, the scan has finished this topic. */
+export function splitScanCursor(cursor: string): { readonly position: string | undefined; readonly topic: string } {
+  const at = cursor.indexOf('~');
+  return { position: cursor.slice(0, at) || undefined, topic: cursor.slice(at + 1) };
+}
+
+/** The next page begins where the slowest server has stopped. It finds the tasks behind that place again. */
+export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
+  const topicOf = (cursor: string): string => splitScanCursor(cursor).topic;
+  const [after] = answers.flatMap(({ after }) => after ?? []).sort((a, b) => (topicOf(a) < topicOf(b) ? -1 : 1));
+  return {
+    tasks: answers.flatMap(({ tasks }) => tasks).filter(({ topic }) => after === undefined || topic <= topicOf(after)),
+    ...sums(answers, ['searchedTasks']),
+    ...(after !== undefined && { after }),
+  };
+}
+
+export const changedAt = ({ settledAt, attempts, enqueuedAt }: TaskInfo): number =>
   settledAt ?? attempts.at(-1)?.endedAt ?? attempts.at(-1)?.leasedAt ?? enqueuedAt;
 
 const sums = <K extends string>(all: readonly Readonly<Record<NoInfer<K>, number>>[], names: readonly K[]) =>

@@ -2,29 +2,25 @@
  * Finds tasks across topics. The store has no index over all topics, so a search reads a bounded number of them, the largest
  * first, and reports what it has covered. See docs/adr/0018-history-and-search.md.
  */
-import type { FindTasksRequest, FoundTasks, SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
+import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
-import { ANSWER_BYTES, MESSAGE_ID_BYTES } from '../../core/bounds.ts';
+import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, uidKey } from '../../core/message-keys.ts';
-import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import { type AnyTask, parseTaskId } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
 import { TopK } from '../util/top-k.ts';
-import { checkState, previewOf, readPage } from './list-tasks.ts';
-import { mergeFoundTasks, SEARCH_RESULTS } from './merge-answers.ts';
+import { previewOf } from './list-tasks.ts';
+import { SEARCH_RESULTS } from './merge-answers.ts';
 import { summaryOf } from './topic-info.ts';
 
 type Only = readonly string[] | null;
 
-/** The number of topics that one call reads: to look up an id, to filter their tasks, and to list their newest tasks. */
-const TOPICS = { lookUp: 5_000, filter: 200, list: 50 };
-/** The number of rows, and of bytes, that one call of `findTasks` reads. */
-const ROWS = 20_000;
-const BYTES = 4 * ANSWER_BYTES;
+/** The number of topics that one call reads: to look up an id, and to filter their tasks. */
+const TOPICS = { lookUp: 5_000, filter: 200 };
 /** Up to this many active topics, a scan is so short that its result is not cached. */
 const FEW_TOPICS = 1_000;
 /** A search for an id counts each dead letter as this many tasks, because people often look for a task that has failed. */
@@ -50,7 +46,7 @@ function weightOf(topic: Topic, state: TaskState | undefined): number {
 }
 
 /** The topics with the most tasks in a state, and the number of all topics with such tasks. */
-const largestTopics = (engine: Engine, prefix: string, only: Only, state: TaskState | undefined) =>
+export const largestTopics = (engine: Engine, prefix: string, only: Only, state: TaskState | undefined) =>
   shared(engine, ['largest', prefix, state], only, async () => {
     const best = new TopK<Topic>(state === undefined ? TOPICS.lookUp : TOPICS.filter);
     let count = 0;
@@ -142,50 +138,4 @@ function taskWithId(engine: Engine, name: string, text: string): Promise<readonl
     }
     return task === null || isPastRetention(task, now) ? [] : [previewOf(topic, task, now)];
   });
-}
-
-export async function findTasks(engine: Engine, request: FindTasksRequest, only: Only): Promise<FoundTasks> {
-  const { prefix = '', state, contains = '', reason } = request;
-  checkState(state);
-  const limit = optionalInteger(request.limit, '/limit', 1, 100) ?? 50;
-  const isFiltered = contains !== '' || reason !== undefined;
-  const largest = await largestTopics(engine, prefix, only, state);
-  const topics = largest.topics.slice(0, isFiltered ? TOPICS.filter : TOPICS.list);
-  // Each topic gets a share of the budget, so that a large one cannot hide the others.
-  const maxRows = Math.max(KNOBS.stepRows, Math.floor(ROWS / Math.max(1, topics.length)));
-  const ofTopic = isFiltered ? limit : Math.min(limit, Math.ceil((4 * limit) / Math.max(1, topics.length)));
-  const filters = {
-    contains,
-    ...(reason !== undefined && { reason }),
-    order: 'newest',
-    preview: true,
-    limit: ofTopic,
-  } as const;
-  await engine.execute(() => null);
-  const tasks = new Map<string, TaskInfo>();
-  const read = { searchedTopics: 0, searchedTasks: 0, bytes: 0, isComplete: true };
-  for (const topic of topics) {
-    if (topic.isHandedOver || read.searchedTasks >= ROWS || read.bytes >= BYTES) break;
-    // A list of all states ends with the dead letters, and may never reach them.
-    const deadFirst = state === undefined && isFiltered && topic.counts().dead > 0;
-    for (const wanted of deadFirst ? (['dead', state] as const) : [state]) {
-      const page = await readPage(engine, topic, { ...filters, ...(wanted && { state: wanted }) }, maxRows);
-      for (const task of page.tasks) tasks.set(task.id, task);
-      read.searchedTasks += page.readRows;
-      read.bytes += page.readBytes;
-      read.isComplete &&= page.after === undefined;
-    }
-    read.searchedTopics++;
-    await engine.topicScan.pause();
-  }
-  const { searchedTopics, searchedTasks } = read;
-  const isComplete = read.isComplete && searchedTopics === largest.count;
-  const found = {
-    tasks: [...tasks.values()],
-    matchingTopics: largest.count,
-    searchedTopics,
-    searchedTasks,
-    isComplete,
-  };
-  return mergeFoundTasks([found], { limit });
 }

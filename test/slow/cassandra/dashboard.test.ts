@@ -22,6 +22,8 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
 
     expect((await second.queue.search({ text: 'same' })).tasks).toHaveLength(12);
     expect(await first.queue.findTasks({ state: 'ready' })).toMatchObject({ searchedTopics: 12, isComplete: true });
+    expect((await first.queue.scanTasks({ contains: 'same' })).tasks).toHaveLength(12);
+    expect((await second.queue.overview()).topics.ready).toHaveLength(12);
     const recorded = async (): Promise<readonly unknown[]> => {
       const { enqueued, ready } = await second.queue.history('mail/*');
       return [enqueued.reduce((sum, count) => sum! + (count ?? 0), 0), ready.at(-1)];

@@ -397,6 +397,48 @@ class AsyncOperations(ABC):
         )
         return await self._call(call, models.FoundTasks)
 
+    async def scan_tasks(
+        self,
+        *,
+        prefix: str | None = None,
+        state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        contains: str | None = None,
+        reason: str | None = None,
+        limit: int | None = None,
+        after: str | None = None,
+    ) -> models.ScannedTasks:
+        """List all tasks across topics, page by page. See `Client.scan_tasks`."""
+        call = Call(
+            "GET",
+            "/v1/admin/tasks/scan",
+            query={
+                "prefix": prefix,
+                "state": state,
+                "contains": contains,
+                "reason": reason,
+                "limit": limit,
+                "after": after,
+            },
+        )
+        return await self._call(call, models.ScannedTasks)
+
+    async def overview(
+        self,
+        *,
+        prefix: str | None = None,
+        limit: int | None = None,
+    ) -> models.Overview:
+        """Rank topics in all orders at once. See `Client.overview`."""
+        call = Call(
+            "GET",
+            "/v1/admin/overview",
+            query={
+                "prefix": prefix,
+                "limit": limit,
+            },
+        )
+        return await self._call(call, models.Overview)
+
     async def top_topics(
         self,
         *,

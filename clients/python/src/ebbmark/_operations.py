@@ -508,8 +508,8 @@ class Operations(ABC):
     ) -> models.FoundTasks:
         """List the newest tasks across topics.
 
-        Each server reads its 50 largest topics with the prefix. With a filter, it reads about 20,000 tasks of up to 200
-        topics.
+        Each server reads up to 20,000 tasks: of 50 recently changed topics with the prefix, and of the 50 largest. With
+        a filter, it reads the 200 largest.
 
         prefix: Selects only topics whose names begin with this text.
         state: Lists only tasks in this state. Default: all.
@@ -530,6 +530,64 @@ class Operations(ABC):
             },
         )
         return self._call(call, models.FoundTasks)
+
+    def scan_tasks(
+        self,
+        *,
+        prefix: str | None = None,
+        state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        contains: str | None = None,
+        reason: str | None = None,
+        limit: int | None = None,
+        after: str | None = None,
+    ) -> models.ScannedTasks:
+        """List all tasks across topics, page by page.
+
+        The topics come in the order of their names. For one page, each server reads up to 20,000 tasks of 500 topics.
+        So even an empty page may be followed by more.
+
+        prefix: Selects only topics whose names begin with this text.
+        state: Lists only tasks in this state. Default: all.
+        contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
+            id. Ignores case. One call searches a few thousand tasks.
+        reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
+        limit: The maximum number of tasks from each server. Default: 50.
+        after: The `after` of the page before.
+        """
+        call = Call(
+            "GET",
+            "/v1/admin/tasks/scan",
+            query={
+                "prefix": prefix,
+                "state": state,
+                "contains": contains,
+                "reason": reason,
+                "limit": limit,
+                "after": after,
+            },
+        )
+        return self._call(call, models.ScannedTasks)
+
+    def overview(
+        self,
+        *,
+        prefix: str | None = None,
+        limit: int | None = None,
+    ) -> models.Overview:
+        """Rank topics in all orders at once.
+
+        prefix: Selects only topics whose names begin with this text.
+        limit: The maximum number of topics in each order. Default: 20.
+        """
+        call = Call(
+            "GET",
+            "/v1/admin/overview",
+            query={
+                "prefix": prefix,
+                "limit": limit,
+            },
+        )
+        return self._call(call, models.Overview)
 
     def top_topics(
         self,

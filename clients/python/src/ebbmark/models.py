@@ -352,7 +352,24 @@ class FoundTasks(Model):
     searched_tasks: int
     """The number of tasks that they have read."""
     is_complete: bool
-    """False: there may be more tasks. Use a longer prefix, or list the tasks of one topic."""
+    """False: there may be more tasks. `scan_tasks` finds them all."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ScannedTasks(Model):
+    tasks: list[TaskInfo]
+    """Previews of the tasks."""
+    searched_tasks: int
+    """The number of tasks that the servers have read for this page."""
+    after: str | None = None
+    """Send this as `after` to get the next page. Absent on the last page."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class TopicPrefix(Model):
+    prefix: str
+    topics: int
+    counts: TopicCounts
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -382,10 +399,26 @@ class RankedTopic(Model):
 
 
 @dataclass(frozen=True, kw_only=True)
-class TopicPrefix(Model):
-    prefix: str
-    topics: int
+class Rankings(Model):
+    stuck: list[RankedTopic]
+    oldest: list[RankedTopic]
+    ready: list[RankedTopic]
+    delayed: list[RankedTopic]
+    leased: list[RankedTopic]
+    dead: list[RankedTopic]
+    bytes: list[RankedTopic]
+    paused: list[RankedTopic]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Overview(Model):
+    count: int
+    """The number of active topics with the prefix."""
     counts: TopicCounts
+    prefixes: list[TopicPrefix]
+    """Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics."""
+    topics: Rankings
+    """The first topics for each `sort` of `top_topics`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -393,9 +426,9 @@ class TopTopics(Model):
     count: int
     """The number of active topics with the prefix."""
     counts: TopicCounts
-    topics: list[RankedTopic]
     prefixes: list[TopicPrefix]
     """Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics."""
+    topics: list[RankedTopic]
 
 
 @dataclass(frozen=True, kw_only=True)

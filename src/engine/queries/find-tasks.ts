@@ -1,0 +1,152 @@
+/**
+ * Lists tasks across topics. `findTasks` reads the likeliest places once, and `scanTasks` reads every task, page by page. Each
+ * call has the same budget (Q10). See docs/adr/0018-history-and-search.md.
+ */
+import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
+import { invalidCursor } from '../../api/validate.ts';
+import { mayUse, minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
+import { ANSWER_BYTES } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { optionalInteger } from '../../core/numbers.ts';
+import type { Engine } from '../engine.ts';
+import { forAll } from '../state/cache-miss.ts';
+import type { Topic } from '../state/topic.ts';
+import { checkState, mayHave, readCursor, readPage } from './list-tasks.ts';
+import { changedAt, mergeFoundTasks, mergeTopicPages, splitScanCursor } from './merge-answers.ts';
+import { largestTopics } from './search.ts';
+import { topics as listTopics } from './topic-info.ts';
+
+type Only = readonly string[] | null;
+
+/** The number of topics that one call reads: recently changed ones, large ones with and without a filter, and those of a scan. */
+const TOPICS = { recent: 50, filter: 200, list: 50, scan: 500 };
+/** The number of rows, and of bytes, that one call reads. */
+const ROWS = 20_000;
+const BYTES = 4 * ANSWER_BYTES;
+
+/** Reads pages of many topics within one budget, and collects their tasks. */
+class Collector {
+  readonly tasks = new Map<string, TaskInfo>();
+  readonly limit: number;
+  rows = 0;
+  #bytes = 0;
+  readonly #engine: Engine;
+  readonly #filters: Pick<FindTasksRequest, 'state' | 'contains' | 'reason'>;
+
+  constructor(engine: Engine, { state, contains = '', reason, limit }: FindTasksRequest) {
+    checkState(state);
+    this.limit = optionalInteger(limit, '/limit', 1, 100) ?? 50;
+    this.#engine = engine;
+    this.#filters = { contains, ...(state !== undefined && { state }), ...(reason !== undefined && { reason }) };
+  }
+
+  get isSpent(): boolean {
+    return this.rows >= ROWS || this.#bytes >= BYTES;
+  }
+
+  async read(topic: Topic, part: { limit: number; tier?: number }, maxRows: number, after: string | undefined) {
+    const request = { ...this.#filters, ...part, order: 'newest', preview: true } as const;
+    const page = await readPage(this.#engine, topic, request, maxRows, readCursor(after));
+    for (const task of page.tasks) this.tasks.set(task.id, task);
+    this.rows += page.readRows;
+    this.#bytes += page.readBytes;
+    await this.#engine.topicScan.pause();
+    return page;
+  }
+
+  /** When the oldest task of the answer has changed. Null: the answer has room for more tasks. */
+  cutoff(): number | null {
+    return [...this.tasks.values()].map(changedAt).sort((a, b) => b - a)[this.limit - 1] ?? null;
+  }
+}
+
+const isInScope = (name: string, prefix: string, only: Only): boolean =>
+  name.startsWith(prefix) && (only === null || mayUse(only, name));
+
+interface OpenLog {
+  readonly topic: Topic;
+  readonly tier: number;
+  readonly after?: string;
+  /** When the oldest task of the last page has changed. Absent: the page was empty. */
+  readonly reachedAt?: number;
+}
+
+export async function findTasks(engine: Engine, request: FindTasksRequest, only: Only): Promise<FoundTasks> {
+  const { prefix = '', state, contains = '', reason } = request;
+  const found = new Collector(engine, request);
+  const isFiltered = contains !== '' || reason !== undefined;
+  const largest = await largestTopics(engine, prefix, only, state);
+  const recent = engine.activity
+    .recentTopics()
+    .filter((name) => isInScope(name, prefix, only))
+    .flatMap((name) => engine.state.topics.get(name) ?? [])
+    .filter(({ logs }) => logs.some((log) => mayHave(log, state)))
+    .slice(0, TOPICS.recent);
+  const topics = [...new Set([...recent, ...largest.topics.slice(0, isFiltered ? TOPICS.filter : TOPICS.list)])];
+  // `execute` waits for earlier commits, so the answer is as new as any earlier one.
+  await engine.execute(() => null);
+  let open: readonly OpenLog[] = topics.flatMap((topic) =>
+    topic.logs.filter((log) => mayHave(log, state)).map(({ tier }) => ({ topic, tier })),
+  );
+  const unread = new Set(open.map(({ topic }) => topic));
+  let isComplete = true;
+  // Each round gives each log a share of the remaining budget, so that a long log cannot hide the others.
+  while (open.length > 0) {
+    const maxRows = Math.max(KNOBS.stepRows, Math.floor((ROWS - found.rows) / open.length));
+    const limit = Math.min(found.limit, Math.ceil(((isFiltered ? open.length : 4) * found.limit) / open.length));
+    const unfinished: OpenLog[] = [];
+    for (const { topic, tier, after } of open) {
+      if (found.isSpent || topic.isHandedOver) {
+        isComplete = false;
+        continue;
+      }
+      const page = await found.read(topic, { tier, limit }, maxRows, after);
+      unread.delete(topic);
+      const last = page.tasks.at(-1);
+      if (page.after !== undefined)
+        unfinished.push({ topic, tier, after: page.after, ...(last && { reachedAt: changedAt(last) }) });
+    }
+    const cutoff = found.cutoff();
+    open = unfinished.filter(({ reachedAt = 0 }) => cutoff === null || reachedAt > cutoff);
+    isComplete &&= open.length === unfinished.length;
+  }
+  const searchedTopics = topics.length - unread.size;
+  isComplete &&= largest.count === largest.topics.length && largest.topics.every((topic) => topics.includes(topic));
+  const matchingTopics = Math.max(largest.count, searchedTopics);
+  const tasks = [...found.tasks.values()];
+  return mergeFoundTasks([{ tasks, matchingTopics, searchedTopics, searchedTasks: found.rows, isComplete }], found);
+}
+
+export async function scanTasks(engine: Engine, request: ScanTasksRequest, only: Only): Promise<ScannedTasks> {
+  const { prefix = '', state, after = '~' } = request;
+  const found = new Collector(engine, request);
+  if (typeof after !== 'string' || !after.includes('~')) throw invalidCursor(after);
+  const start = splitScanCursor(after);
+  const limit = TOPICS.scan;
+  const begins = only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix));
+  const pages = await Promise.all(begins.map((prefix) => listTopics(engine, { prefix, after: start.topic, limit })));
+  const next = mergeTopicPages(pages, { limit });
+  const isResumed =
+    start.position !== undefined && isInScope(start.topic, prefix, only) && engine.owns('task', { topic: start.topic });
+  const names = [
+    ...(isResumed ? [start.topic] : []),
+    ...next.topics
+      .filter(({ counts }) => state === undefined || (counts as Counts)[state] !== 0)
+      .map(({ topic }) => topic),
+  ];
+  const answer = (after?: string): ScannedTasks => ({
+    tasks: [...found.tasks.values()],
+    searchedTasks: found.rows,
+    ...(after !== undefined && { after }),
+  });
+  for (const topic of await engine.execute(() => forAll(names, (name) => engine.state.topic(name)))) {
+    const from = topic.name === start.topic ? start.position : undefined;
+    const page = await found.read(topic, { limit: found.limit - found.tasks.size }, ROWS - found.rows, from);
+    if (page.after !== undefined || found.isSpent || found.tasks.size === found.limit)
+      return answer(`${page.after ?? ''}~${topic.name}`);
+  }
+  return answer(next.after && `~${next.after}`);
+}
+
+/** A topic counts only the states of unsettled tasks. */
+type Counts = Partial<Record<TaskInfo['state'], number>>;

@@ -1,0 +1,81 @@
+/** Lists of tasks across topics, and the overview. */
+import { expect, test } from 'vitest';
+import type { Queue, ScannedTasks, ScanTasksRequest } from '../../src/api/queue.ts';
+import { shortIdOf } from '../../src/core/short-id.ts';
+import { mergeScans } from '../../src/engine/queries/merge-answers.ts';
+import { tasksOf } from '../support/queue.ts';
+import { started } from './support/server.ts';
+
+const addHosts = (queue: Queue, hosts: number) =>
+  Promise.all(Array.from({ length: hosts }, (_, host) => queue.enqueue(`crawl/${host}`, tasksOf(2))));
+
+async function pagesOf(scan: (after: Pick<ScanTasksRequest, 'after'>) => Promise<ScannedTasks>) {
+  const pages = [await scan({})];
+  while (pages.at(-1)!.after !== undefined) pages.push(await scan({ after: pages.at(-1)!.after! }));
+  return pages;
+}
+const idsOf = (pages: readonly ScannedTasks[]) => pages.flatMap(({ tasks }) => tasks.map(({ id }) => id));
+
+test('the latest tasks have no gaps: they include a small topic, a low priority, and a burst in one topic', async () => {
+  const server = await started();
+  const { queue } = server;
+  await addHosts(queue, 300);
+  await queue.enqueue(
+    'mail',
+    tasksOf(100).map((task) => ({ ...task, priority: 9 })),
+  );
+  await server.pass(20_000);
+  const burst = await queue.enqueue('mail', tasksOf(30));
+  const small = await queue.enqueue('small', [{ payload: 1 }]);
+  const { tasks } = await queue.findTasks({ limit: 31 });
+  expect(tasks.map(({ id }) => id).sort()).toEqual([...burst, ...small].map(({ id }) => id).sort());
+});
+
+test('a long log gets the budget that short ones leave, and a backlog hides no completed task', async () => {
+  const { queue } = await started();
+  await addHosts(queue, 200);
+  const [first] = await queue.enqueue('mail', [{ payload: 'to ada' }]);
+  for (let batch = 0; batch < 6; batch++) await queue.enqueue('mail', tasksOf(1_000));
+  const [leased] = await queue.lease({ topics: ['mail'] });
+  await queue.settle({ ack: [{ leaseId: leased!.leaseId }] });
+  const found = [{ id: first!.id }];
+  const spoken = shortIdOf(first!.id!).replace('-', '').replaceAll('0', 'o').replaceAll('1', 'l');
+  expect((await queue.findTasks({ contains: spoken })).tasks).toMatchObject(found);
+  expect((await queue.tasks('mail', { state: 'done', order: 'newest' })).tasks).toMatchObject(found);
+});
+
+test('Q10: a scan finds a task in any topic, in pages of bounded work', async () => {
+  const { queue } = await started();
+  await addHosts(queue, 600);
+  const [task] = await queue.enqueue('crawl/~last', [{ payload: 1 }]);
+  const pages = await pagesOf((after) => queue.scanTasks({ contains: task!.id!, ...after }));
+  expect(idsOf(pages)).toEqual([task!.id]);
+  expect(pages.map(({ searchedTasks }) => searchedTasks)).toEqual([1_000, 201]);
+});
+
+test('a scan of several servers lists each task once', async () => {
+  const queues = [(await started()).queue, (await started()).queue];
+  for (let topic = 0; topic < 6; topic++) await queues[topic % 2]!.enqueue(`t/${topic}`, tasksOf(1 + 3 * topic));
+  const pages = await pagesOf(async (after) =>
+    mergeScans(await Promise.all(queues.map((queue) => queue.scanTasks({ limit: 4, ...after })))),
+  );
+  const found = pages.flatMap(({ tasks }) => tasks.map(({ topic, id }) => topic + id));
+  expect([found.length, new Set(found).size]).toEqual([51, 51]);
+});
+
+test('a forged cursor opens no topic outside of the prefixes of a key', async () => {
+  const { queue } = await started();
+  for (const topic of ['a/secret', 'b/mine', 'c/secret']) await queue.enqueue(topic, { payload: 1 });
+  const { tasks } = await queue.scanTasks({ after: '0-9~a/secret' }, ['b/']);
+  expect(tasks).toMatchObject([{ topic: 'b/mine' }]);
+  await expect(queue.scanTasks({ after: 'b/mine' })).rejects.toMatchObject({ code: 'invalid-input' });
+});
+
+test('the sums of an overview agree with its topics while tasks arrive', async () => {
+  const { queue } = await started();
+  await queue.enqueue('mail', { payload: 0 });
+  for (let round = 0; round < 5; round++) {
+    const [{ counts, topics }] = await Promise.all([queue.overview(), queue.enqueue('mail', { payload: 1 })]);
+    expect([topics.ready[0]!.counts, topics.oldest[0]!.counts]).toEqual([counts, counts]);
+  }
+});
