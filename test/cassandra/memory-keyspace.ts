@@ -1,12 +1,13 @@
-/** The Cassandra store on the simulator's database in memory, in real time and without faults. */
+/** The Cassandra store on the simulator's database in memory, without faults. */
 import { onTestFinished } from 'vitest';
+import type { Runtime } from '../../src/core/runtime.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { allOf, MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
 
-export async function memoryKeyspace() {
+export async function memoryKeyspace(runtime: Runtime = systemRuntime) {
   const data = new MemoryDatabase(Date.now);
   const database: WideColumnDatabase = {
     ...{ name: 'memory', isClosed: false, warn() {}, close: async () => {} },
@@ -17,7 +18,7 @@ export async function memoryKeyspace() {
     writeIf: async (mutations) => ({ kind: data.writeIf(mutations) ? 'applied' : 'refused' }),
     readClocks: async () => [{ theirs: Date.now(), sentAt: performance.now(), answeredAt: performance.now() }],
   };
-  const connection = { database, runtime: systemRuntime, log: { info() {}, warn() {} } };
+  const connection = { database, runtime, log: { info() {}, warn() {} } };
   const keyspace = await startKeyspace(connection, { shards: 2, consistency: 'global', isNew: true });
   const store = await takeKeyspace(keyspace);
   onTestFinished(() => store.close());

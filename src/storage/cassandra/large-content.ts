@@ -27,6 +27,9 @@ interface Ahead {
   dispose(): void;
 }
 
+/** The write of one value's chunks. It is idempotent, so it can be repeated after a failure. */
+export type ChunkWrite = () => Promise<void>;
+
 const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
 
@@ -57,15 +60,15 @@ export class LargeContent {
   }
 
   /**
-   * Writes each new value of at least `bytes` that these commits leave behind, in chunks. If a write fails, the value goes into
-   * the journal record instead.
+   * Returns a write for each new value of at least `bytes` that these commits leave behind. Until its write has succeeded, a
+   * value is part of the journal record.
    */
-  writeOf(commits: readonly PendingCommit[], bytes: number, time: number): Promise<unknown> {
+  writesOf(commits: readonly PendingCommit[], bytes: number, time: number): readonly ChunkWrite[] {
     const states = new Map<Entry, Row | null>();
     for (const { changes } of commits) {
       for (const [entry, after] of changes) if (hasParts(entry.table)) states.set(entry, after);
     }
-    const writes: Promise<void>[] = [];
+    const writes: ChunkWrite[] = [];
     for (const [entry, after] of states) {
       for (const column of CONTENTS) {
         const content = (after as Task | null)?.[column] ?? null;
@@ -76,11 +79,12 @@ export class LargeContent {
         };
         if (ahead !== null) keep(ahead);
         else if (content !== null && content.length >= bytes) {
-          writes.push(this.#write(entry.table, after as Task, column, time).then(keep));
+          const chunks = this.#newChunks(after as Task, column, time);
+          writes.push(() => this.#write(entry.table, after as Task, chunks).then(keep));
         }
       }
     }
-    return Promise.allSettled(writes);
+    return writes;
   }
 
   /** Forgets all content that was written ahead, and cancels its timers. */
@@ -91,7 +95,7 @@ export class LargeContent {
   async #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): Promise<void> {
     const cell = cellOf(table, task, column);
     const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
-    const written = this.#write(table, task, column, time);
+    const written = this.#write(table, task, this.#newChunks(task, column, time));
     const ahead: Ahead = {
       ...{ content: task[column]!, chunks: null, isUsed: false },
       dispose: () => {
@@ -114,9 +118,12 @@ export class LargeContent {
     return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
   }
 
-  async #write(table: Table, task: Task, column: ContentColumn, time: number): Promise<Chunks> {
-    const [content, name] = [task[column]!, `${column}/${this.#runtime.token()}`];
-    await this.#writer.writePart(table, task, name, contentText(content), time);
-    return { column, content, name, time };
+  #newChunks(task: Task, column: ContentColumn, time: number): Chunks {
+    return { column, content: task[column]!, name: `${column}/${this.#runtime.token()}`, time };
+  }
+
+  async #write(table: Table, task: Task, chunks: Chunks): Promise<Chunks> {
+    await this.#writer.writePart(table, task, chunks.name, contentText(chunks.content), chunks.time);
+    return chunks;
   }
 }

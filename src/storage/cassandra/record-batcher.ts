@@ -4,18 +4,25 @@
  *
  * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may build on
  * them. The row buffer then rolls back to its durable state.
+ *
+ * A record also holds what the tables have failed to take: large content, and the rows of the record that it overwrites. If
+ * that makes it too large for Cassandra, it waits until the tables have taken enough.
  */
+import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { nextTurn, type Runtime } from '../../core/runtime.ts';
+import { nextTurn, pause, type Runtime } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
 import type { Journal } from './journal.ts';
-import type { LargeContent } from './large-content.ts';
+import type { ChunkWrite, LargeContent } from './large-content.ts';
 import type { Draft, PendingCommit } from './pending-writes.ts';
 import { toRecord } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
 /** The maximum size of a journal record. Cassandra accepts at most 16 MiB in one write, including overhead. */
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
+/** How long a record that is too large waits for the tables, before its commits fail. */
+const TABLES_MS = 10_000;
+const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /** The event-loop turns to wait between records: one for a worker's next lease call, one for its commit, and a yield for each. */
 const TURNS_BETWEEN_RECORDS = 4;
 
@@ -82,19 +89,27 @@ export class RecordBatcher {
 
   async #append(commits: readonly PendingCommit[], time: number): Promise<Draft> {
     const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
-    await this.#large.writeOf(
-      commits,
-      bytes > KNOBS.recordBytes ? KNOBS.largeInLargeRecordBytes : KNOBS.largeBytes,
-      time,
-    );
-    const draft = this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
-    const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
-    const recordBytes = Buffer.byteLength(record ?? '');
-    if (recordBytes > MAX_RECORD_BYTES) {
-      throw new StoreUnavailableError(`failed to commit ${recordBytes} bytes; the limit is ${MAX_RECORD_BYTES}`);
+    const largeBytes = bytes > KNOBS.recordBytes ? KNOBS.largeInLargeRecordBytes : KNOBS.largeBytes;
+    let writes = this.#large.writesOf(commits, largeBytes, time);
+    for (let attempt = 1, deadline: number | null = null; ; attempt++) {
+      const failures = await failuresOf(writes);
+      const draft = this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
+      const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
+      const recordBytes = Buffer.byteLength(record ?? '');
+      if (recordBytes <= MAX_RECORD_BYTES) {
+        await this.#journal.append(record, time, this.#buffer.oldestRecord);
+        return draft;
+      }
+      const tooLarge = `failed to commit ${recordBytes} bytes; the limit is ${MAX_RECORD_BYTES}`;
+      if (failures.size + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
+      deadline ??= this.#runtime.monotonic() + TABLES_MS;
+      if (this.#runtime.monotonic() >= deadline) {
+        const [cause] = failures.values();
+        throw new StoreUnavailableError(`${tooLarge}, and the tables took too little in ${TABLES_MS} ms`, { cause });
+      }
+      writes = [...failures.keys()];
+      await pause(this.#runtime, backoffMs(attempt, RETRY, this.#runtime.random()));
     }
-    await this.#journal.append(record, time, this.#buffer.oldestRecord);
-    return draft;
   }
 
   /** Removes and returns the oldest waiting commits, as many as fit into one journal record. */
@@ -107,4 +122,11 @@ export class RecordBatcher {
     }
     return this.#waiters.splice(0, count);
   }
+}
+
+/** Runs writes concurrently. @returns the error of each write that has failed */
+async function failuresOf(writes: readonly ChunkWrite[]): Promise<ReadonlyMap<ChunkWrite, unknown>> {
+  const failures = new Map<ChunkWrite, unknown>();
+  await Promise.all(writes.map((write) => write().catch((error: unknown) => failures.set(write, error))));
+  return failures;
 }

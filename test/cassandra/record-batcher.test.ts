@@ -1,0 +1,85 @@
+/** A journal record stays within Cassandra's limit while writes to the tables fail. */
+import { isDeepStrictEqual } from 'node:util';
+import { expect, onTestFinished, test } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import type { DelayedRow } from '../../src/storage/tables.ts';
+import { delayed, put } from '../storage/rows.ts';
+import { memoryKeyspace } from './memory-keyspace.ts';
+
+const MIB = 1024 * 1024;
+const TIMED_OUT = new StoreUnavailableError('timed out');
+
+/** Starts a store whose tables refuse all writes until `recover` is called. Its journal works. */
+async function withFailingTables() {
+  const clock = { aheadMs: 0 };
+  const { keyspace, store } = await memoryKeyspace({
+    ...systemRuntime,
+    monotonic: () => systemRuntime.monotonic() + clock.aheadMs,
+  });
+  const { database } = keyspace;
+  const { write } = database;
+  const recover = (): void => void Object.assign(database, { write });
+  const failWith = (then: () => void): void => {
+    database.write = async () => {
+      setImmediate(then);
+      throw TIMED_OUT;
+    };
+  };
+  failWith(() => {});
+  onTestFinished(recover);
+  const insert = (rows: readonly DelayedRow[]) =>
+    store.commit(
+      rows.map((row) => put('delayed', null, row)),
+      [],
+    );
+  /** Whether the tables have these rows after a flush. Vitest's own comparison is slow for megabytes. */
+  const areStored = async (rows: readonly DelayedRow[]): Promise<boolean> => {
+    await store.scan('apiKey', null, 1);
+    return isDeepStrictEqual(await store.read('delayed', rows), rows);
+  };
+  return { clock, recover, failWith, insert, areStored };
+}
+
+const withPayload = (topic: string, bytes: number): DelayedRow => ({
+  ...delayed(topic),
+  payload: `"${'a'.repeat(bytes)}"`,
+});
+
+test('large content whose write fails goes into the record, if it fits', async () => {
+  const { recover, insert, areStored } = await withFailingTables();
+  const rows = [withPayload('t', MIB)];
+  await insert(rows);
+  recover();
+  expect(await areStored(rows)).toBe(true);
+});
+
+test('large content that does not fit into the record is written again', async () => {
+  const { recover, failWith, insert, areStored } = await withFailingTables();
+  const rows = [withPayload('a', 7 * MIB), withPayload('b', 7 * MIB)];
+  failWith(recover);
+  await insert(rows);
+  expect(await areStored(rows)).toBe(true);
+});
+
+test('a commit that never fits fails with the error of the tables, and later commits succeed', async () => {
+  const { clock, failWith, insert } = await withFailingTables();
+  failWith(() => (clock.aheadMs += 20_000));
+  await expect(insert([withPayload('a', 13 * MIB)])).rejects.toMatchObject({ cause: TIMED_OUT });
+  failWith(() => {});
+  await insert([delayed('b')]);
+});
+
+test('a record waits for the tables if it cannot carry the rows of the record that it overwrites', async () => {
+  const { recover, insert, areStored } = await withFailingTables();
+  const rows = Array.from({ length: KNOBS.journalRecords + 1 }, (_, index) => ({
+    ...withPayload('t', MIB / 5),
+    dueAt: index,
+  }));
+  for (const row of rows.slice(0, -1)) await insert([row]);
+  const overwriting = insert(rows.slice(-1));
+  recover();
+  await overwriting;
+  expect(await areStored(rows)).toBe(true);
+});
