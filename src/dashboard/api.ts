@@ -1,5 +1,4 @@
-/** Calls to the HTTP API, and a hook that polls it. */
-import { useEffect, useState } from 'preact/hooks';
+/** Calls to the HTTP API. */
 import type { TaskInfo } from '../api/queue.ts';
 
 /** In JSON, bytes are base64. */
@@ -34,92 +33,76 @@ export interface Query {
 /** `path('topics', 'crawl/a')` is `v1/topics/crawl%2Fa`. */
 export const path = (...parts: readonly string[]): string => `v1/${parts.map(encodeURIComponent).join('/')}`;
 
-export function withQuery(path: string, query: Query): string {
+/** The query of a URL, without the empty values. */
+export function queryText(query: Query): string {
   const set = Object.entries(query).filter(([, value]) => value !== undefined && value !== null && value !== '');
-  return set.length === 0 ? path : `${path}?${new URLSearchParams(set.map(([name, value]) => [name, String(value)]))}`;
+  return new URLSearchParams(set.map(([name, value]) => [name, String(value)])).toString();
+}
+
+export const withQuery = (path: string, query: Query): string => [path, queryText(query)].filter(Boolean).join('?');
+
+/** How long a call waits for its answer. A read may wait for a failover, and a change may concern millions of tasks. */
+const TIMEOUT_MS = { read: 20_000, change: 300_000 };
+/** The header `Date` has whole seconds, and travels for a while. So a smaller difference of the clocks means nothing. */
+const SKEW_MS = 5_000;
+
+let skewMs = 0;
+/** The server's time of day, in milliseconds since 1970. The browser's clock may be wrong, and would distort each age. */
+export const serverNow = (): number => Date.now() + skewMs;
+
+/** @returns the answer, and its length in characters */
+export async function request<T>(method: string, path: string, body?: object, signal?: AbortSignal) {
+  const key = storedKey();
+  const late = new AbortController();
+  const timer = setTimeout(() => late.abort(), TIMEOUT_MS[method === 'GET' ? 'read' : 'change']);
+  let response: Response;
+  let text: string;
+  try {
+    response = await fetch(`../${path}`, {
+      method,
+      headers: {
+        accept: 'application/json',
+        ...(key !== null && { authorization: `Bearer ${key}` }),
+        ...(body && { 'content-type': 'application/json' }),
+      },
+      ...(body && { body: JSON.stringify(body) }),
+      signal: AbortSignal.any([late.signal, ...(signal ? [signal] : [])]),
+    });
+    const aheadMs = Date.parse(response.headers.get('date') ?? '') - Date.now();
+    skewMs = Math.abs(aheadMs) > SKEW_MS ? aheadMs : 0;
+    text = await response.text();
+  } catch {
+    throw new CallError('unreachable', 'The server does not answer.');
+  } finally {
+    clearTimeout(timer);
+  }
+  const answer = response.status === 204 ? null : parsed(text);
+  // /readyz answers with an error status, but its body has the reasons.
+  if ((response.ok && answer !== undefined) || answer?.ready === false)
+    return { answer: answer as T, length: text.length };
+  if (response.status === 401 && key !== null) storeKey(null, true);
+  const fallback = `A proxy has answered in place of the server, with the status ${response.status}.`;
+  throw new CallError(answer?.code ?? 'unreachable', answer?.detail ?? fallback);
+}
+
+/** Undefined: the text is not JSON. */
+function parsed(
+  text: string,
+): { readonly ready?: boolean; readonly code?: string; readonly detail?: string } | undefined {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
 }
 
 /**
  * @param path relative to the top of the server, which is one level up
  * @throws CallError
  */
-export async function call<T = unknown>(method: string, path: string, body?: object, signal?: AbortSignal): Promise<T> {
-  const key = storedKey();
-  const response = await fetch(`../${path}`, {
-    method,
-    headers: {
-      accept: 'application/json',
-      ...(key !== null && { authorization: `Bearer ${key}` }),
-      ...(body && { 'content-type': 'application/json' }),
-    },
-    ...(body && { body: JSON.stringify(body) }),
-    ...(signal && { signal }),
-  }).catch((error: Error) => {
-    throw error.name === 'AbortError' ? error : new CallError('unreachable', 'The server does not answer.');
-  });
-  const answer = response.status === 204 ? null : await response.json().catch(() => null);
-  // /readyz answers with an error status, but its body has the reasons.
-  if (response.ok || answer?.ready === false) return answer as T;
-  if (response.status === 401 && key !== null) storeKey(null, true);
-  throw new CallError(answer?.code ?? 'unreachable', answer?.detail ?? `The server has answered ${response.status}.`);
-}
-
-/** Called after a change, so that the page reads all of its data again. */
-export const refresh = (): boolean => window.dispatchEvent(new Event('refresh'));
-
-export interface Live<T> {
-  readonly data: T | null;
-  readonly error: CallError | null;
-  /** The time of the last successful read, in milliseconds since 1970. */
-  readonly at: number;
-  /** False: the data are those of an earlier path. */
-  readonly isCurrent: boolean;
-}
-
-/**
- * Reads a path repeatedly: again after each answer, with some jitter, and never while the tab is hidden. When the path changes, the
- * old data stay until the first answer arrives.
- * @param path null: read nothing
- */
-export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
-  const [live, setLive] = useState<Omit<Live<T>, 'isCurrent'> & { readonly of?: string }>({
-    data: null,
-    error: null,
-    at: 0,
-  });
-  useEffect(() => {
-    if (path === null) return;
-    const stop = new AbortController();
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    let [isLoading, isStale] = [false, false];
-    const load = async (): Promise<void> => {
-      isStale = isLoading;
-      if (isLoading || document.hidden) return;
-      clearTimeout(timer);
-      isLoading = true;
-      try {
-        const data = await call<T>('GET', path, undefined, stop.signal);
-        setLive({ data, error: null, at: Date.now(), of: path });
-      } catch (error) {
-        if (stop.signal.aborted) return;
-        const { code } = error as CallError;
-        // The page stops showing a task or topic that no longer exists.
-        setLive((old) => ({ ...old, data: code.endsWith('-found') ? null : old.data, error: error as CallError }));
-      }
-      isLoading = false;
-      if (stop.signal.aborted) return;
-      if (isStale) void load();
-      else timer = setTimeout(load, everyMs * (0.8 + 0.4 * Math.random()));
-    };
-    void load();
-    window.addEventListener('refresh', load);
-    document.addEventListener('visibilitychange', load);
-    return () => {
-      stop.abort();
-      clearTimeout(timer);
-      window.removeEventListener('refresh', load);
-      document.removeEventListener('visibilitychange', load);
-    };
-  }, [path, everyMs]);
-  return { ...live, isCurrent: live.of === path };
-}
+export const call = async <T = unknown>(
+  method: string,
+  path: string,
+  body?: object,
+  signal?: AbortSignal,
+): Promise<T> => (await request<T>(method, path, body, signal)).answer;

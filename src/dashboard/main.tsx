@@ -15,7 +15,8 @@ import {
 import { type ComponentType, render } from 'preact';
 import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
-import { isRefused, path, storedKey, storeKey, useLive } from './api.ts';
+import { isRefused, path, storedKey, storeKey } from './api.ts';
+import { useLive, useStale } from './live.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';
 import { Overview } from './pages/overview.tsx';
@@ -27,8 +28,8 @@ import { Tasks } from './pages/tasks.tsx';
 import { TopicPage } from './pages/topic-detail.tsx';
 import { Topics } from './pages/topic-list.tsx';
 import { Workers } from './pages/workers.tsx';
-import { Toast } from './parts/action.tsx';
 import { Icon, Missing } from './parts/basics.tsx';
+import { Toasts } from './parts/toast.tsx';
 import { hasRole, type Me, MeContext, NOBODY, useMayObserve } from './rights.ts';
 import { type Route, to, toPrefix, useRoute } from './route.ts';
 
@@ -128,22 +129,27 @@ function Frame({ route }: { readonly route: Route }) {
           <Page route={route} />
         </main>
       </div>
-      <Toast />
+      <Toasts />
     </MeContext.Provider>
   );
 }
 
-/** A banner on every page while the server is unreachable or not ready. */
+/** A banner on every page while the server is unreachable or not ready, or the page shows old data. */
 function Health() {
-  const { data, error, at } = useLive<Readiness>('readyz');
-  if (error === null && data?.ready !== false) return null;
-  return (
+  const { data, error } = useLive<Readiness>('readyz');
+  const stale = useStale();
+  const since = stale && new Date(stale.at).toLocaleTimeString('en-GB');
+  const news =
+    error !== null
+      ? `This server does not answer.${since ? ` All numbers are from ${since}.` : ''}`
+      : data?.ready === false
+        ? `Workers get no tasks from this server: ${data.reasons.join('; ')}.`
+        : stale && `Some numbers are from ${since}. ${stale.error.message}`;
+  return news ? (
     <p class="banner" role="alert">
-      {error === null
-        ? `Workers get no tasks from this server: ${data!.reasons.join('; ')}.`
-        : `This server does not answer.${at === 0 ? '' : ` All numbers are from ${new Date(at).toLocaleTimeString()}.`}`}
+      {news}
     </p>
-  );
+  ) : null;
 }
 
 function Page({ route }: { readonly route: Route }) {
@@ -184,6 +190,7 @@ function SearchBox({ route }: { readonly route: Route }) {
     if (document.activeElement !== input.current) input.current!.value = isShown ? (route.query.get('q') ?? '') : '';
   }, [route, isShown]);
   const search = (): void => {
+    clearTimeout(timer.current);
     const text = input.current!.value.trim();
     const address = mayObserve
       ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null })
@@ -202,6 +209,7 @@ function SearchBox({ route }: { readonly route: Route }) {
         aria-label={label}
         autocomplete="off"
         spellcheck={false}
+        onKeyDown={({ key, isComposing }) => key === 'Enter' && !isComposing && search()}
         onInput={() => {
           clearTimeout(timer.current);
           timer.current = setTimeout(search, TYPING_MS);

@@ -31,7 +31,7 @@ async function open(hash: string, options?: object, url = scene.url): Promise<Pa
 const VIEWS = {
   Overview: ['#/', 'Most ready tasks'],
   Tasks: ['#/tasks', 'There may be more'],
-  'the results of a search': ['#/search?q=invoices', 'Short ids, payloads and errors: Read'],
+  'the results of a search': ['#/search?q=invoices', 'Read '],
   'the settings of a topic': ['#/topics/billing%2Finvoices?tab=settings', 'Set here'],
   Topics: ['#/topics', 'mail/newsletter'],
   'Topics by name': ['#/topics?prefix=crawl%2F&sort=name', 'crawl/host-0.example'],
@@ -138,7 +138,7 @@ describe('an operator', () => {
     expect(await dialog.textContent()).toContain('Give 1 task of broken another try');
     expect(await dialog.evaluate((box) => box.scrollWidth - box.clientWidth), 'hidden width').toBe(0);
     await dialog.getByRole('button', { name: 'Redrive' }).click();
-    await page.getByText('1 task is ready again.').waitFor();
+    await page.getByText('Redrove 1 dead letter.').waitFor();
     expect(await scene.queue.topic('broken')).toMatchObject({ counts: { ready: 1, dead: 1 } });
   });
 
@@ -246,13 +246,19 @@ describe('an operator', () => {
     await page.getByLabel('Keep dead letters', { exact: true }).fill('36');
     await page.getByLabel('Unit of Keep dead letters').selectOption('h');
     await page.getByLabel('Weight').fill('5');
+    await page.getByLabel('Most waiting data', { exact: true }).fill('2');
     await page.getByRole('switch', { name: 'Keep the order' }).check();
     await page.getByRole('button', { name: 'Save' }).click();
-    expect(await page.getByRole('dialog').textContent()).toMatch(/concerns 1 active topic.*14 d → 1 d 12 h/);
+    expect(await page.getByRole('dialog').textContent()).toMatch(
+      /concerns 1 active topic.*14 d → 1 d 12 h.*2.0 MiB.*An undo does not bring deleted data back/,
+    );
     await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
     await page.getByText(/^Changed /).waitFor();
-    const changed = { deadRetentionMs: 36 * 3_600_000, weight: 5, ordered: true };
+    const changed = { deadRetentionMs: 36 * 3_600_000, weight: 5, ordered: true, maxWaitingBytes: 2 ** 21 };
     expect((await scene.queue.topic('shops/a')).settings).toMatchObject(changed);
+    // A later message leaves the offer to undo in place.
+    await page.evaluate("dispatchEvent(new CustomEvent('say', { detail: { text: 'Later.' } }))");
+    await page.getByText('Later.').waitFor();
     await page.getByRole('button', { name: 'Undo' }).click();
     await page.getByText(/^Restored /).waitFor();
     const { settings, sources } = await scene.queue.topic('shops/a');

@@ -1,16 +1,17 @@
 /** The dead letters of all topics, or of those below a prefix, grouped by their error. */
 import { CircleCheck, RotateCcw, Trash2 } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
-import type { DeadLetterGroup, DeadLetterSummary, FoundTasks, RedriveResult } from '../../api/queue.ts';
-import { call, path, useLive, withQuery } from '../api.ts';
+import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
+import { call, path, queryText, withQuery } from '../api.ts';
 import { count, counted } from '../format.ts';
+import { useLive } from '../live.ts';
+import { checkOrder } from '../order-checks.ts';
 import { Action } from '../parts/action.tsx';
-import { admin, MANY } from '../parts/actions.tsx';
+import { MANY, redrive } from '../parts/actions.tsx';
 import { Ago, Card, Empty, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
-import { TaskTable } from '../parts/task-table.tsx';
+import { FoundTaskList } from '../parts/found-tasks.tsx';
 import { MeContext, useCoversPrefix } from '../rights.ts';
 import { to, toTopic } from '../route.ts';
-import { coverage } from './tasks.tsx';
 
 const TOPICS_SHOWN = 2;
 const titleOf = (reason: string): string => reason || 'No reason given';
@@ -91,16 +92,14 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
 
 function Letters({ prefix, reason }: { readonly prefix: string; readonly reason: string }) {
   // An empty reason is a filter too, so `withQuery` must not drop it.
-  const list = `${withQuery(path('admin', 'tasks'), { prefix, state: 'dead', limit: 100 })}&${new URLSearchParams({ reason })}`;
-  const live = useLive<FoundTasks>(list, 30_000);
-  if (live.data === null) return <Missing live={live} />;
+  const query = `${queryText({ prefix, state: 'dead', limit: 100 })}&${new URLSearchParams({ reason })}`;
   return (
-    <Card note={coverage(live.data)}>
-      {live.data.tasks.length === 0 ? (
-        <Empty icon={CircleCheck} title="No dead letter has this error" />
-      ) : (
-        <TaskTable tasks={live.data.tasks} showsTopics />
-      )}
+    <Card>
+      <FoundTaskList
+        query={query}
+        everyMs={30_000}
+        empty={<Empty icon={CircleCheck} title="No dead letter has this error" />}
+      />
     </Card>
   );
 }
@@ -117,10 +116,12 @@ function Buttons({
   const { reason, topicCount, topics } = group;
   const below = `${prefix}*`;
   const typed = group.count > MANY || !isAll ? below : undefined;
-  const redrive = async (): Promise<string> => {
-    const { redriven } = await call<RedriveResult>('POST', admin(below, 'redrive'), { reason });
-    return `${count(redriven)} ${redriven === 1 ? 'task is' : 'tasks are'} ready again.`;
-  };
+  const check = (action: 'redrive' | 'cancel') => () =>
+    checkOrder(
+      action,
+      topics.map(({ topic }) => topic),
+      isAll && topics.length === topicCount,
+    );
   const discard = async (): Promise<string> => {
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,
@@ -139,7 +140,8 @@ function Buttons({
     <>
       {useCoversPrefix(prefix) && (
         <Action
-          run={redrive}
+          run={() => redrive(below, { reason })}
+          check={check('redrive')}
           icon={RotateCcw}
           typed={typed}
           ask={ask(`Give ${letters} another try, with new attempts?`)}
@@ -149,12 +151,11 @@ function Buttons({
       )}
       <Action
         run={discard}
+        check={check('cancel')}
         icon={Trash2}
         kind="danger"
         typed={typed}
-        ask={ask(
-          `Discard ${letters}? They do not come back. An ordered topic that waits for one of them goes on without it.`,
-        )}
+        ask={ask(`Discard ${letters}? They do not come back.`)}
       >
         Discard…
       </Action>

@@ -1,9 +1,11 @@
 /** The API keys of the store. */
 import { useState } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
-import { type CallError, call, path, refresh, useLive, withQuery } from '../api.ts';
-import { Action, say } from '../parts/action.tsx';
+import { type CallError, call, path, serverNow, withQuery } from '../api.ts';
+import { refresh, useLive } from '../live.ts';
+import { Action } from '../parts/action.tsx';
 import { Ago, Card, CopyButton, Missing, PageTitle, Problem, Table } from '../parts/basics.tsx';
+import { say } from '../parts/toast.tsx';
 import { to } from '../route.ts';
 
 interface Page {
@@ -46,7 +48,7 @@ type OnMade = (key: string) => void;
 const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onMade: OnMade }) => (
   <Table heads={['Key', 'Roles', 'Topics', 'Created', 'Ends', '']}>
     {keys.map((key) => (
-      <tr key={key.id} class={isUsable(key, Date.now()) ? undefined : 'over'}>
+      <tr key={key.id} class={isUsable(key, serverNow()) ? undefined : 'over'}>
         <th scope="row">
           {key.name} <span class="quiet">{key.id}</span>
         </th>
@@ -59,7 +61,7 @@ const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onM
           {key.revokedAt !== null && 'revoked '}
           {endOf(key) === null ? 'never' : <Ago at={endOf(key)!} />}
         </td>
-        <td class="actions">{isUsable(key, Date.now()) ? <Revoke {...key} /> : <Renew of={key} onMade={onMade} />}</td>
+        <td class="actions">{isUsable(key, serverNow()) ? <Revoke {...key} /> : <Renew of={key} onMade={onMade} />}</td>
       </tr>
     ))}
   </Table>

@@ -1,9 +1,10 @@
 /** An overview of the queue, and what needs attention. */
 import { OctagonAlert, Waves } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
-import type { RankedTopic, TopicSort, TopTopics } from '../../api/queue.ts';
-import { path, useLive, withQuery } from '../api.ts';
+import type { RankedTopic, Overview as Rankings, TopicSort } from '../../api/queue.ts';
+import { path, serverNow, withQuery } from '../api.ts';
 import { brief, count, counted } from '../format.ts';
+import { useLive } from '../live.ts';
 import { Callout, Card, Empty, Missing, PageTitle, Tiles, TopicLink } from '../parts/basics.tsx';
 import { Charts } from '../parts/history.tsx';
 import { type Cluster, countMissing, Outages } from '../parts/outages.tsx';
@@ -19,29 +20,26 @@ export const FIRST_TASK = `npx ebbmark enqueue mail '{"to":"ada@example.org"}'`;
 
 export function Overview({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
-  const stuck = useTopTopics('stuck');
-  const oldest = useTopTopics('oldest').data?.topics;
-  const dead = useTopTopics('dead').data?.topics;
-  const paused = useTopTopics('paused').data?.topics;
-  const ready = useTopTopics('ready').data?.topics;
+  const live = useLive<Rankings>(withQuery(path('admin', 'overview'), { limit: SHOWN }));
   const all = useLive<Cluster>(prefixes === null ? path('admin', 'servers') : null).data;
-  const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => Date.now() - lastSeenAt < NEWS_MS) };
+  const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => serverNow() - lastSeenAt < NEWS_MS) };
   const outages = cluster && <Outages cluster={cluster} />;
-  // The top-topics query waits while a shard has no owner, so show the outage meanwhile.
-  if (stuck.data === null)
+  // The overview waits while a shard has no owner, so show the outage meanwhile.
+  if (live.data === null)
     return (
       <>
         {outages}
-        <Missing live={stuck} />
+        <Missing live={live} />
       </>
     );
-  const { counts, count: active } = stuck.data;
-  const late = stuck.data.topics.filter(isStuck);
+  const { counts, count: active, topics } = live.data;
+  const { oldest, ready, dead, paused } = topics;
+  const late = topics.stuck.filter(isStuck);
   const missing = cluster === null ? 0 : countMissing(cluster);
   const summary = [
     missing > 0 && `${are(missing, 'server')} missing.`,
     active === 0 ? 'All is quiet.' : `${are(active, 'topic')} active${late.length === 0 ? ', none is stuck' : ''}.`,
-    paused?.length && `${listed(paused.length)} paused.`,
+    paused.length > 0 && `${listed(paused.length)} paused.`,
   ];
   const scope =
     prefixes === null ? '*' : prefixes.length === 1 && prefixes[0]!.endsWith('/') ? `${prefixes[0]}*` : null;
@@ -71,9 +69,6 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   );
 }
 
-const useTopTopics = (sort: TopicSort) =>
-  useLive<TopTopics>(withQuery(path('admin', 'topics'), { sort, limit: SHOWN }));
-
 const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
 /** Formats a count of topics. A full list may be truncated, so its count is a lower bound. */
 const listed = (topics: number): string => `${topics === SHOWN ? 'At least ' : ''}${are(topics, 'topic')}`;
@@ -93,11 +88,11 @@ const Stuck = ({ topics }: { readonly topics: readonly RankedTopic[] }) => (
 function Top(props: {
   readonly title: string;
   readonly sort: TopicSort;
-  readonly topics: readonly RankedTopic[] | undefined;
+  readonly topics: readonly RankedTopic[];
   readonly show: (topic: RankedTopic) => string;
 }) {
   const { title, sort, topics, show } = props;
-  if (!topics?.length) return null;
+  if (topics.length === 0) return null;
   const all = (
     <a class="more" href={to(['topics'], { sort })} aria-label={`View all: ${title}`}>
       View all

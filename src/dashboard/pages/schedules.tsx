@@ -3,13 +3,14 @@ import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2
 import { useState } from 'preact/hooks';
 import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage } from '../../api/queue.ts';
 import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
-import { call, path, useLive, withQuery } from '../api.ts';
+import { call, path, type WireTask, withQuery } from '../api.ts';
 import { count, counted } from '../format.ts';
+import { useLive } from '../live.ts';
 import { Action } from '../parts/action.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { to, toTask } from '../route.ts';
 
-/** A page is short, because the runs of each schedule cost two calls. */
+/** A page is short, because the runs of each schedule cost three calls. */
 const LIMIT = 20;
 const RUNS_SHOWN = 6;
 const FIRST_SCHEDULE = "npx ebbmark schedule set nightly reports '0 3 * * *' '{}'";
@@ -74,12 +75,19 @@ const RUN_ICONS = {
 };
 
 /** The runs whose tasks the topic still keeps, the oldest first. */
-function Runs({ of: { name, topic, fired, missed, lastFiredFor } }: { readonly of: ScheduleSummary }) {
+function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { readonly of: ScheduleSummary }) {
   const filters = { contains: `schedule:${name}:`, order: 'newest', limit: RUNS_SHOWN, preview: 'true' };
   const useRuns = (state: 'dead' | null) =>
     useLive<TaskPage>(withQuery(path('topics', topic, 'tasks'), { ...filters, state }), 30_000).data?.tasks ?? [];
+  // In a busy topic, the lists may not reach the last run.
+  const last = useLive<WireTask>(lastTask === null ? null : path('topics', topic, 'tasks', lastTask));
+  const isGone = last.error?.code.endsWith('-found') === true;
   // A list of all states ends with the dead letters, and may never reach them.
-  const runs = [...new Map([...useRuns(null), ...useRuns('dead')].map((task) => [task.id, task])).values()]
+  const runs = [
+    ...new Map(
+      [...useRuns(null), ...useRuns('dead'), ...(last.data ? [last.data] : [])].map((task) => [task.id, task]),
+    ).values(),
+  ]
     .filter(({ metadata }) => metadata[SCHEDULE_METADATA.name] === name)
     .sort((a, b) => a.enqueuedAt - b.enqueuedAt)
     .slice(-RUNS_SHOWN);
@@ -94,10 +102,12 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor } }: { readonly o
             </a>
           );
         })}
+        {isGone && <Badge tone="neutral">Last run: ended, not dead</Badge>}
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
         {missed > 0 && <span class="error">, {count(missed)} missed</span>}
+        {isGone && '. Its task is no longer kept.'}
       </small>
     </>
   );

@@ -1,7 +1,8 @@
 /** All servers and their shards, and details of the server that answers. */
 import type { Status } from '../../http/observability/status-page.ts';
-import { path, useLive } from '../api.ts';
+import { path, serverNow } from '../api.ts';
 import { brief, count, size } from '../format.ts';
+import { useLive } from '../live.ts';
 import { Badge, Card, Facts, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { type Cluster, countShards, Outages } from '../parts/outages.tsx';
 
@@ -104,7 +105,7 @@ function All() {
                 </td>
               ) : (
                 <>
-                  <NumberCell label="Uptime" of={brief(Date.now() - status.startedAt)} />
+                  <NumberCell label="Uptime" of={brief(serverNow() - status.startedAt)} />
                   <NumberCell label="Topics" of={status.activeTopics} />
                   <NumberCell label="Ready" of={status.ready} />
                   <NumberCell label="Leased" of={status.leased} />

@@ -2,8 +2,10 @@
 import { ArrowUpDown, CircleCheck, Clock, Hourglass, OctagonAlert, Play, RotateCcw } from 'lucide-preact';
 import type { Explanation, TaskPayload, TopicInfo } from '../../api/queue.ts';
 import { shortIdOf } from '../../core/short-id.ts';
-import { call, path, useLive, type WireTask, withQuery } from '../api.ts';
-import { brief, counted, taskName } from '../format.ts';
+import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
+import { brief, count, counted, taskName } from '../format.ts';
+import { useLive } from '../live.ts';
+import { checkOrder } from '../order-checks.ts';
 import { Action } from '../parts/action.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
 import { Attempts } from '../parts/attempts.tsx';
@@ -12,6 +14,8 @@ import { Blockers, SLOW_MS } from '../parts/blockers.tsx';
 import { PriorityField, retry } from '../parts/task-table.tsx';
 import { useMayObserve } from '../rights.ts';
 
+/** A browser needs seconds to lay out some megabytes of text. */
+const SHOWN_CHARACTERS = 50_000;
 const CHANGERS = ['produce', 'admin'] as const;
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
@@ -45,18 +49,22 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
           </Action>
         )}
         {(state === 'ready' || state === 'delayed') && (
-          <Action roles={CHANGERS} run={prioritize} icon={ArrowUpDown} ask={<PriorityField value={task.priority} />}>
+          <Action
+            roles={CHANGERS}
+            run={prioritize}
+            icon={ArrowUpDown}
+            check={() => checkOrder('prioritize', [topic])}
+            ask={<PriorityField value={task.priority} />}
+          >
             Change priority…
           </Action>
         )}
         {state === 'dead' && (
-          <Action run={runAgain} kind="main" icon={RotateCcw}>
+          <Action run={runAgain} check={() => checkOrder('redrive', [topic])} kind="main" icon={RotateCcw}>
             Redrive
           </Action>
         )}
-        {(task.settledAt === null || state === 'dead') && info !== null && (
-          <Cancel topic={topic} id={id} title="Cancel…" isOrdered={info.settings.ordered} />
-        )}
+        {(task.settledAt === null || state === 'dead') && <Cancel topic={topic} id={id} title="Cancel…" />}
       </PageTitle>
       {info !== null && <Diagnosis task={task} info={info} />}
       <div class="split">
@@ -81,10 +89,13 @@ function Diagnosis({ task, info }: Props) {
   const mayObserve = useMayObserve();
   const { state, reason, attempts } = task;
   if (state === 'ready' || state === 'delayed') return mayObserve ? <Waiting task={task} info={info} /> : null;
-  if (state === 'done') return null;
+  if (state === 'done') {
+    const title = `${attempts.at(-1)?.worker ?? 'A worker'} completed this task in attempt ${task.attempt}`;
+    return <Callout tone="done" icon={CircleCheck} title={title} />;
+  }
   if (state === 'leased') {
     const { worker, leasedAt } = attempts.at(-1)!;
-    const runMs = Date.now() - leasedAt;
+    const runMs = serverNow() - leasedAt;
     return (
       <Callout
         tone={runMs > SLOW_MS ? 'leased' : 'neutral'}
@@ -176,10 +187,14 @@ function Content({
     <Card
       title={base64 === undefined ? name : `${name} (bytes, as base64)`}
       aside={<CopyButton text={text} what={`the ${name.toLowerCase()}`} />}
+      note={
+        text.length > SHOWN_CHARACTERS &&
+        `These are the first ${count(SHOWN_CHARACTERS)} of ${counted(text.length, 'character')}.`
+      }
     >
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users can scroll it */}
       <pre class="content" tabIndex={0}>
-        {text}
+        {text.slice(0, SHOWN_CHARACTERS)}
       </pre>
     </Card>
   );

@@ -1,11 +1,12 @@
 /** The page of one topic. Its diagnosis, counts and cursors come from one answer, so they never disagree. */
-import { CircleCheck, Clock, OctagonAlert, Unplug } from 'lucide-preact';
+import { CircleCheck, Clock, Hourglass, OctagonAlert, Unplug } from 'lucide-preact';
 import type { TopicInfo, TopicSnapshot } from '../../api/queue.ts';
-import { path, useLive } from '../api.ts';
+import { path, serverNow } from '../api.ts';
 import { brief, capitalized, count } from '../format.ts';
-import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
+import { useLive } from '../live.ts';
+import { EndAttempt, Pause, Purge, Redrive, Resume, SetTimeout } from '../parts/actions.tsx';
 import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
-import { Blockers, isSoon, useIsSlow } from '../parts/blockers.tsx';
+import { Blockers, BlockingTask, isSoon, useIsSlow } from '../parts/blockers.tsx';
 import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
@@ -53,12 +54,14 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
   );
 }
 
-function Diagnosis({ info, why }: TopicSnapshot) {
+function Diagnosis({ info, why, cursors }: TopicSnapshot) {
   const { topic, counts } = info;
   // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
   // Running tasks block a topic only if they take long. Otherwise its limit or its order works as intended.
-  const isSlow = useIsSlow(topic, blockers.flatMap(({ leases }) => leases)[0]?.id);
+  const oldest = cursors.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil)?.oldestUnsettled?.task;
+  const running = blockers.flatMap(({ leases }) => leases)[0]?.id ?? oldest;
+  const isSlow = useIsSlow(topic, running);
   if (blockers.length > 0) {
     const isBlocked = counts.ready > 0 && blockers.some((one) => (one.leases.length > 0 ? isSlow : !isSoon(one)));
     const title = isBlocked
@@ -72,7 +75,19 @@ function Diagnosis({ info, why }: TopicSnapshot) {
       </Callout>
     );
   }
-  if (why.servable && why.hasWorkers === false) {
+  const hasNoWorker = why.servable && why.hasWorkers === false;
+  if (isSlow && !hasNoWorker) {
+    return (
+      <Callout tone="leased" icon={Hourglass} title="A task takes long">
+        <BlockingTask topic={topic} id={running!} />
+        <div class="buttons">
+          <EndAttempt topic={topic} id={running!} />
+          <SetTimeout info={info} />
+        </div>
+      </Callout>
+    );
+  }
+  if (hasNoWorker) {
     return (
       <Callout tone="dead" icon={Unplug} title="No worker asks for this topic">
         <p>
@@ -95,6 +110,6 @@ function Diagnosis({ info, why }: TopicSnapshot) {
 function idle({ counts: { leased, delayed } }: TopicInfo, until: number | null): string {
   if (leased > 0) return 'Workers keep up: no task is waiting for one';
   return delayed > 0
-    ? `The next task is due${until === null ? ' later' : ` in ${brief(until - Date.now())}`}`
+    ? `The next task is due${until === null ? ' later' : ` in ${brief(until - serverNow())}`}`
     : 'No task is waiting';
 }

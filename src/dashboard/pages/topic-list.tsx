@@ -1,8 +1,9 @@
 /** The topics below a prefix: a list in several orders, charts, and settings. */
 import { Folder, Layers } from 'lucide-preact';
-import type { TopicInfo, TopicPage, TopicSort, TopTopics } from '../../api/queue.ts';
-import { path, useLive, withQuery } from '../api.ts';
+import type { Overview, TopicInfo, TopicPage, TopicSort, TopicSummary } from '../../api/queue.ts';
+import { path, withQuery } from '../api.ts';
 import { capitalized, count, counted } from '../format.ts';
+import { useLive } from '../live.ts';
 import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
 import { Breadcrumbs, Card, Empty, Icon, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
 import { Charts } from '../parts/history.tsx';
@@ -23,7 +24,7 @@ const SORTS: Readonly<Record<TopicSort | 'name', string>> = {
   paused: 'Paused',
   name: 'By name',
 };
-const LIMIT = 100;
+const LIMIT = 50;
 
 interface Props {
   readonly prefix: string;
@@ -64,22 +65,20 @@ function ByName({ prefix, query }: Props) {
 function Ranked({ prefix, query }: Props) {
   const [sort, tab] = [query.get('sort') ?? 'ready', query.get('tab') ?? 'topics'];
   const isPrefix = useCoversPrefix(prefix) && (prefix === '' || prefix.endsWith('/'));
-  const live = useLive<TopTopics>(
-    withQuery(path('admin', 'topics'), { prefix, sort: sort === 'name' ? null : sort, limit: LIMIT }),
-  );
+  const live = useLive<Overview>(withQuery(path('admin', 'overview'), { prefix, limit: LIMIT }));
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
   // The ranking omits topics without ready tasks, so a healthy queue would leave the default list empty.
-  // Other topics fill it up: first those with leased or dead tasks, then the rest by name.
-  const ranking = (by: TopicSort) =>
-    sort === 'ready' ? withQuery(path('admin', 'topics'), { prefix, sort: by }) : null;
-  const leased = useLive<TopTopics>(ranking('leased')).data;
-  const dead = useLive<TopTopics>(ranking('dead')).data;
+  // Other topics fill it up: first those with leased, dead or delayed tasks, then the rest by name.
   const named = useLive<TopicPage>(sort === 'ready' ? withQuery(path('topics'), { prefix, limit: LIMIT }) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes } = live.data;
-  const ranked = sort === 'stuck' ? live.data.topics.filter(isStuck) : live.data.topics;
-  const others = sort === 'ready' ? [leased, dead, named].flatMap((list) => list?.topics ?? []) : [];
-  const topics = [...ranked, ...others]
+  const { ready, stuck, leased, dead, delayed } = live.data.topics;
+  const lists: Readonly<Record<string, readonly TopicSummary[]>> = {
+    ...live.data.topics,
+    stuck: stuck.filter(isStuck),
+    ready: [...ready, ...leased, ...dead, ...delayed, ...(named?.topics ?? [])],
+  };
+  const topics = (Object.hasOwn(lists, sort) ? lists[sort]! : [])
     .filter(({ topic }, index, all) => all.findIndex((one) => one.topic === topic) === index)
     .slice(0, LIMIT);
   const sections = ['topics', 'charts', 'settings'].map((one) => ({
@@ -135,7 +134,7 @@ function Ranked({ prefix, query }: Props) {
 
 const FOLDERS = 12;
 
-const Folders = ({ prefix, prefixes }: { readonly prefix: string } & Pick<TopTopics, 'prefixes'>) => (
+const Folders = ({ prefix, prefixes }: { readonly prefix: string } & Pick<Overview, 'prefixes'>) => (
   <ul class="folders">
     {prefixes.slice(0, FOLDERS).map((child) => (
       <li key={child.prefix}>
@@ -152,15 +151,7 @@ const Folders = ({ prefix, prefixes }: { readonly prefix: string } & Pick<TopTop
 );
 
 /** The actions on all topics below a prefix. Each dialog shows how many it affects. */
-function Buttons({
-  prefix,
-  top,
-  info,
-}: {
-  readonly prefix: string;
-  readonly top: TopTopics;
-  readonly info: TopicInfo;
-}) {
+function Buttons({ prefix, top, info }: { readonly prefix: string; readonly top: Overview; readonly info: TopicInfo }) {
   const { counts } = top;
   const below = `${prefix}*`;
   const topics = counted(top.count, 'active topic');

@@ -1,8 +1,9 @@
 /** The workers, with their topics, rates and failures, and the attempts that have run longest. */
 import { Cpu } from 'lucide-preact';
 import type { LeaseInfo, WorkerList } from '../../api/queue.ts';
-import { path, useLive } from '../api.ts';
+import { path, serverNow } from '../api.ts';
 import { brief, count, taskName } from '../format.ts';
+import { useLive } from '../live.ts';
 import { EndAttempt } from '../parts/actions.tsx';
 import { Badge, Card, Empty, Missing, NumberCell, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { SLOW_MS } from '../parts/blockers.tsx';
@@ -70,7 +71,7 @@ const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
     <Table heads={['Task', 'Topic', 'Worker', 'Attempt#', 'Running for#', '']}>
       {leases.map((lease) => {
         const { topic, id, worker, attempt, leasedAt } = lease;
-        const runMs = Date.now() - leasedAt;
+        const runMs = serverNow() - leasedAt;
         return (
           <tr key={id}>
             <th scope="row" class="task">

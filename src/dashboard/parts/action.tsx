@@ -3,43 +3,10 @@ import type { LucideIcon } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Role } from '../../core/api-key.ts';
-import { type CallError, refresh } from '../api.ts';
+import { refresh } from '../live.ts';
 import { useMay } from '../rights.ts';
 import { Icon } from './basics.tsx';
-
-/** The message after an action. */
-export type Outcome = string | { readonly text: string; readonly undo: () => Promise<string> };
-
-/** Shows a message, and lets screen readers read it. */
-export const say = (outcome: Outcome): boolean => window.dispatchEvent(new CustomEvent('say', { detail: outcome }));
-
-const SHOWN_MS = { plain: 8_000, undoable: 60_000 };
-
-export function Toast() {
-  const [outcome, setOutcome] = useState<Outcome>('');
-  useLayoutEffect(() => {
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    const show = (event: Event): void => {
-      const { detail } = event as CustomEvent<Outcome>;
-      clearTimeout(timer);
-      setOutcome(detail);
-      timer = setTimeout(() => setOutcome(''), SHOWN_MS[typeof detail === 'string' ? 'plain' : 'undoable']);
-    };
-    window.addEventListener('say', show);
-    return () => window.removeEventListener('say', show);
-  }, []);
-  return (
-    <div class="toast" role="status">
-      {typeof outcome === 'string' ? (
-        outcome
-      ) : (
-        <>
-          {outcome.text} <Action run={outcome.undo}>Undo</Action>
-        </>
-      )}
-    </div>
-  );
-}
+import { type Outcome, outcomeOf, say } from './toast.tsx';
 
 interface Props {
   /** The label. It ends with `…` if the button asks first. */
@@ -51,42 +18,58 @@ interface Props {
   readonly run: (fields: FormData) => Promise<Outcome>;
   /** The question to confirm. It should name the topic, the count and the consequence. */
   readonly ask?: ComponentChildren;
+  /** Looks up what the action would break. If it returns a warning, the button asks first even without `ask`. */
+  readonly check?: () => Promise<string | null>;
   /** A text that the user must type first, if the action changes very much. */
   readonly typed?: string | undefined;
   readonly kind?: 'main' | 'danger' | undefined;
 }
 
+/** A question keeps the action of the click. Otherwise a poll could swap its target while the user reads. */
+interface Asked extends Pick<Props, 'children' | 'run' | 'ask'> {
+  readonly warning: string | null;
+}
+
 export function Action(props: Props) {
-  const { children, icon, roles = ['admin'], run, ask, kind } = props;
-  const [stage, setStage] = useState<'idle' | 'asking' | 'running'>('idle');
-  const act = async (fields: FormData): Promise<void> => {
+  const { children, icon, roles = ['admin'], run, ask, check, kind } = props;
+  const [stage, setStage] = useState<'idle' | 'running' | Asked>('idle');
+  const act = async (run: () => Promise<Outcome>): Promise<void> => {
     setStage('running');
-    say(await run(fields).catch((error: CallError) => `Refused: ${error.message}`));
+    say(await outcomeOf(run));
     setStage('idle');
     refresh();
   };
+  const click = async (): Promise<void> => {
+    if (check) setStage('running');
+    const warning = (await check?.()) ?? null;
+    if (ask || warning !== null) setStage({ children, run, ask, warning });
+    else await act(() => run(new FormData()));
+  };
   if (!useMay(...roles)) return null;
-  const click = () => (ask ? setStage('asking') : act(new FormData()));
   return (
     <>
-      <button type="button" class={kind} disabled={stage === 'running'} onClick={click}>
+      <button
+        type="button"
+        class={kind}
+        aria-disabled={stage === 'running'}
+        onClick={stage === 'running' ? undefined : click}
+      >
         {icon && <Icon of={icon} />}
         {children}
       </button>
-      {stage === 'asking' && (
-        <Question {...props} onAnswer={(fields) => (fields === null ? setStage('idle') : act(fields))} />
+      {typeof stage === 'object' && (
+        <Question
+          {...props}
+          {...stage}
+          onAnswer={(fields) => (fields === null ? setStage('idle') : act(() => stage.run(fields)))}
+        />
       )}
     </>
   );
 }
 
-function Question({
-  children,
-  ask,
-  typed,
-  kind,
-  onAnswer,
-}: Props & { readonly onAnswer: (fields: FormData | null) => unknown }) {
+function Question(props: Props & Asked & { readonly onAnswer: (fields: FormData | null) => unknown }) {
+  const { children, ask, warning, typed, kind, onAnswer } = props;
   const dialog = useRef<HTMLDialogElement>(null);
   const answer = useRef<FormData | null>(null);
   const [text, setText] = useState('');
@@ -103,6 +86,7 @@ function Question({
       >
         <h2>{title}</h2>
         {ask}
+        {warning !== null && <p class="warning">{warning}</p>}
         {typed !== undefined && (
           <label>
             <span>

@@ -5,7 +5,9 @@ import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../..
 import type { SettingName } from '../../core/settings.ts';
 import { call, path, withQuery } from '../api.ts';
 import { count, counted } from '../format.ts';
-import { Action, type Outcome } from './action.tsx';
+import { checkOrder, checkRedrive } from '../order-checks.ts';
+import { Action } from './action.tsx';
+import type { Outcome } from './toast.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
 
@@ -33,19 +35,29 @@ export function Resume({ topic }: { readonly topic: string }) {
 
 const letters = (dead: number): string => counted(dead, 'dead letter');
 
+/** Redrives the dead letters of a topic or a prefix, and says why the server has refused some. */
+export async function redrive(topic: string, filter: { readonly reason?: string }): Promise<Outcome> {
+  const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), filter);
+  const text = `Redrove ${letters(redriven)}${topic === '*' ? '' : ` of ${topic}`}.`;
+  if (refused.length === 0) return text;
+  return { text: `${text} ${count(refused.length)} refused: ${refused[0]!.detail}`, isFailure: true };
+}
+
 export function Redrive({ topic, dead }: { readonly topic: string; readonly dead: number }) {
-  const run = async (): Promise<string> => {
-    const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), {});
-    const rest = refused.length === 0 ? '' : ` ${count(refused.length)} stay: ${refused[0]!.detail}`;
-    return `Redrove ${letters(redriven)} of ${topic}.${rest}`;
-  };
+  const run = () => redrive(topic, {});
   const ask = (
     <p>
       Give {letters(dead)} of <b>{topic}</b> another try, with new attempts?
     </p>
   );
   return (
-    <Action run={run} ask={ask} typed={dead > MANY ? topic : undefined} icon={RotateCcw}>
+    <Action
+      run={run}
+      ask={ask}
+      check={() => checkRedrive(topic)}
+      typed={dead > MANY ? topic : undefined}
+      icon={RotateCcw}
+    >
       {`Redrive ${letters(dead)}…`}
     </Action>
   );
@@ -77,28 +89,23 @@ interface OfTask {
   readonly id: string;
 }
 
-export const ORDER_WARNING = (
-  <p class="warning">This breaks the order: later tasks will run, although an earlier one has not.</p>
-);
-
-export function Cancel({
-  topic,
-  id,
-  title,
-  isOrdered,
-}: OfTask & { readonly title: string; readonly isOrdered: boolean }) {
+export function Cancel({ topic, id, title }: OfTask & { readonly title: string }) {
   const run = () =>
     call('DELETE', withQuery(path('topics', topic, 'tasks', id), CANCEL_REASON)).then(() => 'Cancelled the task.');
   const ask = (
-    <>
-      <p>
-        Cancel this task of <b>{topic}</b>? It does not come back.
-      </p>
-      {isOrdered && ORDER_WARNING}
-    </>
+    <p>
+      Cancel this task of <b>{topic}</b>? It does not come back.
+    </p>
   );
   return (
-    <Action roles={['produce', 'admin']} run={run} kind="danger" ask={ask} icon={Ban}>
+    <Action
+      roles={['produce', 'admin']}
+      run={run}
+      kind="danger"
+      ask={ask}
+      check={() => checkOrder('cancel', [topic])}
+      icon={Ban}
+    >
       {title}
     </Action>
   );
@@ -116,7 +123,7 @@ export function EndAttempt({ topic, id }: OfTask) {
     </p>
   );
   return (
-    <Action run={run} ask={ask} icon={CircleStop}>
+    <Action run={run} ask={ask} check={() => checkOrder('endAttempt', [topic])} icon={CircleStop}>
       End this attempt…
     </Action>
   );

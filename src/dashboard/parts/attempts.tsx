@@ -1,6 +1,7 @@
 /** The attempts of a task, the latest first, each with its error, causes and stack. */
 import type { AttemptInfo } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
+import { serverNow } from '../api.ts';
 import { Ago, Badge, Card, type Tone } from './basics.tsx';
 
 const OUTCOMES: Readonly<Record<NonNullable<AttemptInfo['outcome']> | 'running', readonly [string, Tone]>> = {
@@ -29,7 +30,7 @@ export function Attempts({ attempts }: { readonly attempts: readonly AttemptInfo
                 <strong>Attempt {one.attempt}</strong>
                 <Badge tone={tone}>{outcome}</Badge>
                 <span class="quiet">
-                  <Ago at={one.leasedAt} /> · {duration((one.endedAt ?? Date.now()) - one.leasedAt)} on{' '}
+                  <Ago at={one.leasedAt} /> · {duration((one.endedAt ?? serverNow()) - one.leasedAt)} on{' '}
                   {one.worker ?? 'a worker without a name'}
                 </span>
               </div>

@@ -1,10 +1,11 @@
 /** The building blocks of all pages. */
-import { Check, Copy, type LucideIcon } from 'lucide-preact';
+import { Check, Copy, type LucideIcon, SearchX } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
-import type { CallError, Live } from '../api.ts';
+import { type CallError, serverNow } from '../api.ts';
 import { capitalized, count, roughly } from '../format.ts';
+import type { Live } from '../live.ts';
 import { toPrefix, toScope } from '../route.ts';
 
 interface Parent {
@@ -172,7 +173,17 @@ export const NumberCell = ({ label, of }: { readonly label: string; readonly of:
 
 /** Shown until the data arrive. */
 export const Missing = ({ live: { error } }: { readonly live: Live<unknown> }) =>
-  error === null ? <p class="loading">Loading…</p> : <Problem error={error} />;
+  error === null ? (
+    <p class="loading">Loading…</p>
+  ) : error.code.endsWith('-not-found') ? (
+    <Card>
+      <Empty icon={SearchX} title="Not found">
+        {error.message}
+      </Empty>
+    </Card>
+  ) : (
+    <Problem error={error} />
+  );
 
 export const Problem = ({ error }: { readonly error: CallError }) => (
   <p class="problem" role="alert">
@@ -182,7 +193,7 @@ export const Problem = ({ error }: { readonly error: CallError }) => (
 
 /** How long ago a time was, or how far ahead it is. */
 export function Ago({ at }: { readonly at: number }) {
-  const ms = Date.now() - at;
+  const ms = serverNow() - at;
   return (
     <time dateTime={new Date(at).toISOString()} title={new Date(at).toLocaleString()}>
       {ms < 0 ? `in ${roughly(-ms)}` : ms < 1000 ? 'just now' : `${roughly(ms)} ago`}

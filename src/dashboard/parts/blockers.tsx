@@ -1,7 +1,8 @@
 /** Lists the blockers of a topic or a task, each with its remedy. */
 import type { Blocker, SettingsPatch, TopicCursors, TopicInfo } from '../../api/queue.ts';
-import { call, path, useLive, type WireTask, withQuery } from '../api.ts';
+import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, taskName } from '../format.ts';
+import { useLive } from '../live.ts';
 import { toTask } from '../route.ts';
 import { Action } from './action.tsx';
 import { admin, Cancel, changeSettings, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
@@ -10,7 +11,7 @@ import { Consequences } from './settings.tsx';
 
 /** Whether a blocker ends within a minute, so that it needs no remedy. */
 const SOON_MS = 60_000;
-export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== null && until < Date.now() + SOON_MS;
+export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== null && until < serverNow() + SOON_MS;
 
 /** Only a few leases are listed, because each one costs an API call. */
 const LEASES_SHOWN = 3;
@@ -47,19 +48,19 @@ export const Blockers = ({ info, blockers }: { readonly info: TopicInfo; readonl
 /** Whether a worker has been running a task for so long that its handler may hang. */
 export function useIsSlow(topic: string, id: string | undefined): boolean {
   const { data, isCurrent } = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id));
-  return isCurrent && data?.state === 'leased' && Date.now() - data.attempts.at(-1)!.leasedAt > SLOW_MS;
+  return isCurrent && data?.state === 'leased' && serverNow() - data.attempts.at(-1)!.leasedAt > SLOW_MS;
 }
 
 const EndIfSlow = ({ topic, id }: { readonly topic: string; readonly id: string }) =>
   useIsSlow(topic, id) ? <EndAttempt topic={topic} id={id} /> : null;
 
 /** A task that keeps other tasks waiting: how long its worker has had it, or why it failed. */
-function BlockingTask({ topic, id }: { readonly topic: string; readonly id: string }) {
+export function BlockingTask({ topic, id }: { readonly topic: string; readonly id: string }) {
   const task = useLive<WireTask>(path('topics', topic, 'tasks', id)).data;
   const last = task?.attempts.at(-1);
   if (task === null || last === undefined || task.state === 'done') return null;
   const link = <a href={toTask(topic, id)}>{taskName(task)}</a>;
-  const runMs = Date.now() - last.leasedAt;
+  const runMs = serverNow() - last.leasedAt;
   return task.state === 'leased' ? (
     <p>
       <b>{last.worker ?? 'A worker'}</b> has been running {link} for <b>{brief(runMs)}</b>.
@@ -123,7 +124,7 @@ function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker:
         return (
           <>
             <SetTimeout info={info} />
-            <Cancel topic={topic} id={leases[0]!.id} title="Cancel the first task…" isOrdered />
+            <Cancel topic={topic} id={leases[0]!.id} title="Cancel the first task…" />
           </>
         );
       if (until !== null) return <TryNow topic={topic} />;

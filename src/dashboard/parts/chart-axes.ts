@@ -17,15 +17,19 @@ const HEADROOM = 1.12;
 /** A peak is a burst if it is this many times as high as nineteen in twenty values. */
 const BURST = 4;
 
-/** The height at which to cut a burst, which would flatten all other values. Null: there is no burst. */
-export function cutAt(values: readonly number[]): number | null {
-  const sorted = values.toSorted((a, b) => a - b);
+/**
+ * The height at which to cut a burst, which would flatten all other values. A rise that still lasts is no burst: it is the news.
+ * @returns null: there is no burst
+ */
+export function cutAt(series: readonly (readonly (number | null | undefined)[])[]): number | null {
+  const known = series.map((values) => values.filter((value) => value != null));
+  const sorted = known.flat().sort((a, b) => a - b);
   const usual = sorted[Math.floor(0.95 * sorted.length)] ?? 0;
-  return usual > 0 && sorted.at(-1)! > BURST * usual ? 1.6 * usual : null;
+  const cut = Math.max(1.6 * usual, ...known.map((values) => values.at(-1) ?? 0));
+  return usual > 0 && sorted.at(-1)! > Math.max(BURST * usual, HEADROOM * cut) ? cut : null;
 }
 
-const valuesOf = ({ data: [, ...series] }: uPlot): number[] =>
-  series.flatMap((one) => [...one].filter((value) => value != null));
+const valuesOf = ({ data: [, ...series] }: uPlot) => series.map((one) => [...one]);
 const fromZero = (max: number): uPlot.Range.MinMax => [0, max > 0 ? max * HEADROOM : 1];
 
 export const Y_AXES: Readonly<

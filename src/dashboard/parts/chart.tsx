@@ -60,7 +60,10 @@ export function Chart(props: Props) {
       <figcaption>
         <h3>
           {title}{' '}
-          {props.axis === 'rate' && cutAt(all) !== null && <small>peak cut off: {show(Math.max(...all))}</small>}
+          {props.axis === 'rate' && cutAt(lines.map(({ values }) => values)) !== null && (
+            <small>peak cut off: {show(Math.max(...all))}</small>
+          )}
+          {props.axis === 'duration' && <small>log scale</small>}
         </h3>
         <time>{timeText(at[index]!, at.at(-1)! - at[0]!)}</time>
         <div>
@@ -141,7 +144,8 @@ function optionsOf(
       ...lines.map(({ tone }, index) => ({
         stroke: colour(`${tone}-solid`),
         width: 1.75,
-        ...(index === 0 && { fill: colour(`${tone}-solid`, '1c') }),
+        // An area means nothing on a logarithmic scale.
+        ...(index === 0 && kind !== 'duration' && { fill: colour(`${tone}-solid`, '1c') }),
         points: { show: false, filter: isolated, size: 5, fill: colour(`${tone}-solid`) },
         ...(hasBars && { paths: uPlot.paths.bars!({ size: [0.8] }), width: 0, fill: colour(`${tone}-solid`) }),
       })),

@@ -1,6 +1,7 @@
 import { useContext } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, mayUse } from '../../core/api-key.ts';
-import { path, useLive } from '../api.ts';
+import { path, serverNow } from '../api.ts';
+import { useLive } from '../live.ts';
 import { MeContext, useMay } from '../rights.ts';
 import { to } from '../route.ts';
 import { Ago } from './basics.tsx';
@@ -12,7 +13,7 @@ export function EndedKeys({ topic }: { readonly topic: string }) {
   const { data } = useLive<{ readonly keys: readonly ApiKey[] }>(mayAsk ? path('admin', 'keys') : null, 60_000);
   const ended = data?.keys.filter(
     (key) =>
-      !isUsable(key, Date.now()) &&
+      !isUsable(key, serverNow()) &&
       key.roles.includes('consume') &&
       (key.prefixes === null || mayUse(key.prefixes, topic)),
   );

@@ -2,8 +2,9 @@
 import { ChartLine } from 'lucide-preact';
 import type { History, HistorySpan } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
-import { useLive, withQuery } from '../api.ts';
+import { withQuery } from '../api.ts';
 import { count, rate } from '../format.ts';
+import { useLive } from '../live.ts';
 import { withParams } from '../route.ts';
 import { admin } from './actions.tsx';
 import { Card, Empty, Missing, Tabs } from './basics.tsx';

@@ -1,9 +1,9 @@
 /** One control for each type of setting. An empty field stands for null. */
 import type { ComponentType } from 'preact';
 import { useState } from 'preact/hooks';
-import type { RateSettings, Setting, SettingName, TopicSettings } from '../../core/settings.ts';
+import { type RateSettings, type SettingName, TOPIC_SETTINGS, type TopicSettings } from '../../core/settings.ts';
 import { duration } from '../../core/text.ts';
-import { count } from '../format.ts';
+import { count, size } from '../format.ts';
 
 export type Value = TopicSettings[SettingName];
 
@@ -13,10 +13,20 @@ interface Props<T> {
   readonly onChange: (value: T | null) => void;
 }
 
+const typeOf = (name: SettingName) => (name.endsWith('Bytes') ? 'bytes' : TOPIC_SETTINGS[name].type);
+
 /** The controls keep the user's typing. To show another value, give the control a new `key`. */
-export function Control({ type, ...props }: Props<Value> & Pick<Setting, 'type'>) {
-  const inputs = { boolean: Switch, count: Whole, duration: Duration, rate: Rate, time: Time, bands: Bands };
-  const Input = inputs[type] as ComponentType<Props<Value>>;
+export function Control({ name, ...props }: Props<Value> & { readonly name: SettingName }) {
+  const inputs = {
+    boolean: Switch,
+    count: Whole,
+    bytes: Bytes,
+    duration: Duration,
+    rate: Rate,
+    time: Time,
+    bands: Bands,
+  };
+  const Input = inputs[typeOf(name)] as ComponentType<Props<Value>>;
   return <Input {...props} />;
 }
 
@@ -42,27 +52,33 @@ const Whole = ({ label, value, onChange }: Props<number>) => (
   />
 );
 
-const UNITS = Object.entries({ ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 });
+const TIME_UNITS = { ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
+const SIZE_UNITS = { B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
 
-function Duration({ label, value, onChange }: Props<number>) {
+const Duration = (props: Props<number>) => <Quantity {...props} units={TIME_UNITS} usual={TIME_UNITS.s} />;
+const Bytes = (props: Props<number>) => <Quantity {...props} units={SIZE_UNITS} usual={SIZE_UNITS.MiB} />;
+
+/** A number with a choice of units. @param props.usual the unit of an empty field */
+function Quantity(props: Props<number> & { readonly units: Readonly<Record<string, number>>; readonly usual: number }) {
+  const { label, value, onChange, units, usual } = props;
   const [typed, setTyped] = useState(() => {
-    const unitMs = value ? UNITS.findLast(([, ms]) => value % ms === 0)![1] : 1_000;
-    return { amount: value === null ? null : value / unitMs, unitMs };
+    const unit = value ? Object.values(units).findLast((unit) => value % unit === 0)! : usual;
+    return { amount: value === null ? null : value / unit, unit };
   });
   const change = (next: typeof typed): void => {
     setTyped(next);
-    onChange(next.amount === null ? null : Math.round(next.amount * next.unitMs));
+    onChange(next.amount === null ? null : Math.round(next.amount * next.unit));
   };
   return (
     <span class="joined">
       <Whole label={label} value={typed.amount} onChange={(amount) => change({ ...typed, amount })} />
       <select
         aria-label={`Unit of ${label}`}
-        value={typed.unitMs}
-        onChange={({ currentTarget }) => change({ ...typed, unitMs: Number(currentTarget.value) })}
+        value={typed.unit}
+        onChange={({ currentTarget }) => change({ ...typed, unit: Number(currentTarget.value) })}
       >
-        {UNITS.map(([name, ms]) => (
-          <option key={name} value={ms}>
+        {Object.entries(units).map(([name, unit]) => (
+          <option key={name} value={unit}>
             {name}
           </option>
         ))}
@@ -111,12 +127,13 @@ const Bands = ({ label, value, onChange }: Props<readonly number[]>) => (
   />
 );
 
-export function readable({ type }: Setting, value: Value): string {
+export function readable(name: SettingName, value: Value): string {
+  const type = typeOf(name);
   if (value === null) return 'none';
   if (type === 'boolean') return value ? 'on' : 'off';
   if (type === 'time') return new Date(value as number).toLocaleString();
   if (type === 'bands') return (value as readonly number[]).join(', ');
-  if (type !== 'rate') return (type === 'duration' ? duration : count)(value as number);
+  if (type !== 'rate') return { duration, count, bytes: size }[type](value as number);
   const { tasks, perMs, burst } = value as RateSettings;
   return `${count(tasks)} per ${duration(perMs)}, burst ${count(burst)}`;
 }

@@ -3,9 +3,10 @@ import { useState } from 'preact/hooks';
 import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import { SETTING_NAMES, type SettingName, TOPIC_SETTINGS } from '../../core/settings.ts';
 import { counted } from '../format.ts';
+import { SKIPS_A_TASK } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
 import { Action } from './action.tsx';
-import { changeSettings, ORDER_WARNING } from './actions.tsx';
+import { changeSettings } from './actions.tsx';
 import { Badge, Card } from './basics.tsx';
 import { Control, readable, type Value } from './setting-controls.tsx';
 
@@ -41,9 +42,10 @@ const NAMED: Readonly<Record<string, Labels>> = {
     deadRetentionMs: 'Keep dead letters',
     dedupWindowMs: 'Keep message ids',
     maxWaiting: 'Most waiting tasks',
-    maxWaitingBytes: 'Most waiting bytes',
+    maxWaitingBytes: 'Most waiting data',
   },
 };
+const RETENTIONS: readonly SettingName[] = ['retentionMs', 'deadRetentionMs', 'dedupWindowMs'];
 const LABELS: Labels = Object.assign({}, ...Object.values(NAMED));
 const labelOf = (name: SettingName): string => LABELS[name] ?? name;
 
@@ -59,18 +61,25 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
   const { unset = [], ...values } = patch;
   const names = [...(Object.keys(values) as SettingName[]), ...unset];
   const inForce = names.filter((name) => settings[name] !== null && settings[name] !== false);
+  const keepsLess = (name: SettingName): boolean =>
+    RETENTIONS.includes(name) && (unset.includes(name) || Number(values[name]) < Number(settings[name]));
   return (
     <>
       <ul class="changes">
         {names.map((name) => (
           <li key={name}>
-            {labelOf(name)}: {readable(TOPIC_SETTINGS[name], settings[name])} →{' '}
-            <b>{unset.includes(name) ? 'inherited' : readable(TOPIC_SETTINGS[name], values[name] as Value)}</b>
+            {labelOf(name)}: {readable(name, settings[name])} →{' '}
+            <b>{unset.includes(name) ? 'inherited' : readable(name, values[name] as Value)}</b>
             {(sources[name] ?? topic) !== topic && `, which overrides ${sources[name]} from now on`}
           </li>
         ))}
       </ul>
-      {inForce.some((name) => name === 'ordered' || name === 'stopAtDead') && ORDER_WARNING}
+      {inForce.some((name) => name === 'ordered' || name === 'stopAtDead') && (
+        <p class="warning">This breaks the order: {SKIPS_A_TASK}</p>
+      )}
+      {names.some(keepsLess) && (
+        <p class="warning">The server may delete data sooner. An undo does not bring deleted data back.</p>
+      )}
       {inForce.some((name) => name in LIMITS) && (
         <p class="warning">This changes a limit of {topic}. It may protect a service that the workers call.</p>
       )}
@@ -125,7 +134,7 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
         <Control
           // If the value has changed elsewhere, the control shows the new one.
           key={`${discards} ${JSON.stringify(settings[name])}`}
-          type={TOPIC_SETTINGS[name].type}
+          name={name}
           label={labelOf(name)}
           value={name in edits ? edits[name]! : settings[name]}
           onChange={(value) => setEdits({ ...edits, [name]: value })}

@@ -4,11 +4,13 @@ import { useState } from 'preact/hooks';
 import type { RedriveResult, TaskState } from '../../api/queue.ts';
 import { type CallError, call, path, type WireTask, withQuery } from '../api.ts';
 import { counted, taskName } from '../format.ts';
+import { checkOrder } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
 import { Action } from './action.tsx';
 import { admin, CANCEL_REASON } from './actions.tsx';
 import { Ago, NumberCell, State, Table } from './basics.tsx';
+import { failureText, isUnknown, type Outcome } from './toast.tsx';
 
 interface Selection {
   /** The rows at the first tick. They stay in place, so that a poll cannot move another task under the pointer. */
@@ -128,15 +130,25 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
   ];
   const forEach =
     (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
-    async (fields: FormData): Promise<string> => {
-      const refusals: string[] = [];
+    async (fields: FormData): Promise<Outcome> => {
+      const failures: CallError[] = [];
+      let changed = 0;
       // One call at a time, the oldest task first, so that retried tasks keep their order.
-      for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1)))
-        await change(task, fields).catch(({ message }: CallError) => refusals.push(message));
+      for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
+        await change(task, fields).then(
+          () => changed++,
+          (error: CallError) => failures.push(error),
+        );
+        if (failures.some(isUnknown)) break;
+      }
       onDone();
-      const rest = refusals.length === 0 ? '' : ` ${refusals.length} refused: ${refusals[0]}`;
-      return `${verb} ${counted(some.length - refusals.length, 'task')}.${rest}`;
+      if (failures.length === 0) return `${verb} ${counted(changed, 'task')}.`;
+      return {
+        text: `${verb} ${changed} of ${counted(some.length, 'task')}. ${failureText(failures.at(-1)!)}`,
+        isFailure: true,
+      };
     };
+  const topicsOf = (some: readonly WireTask[]) => some.map(({ topic }) => topic);
   const prioritize = (task: WireTask, fields: FormData) =>
     call('PATCH', pathOf(task), { priority: Number(fields.get('priority')) });
   const cancel = (task: WireTask) => call('DELETE', withQuery(pathOf(task), CANCEL_REASON));
@@ -144,7 +156,12 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
     <div class="dock">
       <b>{tasks.length} selected</b>
       {retriable.length > 0 && (
-        <Action icon={RotateCcw} kind="main" run={forEach(retriable, 'Retried', retry)}>
+        <Action
+          icon={RotateCcw}
+          kind="main"
+          run={forEach(retriable, 'Retried', retry)}
+          check={() => checkOrder('redrive', topicsOf(inState('dead')))}
+        >
           {`Retry ${retriable.length} now`}
         </Action>
       )}
@@ -153,6 +170,7 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
           icon={ArrowUpDown}
           run={forEach(waiting, 'Changed the priority of', prioritize)}
           ask={<PriorityField value={9} />}
+          check={() => checkOrder('prioritize', topicsOf(waiting))}
         >
           {`Change priority of ${waiting.length}…`}
         </Action>
@@ -162,12 +180,8 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
           icon={Ban}
           kind="danger"
           run={forEach(open, 'Cancelled', cancel)}
-          ask={
-            <p>
-              Cancel {counted(open.length, 'task')}? They do not come back. In an ordered topic, later tasks then run
-              without them.
-            </p>
-          }
+          check={() => checkOrder('cancel', topicsOf(open))}
+          ask={<p>Cancel {counted(open.length, 'task')}? They do not come back.</p>}
         >
           {`Cancel ${open.length}…`}
         </Action>

@@ -2,8 +2,9 @@
 import { Inbox } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
-import { path, useLive, type WireTask, withQuery } from '../api.ts';
+import { path, type WireTask, withQuery } from '../api.ts';
 import { capitalized } from '../format.ts';
+import { useLive } from '../live.ts';
 import { withParams } from '../route.ts';
 import { Card, COUNTED, Empty, Filter, Missing, Tabs } from './basics.tsx';
 import { TaskTable } from './task-table.tsx';

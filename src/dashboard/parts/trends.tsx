@@ -1,8 +1,9 @@
 /** Lists the topics and prefixes whose tasks wait or run longer than yesterday. */
 import type { Trends } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
-import { path, useLive } from '../api.ts';
+import { path } from '../api.ts';
 import { rate } from '../format.ts';
+import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
 import { Badge, Card, NumberCell, Table } from './basics.tsx';
 
@@ -12,10 +13,10 @@ const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
 const SHOWN = 6;
 
 export function Slower() {
-  const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends ?? [];
-  if (trends.length === 0) return null;
+  const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends;
+  if (trends === undefined) return null;
   const slower = trends
-    .filter(({ scope, recent }) => scope !== '*' && recent.completed + recent.failed >= SLOWER.attempts)
+    .filter(({ recent }) => recent.completed + recent.failed >= SLOWER.attempts)
     .flatMap(({ scope, recent, yesterday }) =>
       (['runMs', 'waitMs'] as const).map((measure) => {
         const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
@@ -36,14 +37,18 @@ export function Slower() {
       aside={<small>95th percentile: the last 1–2 hours against 24–48 hours ago</small>}
     >
       {slower.length === 0 ? (
-        <p class="padded quiet">No busy topic waits or runs much longer than yesterday.</p>
+        <p class="padded quiet">
+          {trends.length === 0
+            ? 'There is nothing to compare yet: no topic was busy both yesterday and today.'
+            : 'No busy topic waits or runs much longer than yesterday.'}
+        </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Now#', 'Change#']}>
           {causes.slice(0, SHOWN).map(({ scope, measure, now, before, factor }) => (
             <tr key={scope + measure}>
               <th scope="row">
                 <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>
-                  {scope}
+                  {scope === '*' ? 'All topics' : scope}
                 </a>
               </th>
               <td>{MEASURES[measure]}</td>

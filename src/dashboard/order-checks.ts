@@ -1,0 +1,65 @@
+/** Finds out whether an action breaks the order of an ordered topic, so that its button can warn first. */
+import type { TopicInfo, TopTopics } from '../api/queue.ts';
+import { call, path, withQuery } from './api.ts';
+import { count } from './format.ts';
+
+/** Each topic costs a call, so a check reads only this many. */
+const CHECKED = 20;
+
+export const SKIPS_A_TASK = 'later tasks will run, although an earlier one has not.';
+
+interface Risk {
+  readonly applies: (settings: TopicInfo['settings']) => boolean;
+  /** @param topics the ordered topics, in words */
+  readonly warning: (topics: string) => string;
+}
+
+/** With `stopAtDead`, no task has overtaken a dead letter. */
+const goesOnAfterDead: Risk['applies'] = ({ ordered, stopAtDead }) => ordered && !stopAtDead;
+
+const RISKS = {
+  cancel: {
+    applies: ({ ordered }) => ordered,
+    warning: (topics) => `This breaks the order of ${topics}: ${SKIPS_A_TASK}`,
+  },
+  redrive: {
+    applies: goesOnAfterDead,
+    warning: (topics) => `This breaks the order of ${topics}: later tasks may have run already.`,
+  },
+  endAttempt: {
+    applies: goesOnAfterDead,
+    warning: (topics) => `If this is the last attempt, it breaks the order of ${topics}: ${SKIPS_A_TASK}`,
+  },
+  prioritize: {
+    applies: ({ ordered }) => ordered,
+    warning: (topics) => `This has no effect in ${topics}: an order ignores priorities.`,
+  },
+} satisfies Record<string, Risk>;
+
+/**
+ * @param isAll false: the action concerns other topics too
+ * @returns the warning. It is conditional if some topics are unchecked. Null: the action breaks no order
+ */
+export async function checkOrder(action: keyof typeof RISKS, topics: readonly string[], isAll = true) {
+  const { applies, warning } = RISKS[action];
+  const names = [...new Set(topics)];
+  const read = (topic: string) => call<TopicInfo>('GET', path('topics', topic)).catch(() => null);
+  const infos = await Promise.all(names.slice(0, CHECKED).map(read));
+  const [first, ...others] = infos.flatMap((info) => (info !== null && applies(info.settings) ? [info.topic] : []));
+  const isChecked = isAll && names.length <= CHECKED && !infos.includes(null);
+  if (first === undefined) return isChecked ? null : warning('any topic that is ordered');
+  const rest = !isChecked
+    ? ' and any other ordered topic'
+    : others.length > 0
+      ? ` and ${count(others.length)} more`
+      : '';
+  return warning(first + rest);
+}
+
+/** Checks a redrive of all dead letters of a topic, or of a prefix such as `crawl/*`. */
+export async function checkRedrive(scope: string): Promise<string | null> {
+  if (!scope.endsWith('*')) return checkOrder('redrive', [scope]);
+  const ranking = withQuery(path('admin', 'topics'), { prefix: scope.slice(0, -1), sort: 'dead', limit: CHECKED + 1 });
+  const top = await call<TopTopics>('GET', ranking).catch(() => null);
+  return checkOrder('redrive', top?.topics.map(({ topic }) => topic) ?? [], top !== null);
+}

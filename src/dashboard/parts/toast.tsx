@@ -1,0 +1,78 @@
+/** The messages after actions. An offer to undo has its own place, so that a later message does not replace it. */
+import { X } from 'lucide-preact';
+import { useLayoutEffect, useState } from 'preact/hooks';
+import type { CallError } from '../api.ts';
+import { refresh } from '../live.ts';
+import { Icon } from './basics.tsx';
+
+interface Message {
+  readonly text: string;
+  readonly undo?: () => Promise<string>;
+  readonly isFailure?: boolean;
+}
+export type Outcome = string | Message;
+
+/** Shows a message, and lets screen readers read it. */
+export const say = (outcome: Outcome): boolean =>
+  window.dispatchEvent(new CustomEvent('say', { detail: typeof outcome === 'string' ? { text: outcome } : outcome }));
+
+/** Whether the server may have carried out a call that has failed. */
+export const isUnknown = ({ code }: CallError): boolean => code === 'unreachable' || code === 'outcome-unknown';
+
+export const failureText = (error: CallError): string =>
+  isUnknown(error)
+    ? `${error.message} The change may have happened. Check before you repeat it.`
+    : `Refused: ${error.message}`;
+
+export const outcomeOf = (run: () => Promise<Outcome>): Promise<Outcome> =>
+  run().catch((error: CallError) => ({ text: failureText(error), isFailure: true }));
+
+const SHOWN_MS = { plain: 8_000, important: 60_000 };
+
+export const Toasts = () => (
+  <div class="toasts" role="status">
+    <Toast isForUndo />
+    <Toast isForUndo={false} />
+  </div>
+);
+
+function Toast({ isForUndo }: { readonly isForUndo: boolean }) {
+  const [message, setMessage] = useState<Message | null>(null);
+  useLayoutEffect(() => {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const show = (event: Event): void => {
+      const { detail } = event as CustomEvent<Message>;
+      if ((detail.undo !== undefined) !== isForUndo) return;
+      clearTimeout(timer);
+      setMessage(detail);
+      timer = setTimeout(() => setMessage(null), SHOWN_MS[isForUndo || detail.isFailure ? 'important' : 'plain']);
+    };
+    window.addEventListener('say', show);
+    return () => {
+      clearTimeout(timer);
+      window.removeEventListener('say', show);
+    };
+  }, []);
+  if (message === null) return null;
+  const { text, undo, isFailure } = message;
+  const restore = async (): Promise<void> => {
+    const outcome = await outcomeOf(undo!);
+    // After a failure, the user can try again.
+    if (typeof outcome === 'string') setMessage(null);
+    say(outcome);
+    refresh();
+  };
+  return (
+    <div class={isFailure ? 'toast failure' : 'toast'}>
+      <span>{text}</span>
+      {undo && (
+        <button type="button" onClick={restore}>
+          Undo
+        </button>
+      )}
+      <button type="button" class="plain" aria-label="Close the message" onClick={() => setMessage(null)}>
+        <Icon of={X} />
+      </button>
+    </div>
+  );
+}

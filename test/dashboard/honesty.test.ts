@@ -1,0 +1,134 @@
+/** The dashboard says what it does not know, and warns before it breaks something. */
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
+import { shortIdOf } from '../../src/core/short-id.ts';
+import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
+import { tasksOf } from '../support/queue.ts';
+import { openPage, startBrowser } from './support/browser.ts';
+import { addCrawl, startFilled } from './support/scene.ts';
+
+const HOUR = 3_600_000;
+
+let scene: Awaited<ReturnType<typeof startFilled>>;
+let queue: Queue;
+let browser: Browser;
+let forgotten: string;
+
+async function leaseOne(topic: string) {
+  const [task] = await queue.lease({ topics: [topic], leaseMs: 4 * HOUR, waitMs: 20_000, worker: 'worker-7' });
+  return task!;
+}
+
+beforeAll(async () => {
+  const fill: Parameters<typeof startFilled>[0] = async (filled, skip) => {
+    queue = filled;
+    await queue.setSchedule('nightly', { topic: 'reports', pattern: '* * * * *', payload: 1 });
+    await skip(60_000);
+    await queue.settle({ ack: [{ leaseId: (await leaseOne('reports')).leaseId }] });
+    await queue.setSchedule('nightly', { topic: 'reports', pattern: '* * * * *', payload: 1, paused: true });
+    await queue.enqueue('hanging', { payload: 1 });
+    await leaseOne('hanging');
+    forgotten = (await queue.enqueue('small', [{ payload: 'forgotten' }]))[0]!.id!;
+    await skip(2 * HOUR);
+    await addCrawl(queue, 300);
+  };
+  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 2 * HOUR + 60_000 }), startBrowser()]);
+});
+afterAll(async () => {
+  await browser.close();
+  await scene.close();
+});
+
+/** Opens a page whose timers the test can advance. */
+async function open(hash: string, time = Date.now()): Promise<Page> {
+  const { page } = await openPage(browser, 'about:blank');
+  onTestFinished(() => page.context().close());
+  await page.clock.install({ time });
+  await page.goto(`${scene.url}/ui/${hash}`);
+  return page;
+}
+const poll = (page: Page) => page.evaluate("dispatchEvent(new Event('refresh'))");
+
+it('finds a short id in an old, small topic, which the quick search does not read', async () => {
+  const text = shortIdOf(forgotten);
+  expect(await queue.findTasks({ contains: text })).toMatchObject({ tasks: [], isComplete: false });
+  const page = await open(`#/search?q=${text}`);
+  await page.getByText('"forgotten"').waitFor();
+  await page.getByText('There are no others.').waitFor();
+});
+
+it('lists more tasks on demand', async () => {
+  const page = await open('#/tasks?state=ready');
+  await page.getByRole('button', { name: 'Look further' }).click();
+  await page.locator('tbody tr').nth(99).waitFor();
+});
+
+it('warns before each kind of redrive that breaks an order', async () => {
+  await queue.configure('orders/*', { ordered: true });
+  await queue.enqueue('orders/17', tasksOf(2));
+  const { id, leaseId } = await leaseOne('orders/17');
+  await queue.settle({ nack: [{ leaseId, dead: true, reason: 'declined' }] });
+  const page = await open('#/');
+  for (const [hash, button] of [
+    ['#/dead', 'Redrive'],
+    ['#/topics?prefix=orders%2F', 'Redrive'],
+    ['#/topics/orders%2F17', 'Redrive'],
+    [`#/topics/orders%2F17/${id}`, 'Redrive'],
+    ['#/tasks?state=dead', 'Retry'],
+  ] as const) {
+    await page.goto(`${scene.url}/ui/${hash}`);
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
+    if (button === 'Retry') await page.getByLabel('Select all tasks').check();
+    await page.getByRole('button', { name: button }).click();
+    await page.getByRole('dialog').getByText('This breaks the order of orders/17').waitFor();
+  }
+  expect((await queue.topic('orders/17')).counts.dead).toBe(1);
+});
+
+it('a question keeps its task, although another one has taken its place meanwhile', async () => {
+  await queue.configure('steps', { ordered: true });
+  await queue.enqueue('steps', tasksOf(3));
+  const first = await leaseOne('steps');
+  const page = await open('#/topics/steps');
+  await page.getByRole('button', { name: 'Cancel the first task…' }).click();
+  await page.getByRole('dialog').waitFor();
+  // No poll may see the moment between the two leases, because the question would close.
+  await page.evaluate("Object.defineProperty(document, 'hidden', { value: true, configurable: true })");
+  await queue.settle({ ack: [{ leaseId: first.leaseId }] });
+  const second = await leaseOne('steps');
+  await page.evaluate('delete document.hidden');
+  await poll(page);
+  await page.locator('.callout a', { hasText: shortIdOf(second.id) }).waitFor();
+  await page.getByRole('dialog').getByRole('button', { name: 'Cancel the first task' }).click();
+  await page.locator('.toast').waitFor();
+  expect(await queue.task('steps', second.id)).toMatchObject({ state: 'leased' });
+});
+
+it('says from when its numbers are if a read gets no answer, and that a change may have happened', async () => {
+  const page = await open('#/topics/small');
+  await page.getByRole('button', { name: 'Pause' }).waitFor();
+  await page.route('**/v1/admin/topics/small', () => {});
+  await Promise.all([page.waitForRequest('**/v1/admin/topics/small'), poll(page)]);
+  await page.clock.fastForward(21_000);
+  await page.getByRole('alert').getByText('numbers are from').waitFor();
+  await page.route('**/pause', (route) => route.fulfill({ body: '<h1>Log in</h1>' }));
+  await page.getByRole('button', { name: 'Pause' }).click();
+  await page.getByText('The change may have happened.').waitFor();
+});
+
+it("points to a hanging handler that blocks no limit, by the server's clock", async () => {
+  const page = await open('#/topics/hanging', Date.now() - 5 * HOUR);
+  await page.getByText(/worker-7 has been running .* for (2 h|1 h 59)/).waitFor();
+  await page.getByRole('button', { name: 'End this attempt…' }).waitFor();
+});
+
+it('tells of the last run of a schedule after its retention', async () => {
+  const page = await open('#/schedules');
+  await page.getByText('Last run: ended, not dead').waitFor();
+});
+
+it('a chart cuts off a past burst, but not a rise that still lasts', () => {
+  const usual = Array.from({ length: 100 }, () => 10);
+  expect([cutAt([[500, ...usual]]), cutAt([[...usual, 500]])]).toEqual([16, null]);
+});
