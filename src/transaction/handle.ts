@@ -12,14 +12,14 @@ type Method = (...args: unknown[]) => unknown;
 /** Routes each method call of `target` through `intercept`. A method that returns `target` returns the proxy instead. */
 export function intercepted<T extends object>(
   target: T,
-  intercept: (method: string | symbol, args: readonly unknown[], call: () => unknown) => unknown,
+  intercept: (method: string | symbol, args: readonly unknown[], call: Method) => unknown,
 ): T {
   const proxy = new Proxy(target, {
     get(_, name) {
       const member: unknown = Reflect.get(target, name);
       if (typeof member !== 'function' || name === 'constructor') return member;
       return (...args: unknown[]) => {
-        const answer = intercept(name, args, () => (member as Method).apply(target, args));
+        const answer = intercept(name, args, (member as Method).bind(target));
         return answer === target ? proxy : answer;
       };
     },
@@ -32,11 +32,24 @@ export const transactionEnded = (): Error =>
     'the transaction has ended; await each statement before the function returns, and keep no statement for later',
   );
 
-const TRANSACTION_CONTROL = /^\s*(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK(?!\s+(?:\w+\s+)?TO\b))\b/i;
+const CONTROL_WORD = /\b(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK|PREPARE)\b/i;
+/** Comments, quoted names, and texts, also those of PostgreSQL with escapes or between dollar signs. */
+const NO_KEYWORDS =
+  /--[^\r\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*"?|\bE'[^'\\]*(?:(?:\\[\s\S]|'')[^'\\]*)*'?|'[^']*'?|(?<![\w$])(\$(?:[a-z_]\w*)?\$)[\s\S]*?(?:\1|$)/gi;
+const CONTROL = /(?:^|;)\s*(?:BEGIN|START|COMMIT|ABORT|PREPARE\s+TRANSACTION|ROLLBACK(?!\s+(?:\w+\s+)?TO\b))\b/i;
 
-/** Refuses a statement that begins or ends a transaction. It would commit a part of the work. */
+function controlsTransaction(sql: string): boolean {
+  if (!CONTROL_WORD.test(sql)) return false;
+  const code = sql.replace(NO_KEYWORDS, ' ');
+  // END means COMMIT, unless it closes the body of a trigger or a function.
+  return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !/\bBEGIN\b/i.test(code));
+}
+
+/** Refuses SQL with a statement that begins or ends a transaction. It would commit a part of the work. */
 export function checkStatement(sql: unknown): void {
-  if (typeof sql !== 'string' || !TRANSACTION_CONTROL.test(sql)) return;
+  // Some query builders put values into the text.
+  checkText(sql);
+  if (typeof sql !== 'string' || !controlsTransaction(sql)) return;
   throw new Error(`${show(sql)} is not allowed, because the transaction is already open; for example: SAVEPOINT part`);
 }
 

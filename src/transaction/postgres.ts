@@ -116,26 +116,40 @@ async function lend<C extends PostgresClient, A>(
   let isLent = true;
   let running = 0;
   const onSettled = (): void => void running--;
+  const checkOpen = (): void => {
+    if (!isLent || !isConnected()) throw transactionEnded();
+  };
+  const query = (args: readonly unknown[], call: (...args: unknown[]) => unknown): unknown => {
+    const config = args[0] as { text?: string; values?: unknown; submit?: unknown } | undefined;
+    const check = (): void => {
+      checkOpen();
+      checkStatement(config?.text ?? config);
+      checkText(Array.isArray(args[1]) ? args[1] : config?.values);
+    };
+    // A cursor or a COPY stream reports through its own events.
+    if (config?.submit !== undefined) {
+      check();
+      return call(...args);
+    }
+    const callback = args.at(-1);
+    const answer = (async () => {
+      check();
+      return call(...args.filter((arg) => typeof arg !== 'function'));
+    })();
+    running++;
+    answer.then(onSettled, onSettled);
+    if (typeof callback !== 'function') return answer;
+    // Query builders such as Knex pass a callback. An error that is thrown into pg's own callbacks would end the process.
+    return void answer.then(
+      (result) => callback(null, result),
+      (error: unknown) => callback(error),
+    );
+  };
   const handle = intercepted(client, (method, args, call) => {
-    const query = args[0] as { text?: string; values?: unknown; submit?: unknown } | undefined;
-    const isPromised = method === 'query' && query?.submit === undefined && typeof args.at(-1) !== 'function';
-    try {
-      if (!isLent || !isConnected()) throw transactionEnded();
-      if (method === 'release' || method === 'end') throw new Error(`${method}() is not allowed in the transaction`);
-      if (method === 'query') {
-        checkStatement(query?.text ?? query);
-        checkText(args[1] ?? query?.values);
-      }
-    } catch (error) {
-      if (isPromised) return Promise.reject(error);
-      throw error;
-    }
-    const answer = call();
-    if (isPromised) {
-      running++;
-      (answer as Promise<unknown>).then(onSettled, onSettled);
-    }
-    return answer;
+    if (method === 'query') return query(args, call);
+    checkOpen();
+    if (method === 'release' || method === 'end') throw new Error(`${method}() is not allowed in the transaction`);
+    return call(...args);
   });
   try {
     const answer = await work(handle);

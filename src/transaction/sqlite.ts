@@ -59,22 +59,30 @@ export function lend<D extends SqliteDatabase, A>(
   work: (handle: D) => A | PromiseLike<A>,
 ): A | Promise<A> {
   let isLent = true;
+  /** An open iterator makes the connection refuse both COMMIT and ROLLBACK. */
+  const iterators = new Set<Iterator<unknown>>();
+  const takeBack = (): void => {
+    isLent = false;
+    for (const iterator of iterators) iterator.return?.();
+  };
   const checkOpen = (): void => {
     // SQLite itself ends a transaction on some errors, such as RAISE(ROLLBACK) in a trigger.
     if (!isLent || !database.inTransaction) throw transactionEnded();
   };
-  const handle = intercepted(database, (method, [sql], call) => {
+  const handle = intercepted(database, (method, args, call) => {
     checkOpen();
-    checkStatement(sql);
-    if (method !== 'prepare') return call();
-    return intercepted(call() as SqliteStatement, (_, values, run) => {
+    checkStatement(args[0]);
+    if (method !== 'prepare') return call(...args);
+    return intercepted(call(...args) as SqliteStatement, (action, values, run) => {
       checkOpen();
       for (const value of values) checkText(value?.constructor === Object ? Object.values(value) : value);
-      return run();
+      const result = run(...values);
+      if (action === 'iterate') iterators.add(result as Iterator<unknown>);
+      return result;
     });
   });
   const end = (answer: A): A => {
-    isLent = false;
+    takeBack();
     if (database.inTransaction) return answer;
     throw new Error('a statement rolled the transaction back, and the function ignored its error');
   };
@@ -82,13 +90,13 @@ export function lend<D extends SqliteDatabase, A>(
   try {
     answer = work(handle);
   } catch (error) {
-    isLent = false;
+    takeBack();
     throw error;
   }
   // Some query builders return objects that are not promises, but run when they are awaited.
   if (typeof (answer as PromiseLike<A> | null | undefined)?.then !== 'function') return end(answer as A);
   return within(timeoutMs, 'the transaction on SQLite', answer as PromiseLike<A>).then(end, async (error: unknown) => {
-    isLent = false;
+    takeBack();
     // Lets pending promise callbacks run before the rollback. They may use statements of the bare connection.
     await new Promise((resolve) => process.nextTick(resolve));
     throw error;

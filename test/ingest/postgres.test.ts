@@ -91,8 +91,23 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
       'makes write commit',
       except5(async (transaction) => [await insert(transaction, 5), await transaction.query('COMMIT')]),
     ],
+    [
+      'makes write commit behind a comment',
+      except5(async (transaction) => [await insert(transaction, 5), await transaction.query('/* app=shop */ COMMIT')]),
+    ],
   ])('a record that %s stops no other', async (_, write) => {
     expect(await ingest(write)).toEqual(NUMBERS.filter((n) => n !== 5));
+  });
+
+  test('a statement with a callback gets its result or its error', async () => {
+    const answers = new Postgres<pg.PoolClient>(pool).transaction(60_000, (_, lend) =>
+      lend(async (handle) => {
+        const ask = (text: string) =>
+          new Promise((resolve) => handle.query(text, [], (error, result) => resolve(error?.message ?? result.rows)));
+        return [await ask('SELECT 1 AS n'), await ask('END')];
+      }),
+    );
+    expect(await answers).toEqual([[{ n: 1 }], expect.stringContaining('is not allowed')]);
   });
 
   test('a batch with too many parameters is stored in halves', async () => {
@@ -106,9 +121,12 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     expect(await ingest(write)).toEqual(NUMBERS);
   });
 
-  test('a function that does not await its statements commits nothing', async () => {
+  test.each<[string, (handle: pg.PoolClient) => unknown]>([
+    ['promises', (handle) => insert(handle, 99)],
+    ['callbacks', (handle) => handle.query('INSERT INTO numbers VALUES (99)', () => {})],
+  ])('a function that does not wait for its %s commits nothing', async (_, start) => {
     const forgetful = new Postgres<pg.PoolClient>(pool).transaction(60_000, (_, lend) =>
-      lend((handle) => void insert(handle, 99)),
+      lend((handle) => void start(handle)),
     );
     await expect(forgetful).rejects.toThrow('await each of them');
     expect((await pool.query('SELECT n FROM numbers WHERE n = 99')).rows).toEqual([]);
