@@ -44,6 +44,10 @@ export interface ActiveInput<R = unknown> {
   maxRecords: number;
   /** True from a redrive until the first progress. The next record has failed before, so a reject need not wait for `retryMs`. */
   isRevived: boolean;
+  /** The fault of the latest reject, until the next stored record. See verdicts.ts. */
+  suspectedFault: string | null;
+  /** Faults that lie in single records: one caused a reject, and `write` then stored a later record. They need no retry. */
+  readonly recordFaults: string[];
   /** The time of the first failure since the last progress, on the monotonic clock. Null: no failure. */
   failingSince: number | null;
   failures: number;

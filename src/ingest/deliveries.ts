@@ -1,5 +1,6 @@
 import type { InputOutcome, Requester } from './active-input.ts';
 import type { Settings } from './context.ts';
+import { sizeOf } from './messages/json.ts';
 import type { Message } from './ports.ts';
 
 /**
@@ -11,6 +12,7 @@ import type { Message } from './ports.ts';
  */
 export class Delivery implements Requester {
   readonly message: Message;
+  readonly bytes: number;
   /** The queue refused to extend the deadline, so another worker may have the message now. */
   isGone = false;
   /** The deadline, on this process's monotonic clock. After it, the queue delivers the message again. */
@@ -23,6 +25,7 @@ export class Delivery implements Requester {
 
   constructor(message: Message, until: number, onOver: (delivery: Delivery, how: Disposition) => void) {
     this.message = message;
+    this.bytes = sizeOf(message.payload);
     this.until = until;
     this.#onEnded = onOver;
   }
@@ -66,6 +69,7 @@ export class Deliveries {
   readonly #context: Settings;
   readonly #active = new Set<Delivery>();
   readonly #hiddenMs: number;
+  #bytes = 0;
   #acknowledging: Delivery[] = [];
   #releasing = new Map<number, Delivery[]>();
   #flushing: Promise<void> | null = null;
@@ -79,6 +83,11 @@ export class Deliveries {
     return this.#active.size;
   }
 
+  /** The size of all payloads. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
   async receive(max: number, signal: AbortSignal): Promise<readonly Delivery[]> {
     const { queue, environment, metrics } = this.#context;
     const until = environment.monotonic() + this.#hiddenMs;
@@ -87,6 +96,7 @@ export class Deliveries {
     return messages.map((message) => {
       const delivery = new Delivery(message, until, this.#onEnded);
       this.#active.add(delivery);
+      this.#bytes += delivery.bytes;
       return delivery;
     });
   }
@@ -115,6 +125,7 @@ export class Deliveries {
 
   readonly #onEnded = (delivery: Delivery, how: Disposition): void => {
     this.#active.delete(delivery);
+    this.#bytes -= delivery.bytes;
     if (how === 'leave' || (how !== 'acknowledge' && delivery.isGone)) return;
     if (how === 'acknowledge') this.#acknowledging.push(delivery);
     else {

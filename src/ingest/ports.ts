@@ -56,7 +56,7 @@ export interface QueuePort {
    * not count as a failed attempt.
    */
   release(receipts: readonly string[], afterMs: number): Promise<void>;
-  /** Releases all messages, and closes the connections that the port has opened. Called once, as the last call. */
+  /** Closes the connections that the port has opened. Called once, as the last call. */
   close?(): Promise<void>;
 }
 
@@ -94,6 +94,9 @@ export interface Contents {
 
 /** Finds the inputs of a message. It runs for each delivery, so it should be fast. It must not throw. */
 export type Preprocessor = (message: Message) => Contents | Promise<Contents>;
+
+/** Thrown by a reader for an input that is gone. The pipeline acknowledges it, but reads it if it is announced again. */
+export class SkippedError extends Error {}
 
 /** A record, and the position after it. */
 export interface Step<R> {

@@ -27,3 +27,10 @@ export async function warnOfEarlierVersions(
     log.warn({ err: error, pipeline }, 'failed to look for partly stored versions of new inputs');
   }
 }
+
+/** Warns of messages for dead inputs. That is how an object arrives that was uploaded again with the same contents. */
+export function warnOfDeadInputs({ name: pipeline, log }: Settings, inputs: readonly ActiveInput[]): void {
+  for (const { input } of inputs) {
+    log.warn({ pipeline, input: input.name }, 'skipped an input that is marked as dead; redrive it to continue');
+  }
+}

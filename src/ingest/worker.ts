@@ -4,9 +4,10 @@ import { type ActiveInput, closeReader, type InputOutcome, positionOf, type Requ
 import { BatchReader, isBad, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
 import { type Context, ownerOf, pauseMs, sleep } from './context.ts';
-import { type Input, type InputState, keyOf, type Standing, type WriteError } from './ports.ts';
+import { type Input, type InputState, keyOf, SkippedError, type Standing, type WriteError } from './ports.ts';
 import { rejectOf, storedError } from './rejects.ts';
-import { warnOfEarlierVersions } from './versions.ts';
+import { decideToReject, isFinal, noteProgress } from './verdicts.ts';
+import { warnOfDeadInputs, warnOfEarlierVersions } from './versions.ts';
 
 /** An input, and the message or call that asked for it. */
 export interface InputRequest {
@@ -82,6 +83,8 @@ export class Worker<R, T> {
         reader: null,
         maxRecords: this.#context.batch.records,
         isRevived: revive,
+        suspectedFault: null,
+        recordFaults: [],
         failingSince: null,
         failures: 0,
       };
@@ -91,6 +94,10 @@ export class Worker<R, T> {
     const standings = await this.#committer.open(
       opening.map(({ key }) => key),
       revive,
+    );
+    warnOfDeadInputs(
+      this.#context,
+      opening.filter(({ key }) => standings?.get(key)?.is === 'dead'),
     );
     if (this.#context.hasVersions) {
       const unknown = opening.filter(({ key }) => standings?.get(key)?.is === 'new');
@@ -172,12 +179,21 @@ export class Worker<R, T> {
     work.reader ??= new BatchReader(this.#context, work.input, positionOf(work), this.#stopping.signal);
     for (;;) {
       const filled = await work.reader.fill(work.maxRecords);
+      if (errorOf(filled) instanceof SkippedError) return this.#skip(work, errorOf(filled));
       const state = this.#stateAfter(filled);
       if (state !== 'reading') return this.#finish(work, filled, state);
       const committed = await this.#commit(work, filled, state, false);
       if (committed.is !== 'committed' || filled.after !== 'more') return this.#after(work, filled, state, committed);
       this.#advance(work, filled);
     }
+  }
+
+  /** A new input gets no row, because an object may come back with the same identity. */
+  #skip(work: ActiveInput<R>, err: unknown): void {
+    const { log, name } = this.#context;
+    log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');
+    if (work.standing.is === 'new') this.#end(work, { is: 'done' });
+    else this.#finish(work, NOTHING, 'done');
   }
 
   #stateAfter(filled: ReadBatch<R>): InputState {
@@ -206,9 +222,7 @@ export class Worker<R, T> {
   #advance(work: ActiveInput<R>, { steps }: ReadBatch<R>): void {
     if (steps.length === 0) return;
     work.standing = { is: 'mine', position: steps.at(-1)!.next };
-    work.isRevived = false;
-    work.failingSince = null;
-    work.failures = 0;
+    noteProgress(work, !steps.every(isBad));
     work.maxRecords = Math.min(this.#context.batch.records, Math.max(work.maxRecords, 2 * steps.length));
   }
 
@@ -243,37 +257,27 @@ export class Worker<R, T> {
   }
 
   /** Halves the batches of an input after a refused commit, until the bad record is alone. */
-  #bisect(work: ActiveInput<R>, filled: ReadBatch<R>, { cause, isBadData }: WriteError): void {
+  #bisect(work: ActiveInput<R>, filled: ReadBatch<R>, error: WriteError): void {
     const [step, ...others] = filled.steps;
     if (others.length > 0) {
       work.maxRecords = filled.steps.length >> 1;
       work.reader!.unread(filled);
       this.#resume(work);
-    } else if (
-      this.#context.badRecords === 'reject' &&
-      step &&
-      !isBad(step) &&
-      (isBadData || work.isRevived || this.#isFinal(work, cause))
-    ) {
-      this.#finish(work, { ...NOTHING, steps: [rejectOf(step, cause)] }, 'reading', true);
-    } else this.#fail(work, cause);
-  }
-
-  /** Whether a failure is permanent, or has lasted for `retryMs`. */
-  #isFinal(work: ActiveInput<R>, error: unknown): boolean {
-    const now = this.#context.environment.monotonic();
-    work.failingSince ??= now;
-    return error instanceof UnrecoverableError || now - work.failingSince >= this.#context.retryMs;
+    } else if (this.#context.badRecords === 'dead' || step === undefined || isBad(step)) this.#fail(work, error.cause);
+    else if (!decideToReject(this.#context, work, error)) this.#retry(work, error.cause);
+    else this.#finish(work, { ...NOTHING, steps: [rejectOf(step, error.cause)] }, 'reading', true);
   }
 
   /** Retries an input after a back-off, or marks it as dead. */
   #fail(work: ActiveInput<R>, error: unknown): void {
+    if (isFinal(this.#context, work, error)) this.#finish(work, { ...NOTHING, after: { error } }, 'dead', true);
+    else this.#retry(work, error);
+  }
+
+  #retry(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
-    if (this.#isFinal(work, error)) this.#finish(work, { ...NOTHING, after: { error } }, 'dead', true);
-    else {
-      log.warn({ err: error, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
-      this.#pause(work);
-    }
+    log.warn({ err, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
+    this.#pause(work);
   }
 
   #pause(work: ActiveInput<R>): void {

@@ -1,29 +1,19 @@
-/** Tests what a pipeline does with bad records, and with calls that get no answer. */
+/** Tests what a pipeline does with bad records, missing inputs and large messages. */
 import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
 import { describe, expect, test } from 'vitest';
-import { systemEnvironment } from '../../src/ingest/context.ts';
 import { files, ndjson, type QueuePort, type Reader, topic } from '../../src/ingest/index.ts';
-import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
-import { counting, hasCounted, named, range, startWorld } from './support/world.ts';
+import { counting, environment, hasCounted, named, never, range, startWorld } from './support/world.ts';
 
 const directory = tempDirForFile();
-const never = (): Promise<never> => new Promise(() => {});
 const insert = (transaction: Database.Database, text: unknown): unknown =>
   transaction.prepare('INSERT INTO texts VALUES (?)').run(text);
 const rejectsIn = (database: Database.Database): unknown =>
   database.prepare('SELECT CAST(data AS TEXT) FROM ebbmark_rejects').pluck().all();
-
-/** Time runs 100 times faster. */
-const environment = {
-  ...systemEnvironment,
-  monotonic: () => performance.now() * 100,
-  timer: (ms: number, call: () => void) => systemEnvironment.timer(ms / 100, call),
-};
 
 describe('one bad record among good ones', () => {
   type Write = (texts: readonly unknown[], transaction: Database.Database) => unknown;
@@ -56,6 +46,20 @@ describe('one bad record among good ones', () => {
       '',
       (texts, transaction) =>
         texts.map((text) => (text === 'a 5' ? transaction.exec('COMMIT') : insert(transaction, text))),
+    ],
+    'makes write commit after another statement': [
+      '',
+      (texts, transaction) =>
+        texts.map((text) => (text === 'a 5' ? transaction.exec('SELECT 1; COMMIT') : insert(transaction, text))),
+    ],
+    'makes write throw with an open iterator': [
+      '',
+      (texts, transaction) =>
+        texts.map((text) => {
+          if (text !== 'a 5') return insert(transaction, text);
+          transaction.prepare('VALUES (1), (2)').iterate().next();
+          throw new Error('no');
+        }),
     ],
     'makes write hang': [
       '',
@@ -94,6 +98,93 @@ test('a value that the database refuses is rejected at once, without opening the
   await eventually(() => hasCounted(pipeline, { done: 1, rejected: 10 }));
   expect(texts()).toEqual(range('a', 100).filter((text) => !text.endsWith('7')));
   expect(reads).toBe(100);
+});
+
+test('only the first of many records with the same fault is retried', async () => {
+  const { texts, publish, pipeline: make, warnings } = await startWorld();
+  await publish('a');
+  let readings = 0;
+  const isBad = (text: unknown): boolean => /[78]$/.test(String(text)) && text !== 'a 8';
+  const pipeline = make({
+    messages: named,
+    read: counting(100),
+    badRecords: 'reject',
+    retryMs: 1,
+    // The retry time also ends between any two readings of the clock.
+    environment: { ...environment, monotonic: () => environment.monotonic() + ++readings },
+    write(all, transaction) {
+      for (const text of all) {
+        if (isBad(text)) throw new TypeError(`${text} is bad`);
+        insert(transaction, text);
+      }
+    },
+  });
+  void pipeline.run();
+  await eventually(() => hasCounted(pipeline, { done: 1, rejected: 19 }));
+  expect(texts()).toEqual(range('a', 100).filter((text) => !isBad(text)));
+  expect(warnings.filter((line) => line.includes('an input; will retry'))).toEqual([
+    'failed to ingest an input; will retry: a 7 is bad',
+  ]);
+});
+
+test.each(['dead', 'skip'] as const)(
+  'an input that was missing (%s) is not lost when it comes back',
+  async (missing) => {
+    const { texts, publish, pipeline: make, warnings } = await startWorld();
+    const uri = join(directory, `missing-${missing}`);
+    // As in a bucket without versions, the same contents have the same identity.
+    const messages = () => ({ inputs: [{ identity: ['etag'], name: uri, source: { uri } }] });
+    const pipeline = make({ messages, read: files({ format: ndjson(), missing }) });
+    void pipeline.run();
+    await publish('created');
+    await eventually(() => pipeline.counts.acknowledged === 1);
+    expect(warnings).toEqual([expect.stringContaining('There is no file')]);
+    await writeFile(uri, '"back"');
+    await publish('created again');
+    await eventually(() => pipeline.counts.acknowledged === 2);
+    if (missing === 'dead') {
+      expect(warnings[1]).toContain('skipped an input that is marked as dead; redrive it');
+      await pipeline.redrive();
+    }
+    expect(texts()).toEqual(['back']);
+  },
+);
+
+test('a message that is released with a delay does not depend on its worker, which may be killed', async () => {
+  const { queue, publish } = await startWorld();
+  await publish('a');
+  const port = topic(queue, 'texts/*');
+  const [message] = await port.receive(1, 60_000, new AbortController().signal);
+  await port.release([message!.receipt], 60_000);
+  expect((await queue.topic('texts/a')).counts).toMatchObject({ leased: 0, delayed: 1 });
+});
+
+test('large messages fill neither a batch nor the memory', async () => {
+  const { pipeline: make } = await startWorld();
+  const payload = 'x'.repeat(2 ** 20);
+  const [batches, held] = [[] as number[], [] as number[]];
+  let sent = 0;
+  const from: QueuePort = {
+    async receive(_, __, signal) {
+      if (sent === 200) return once(signal, 'abort').then(() => []);
+      held.push(sent - pipeline.counts.done);
+      return Array.from({ length: 4 }, () => ({
+        receipt: `${++sent}`,
+        id: `${sent}`,
+        payload,
+        attempt: 1,
+        metadata: {},
+      }));
+    },
+    modifyDeadlines: async () => [],
+    acknowledge: async () => [],
+    release: async () => {},
+  };
+  const pipeline = make({ from, write: (records) => batches.push(records.length) });
+  void pipeline.run();
+  await eventually(() => pipeline.counts.done === 200);
+  expect(Math.max(...batches)).toBeLessThanOrEqual(5);
+  expect(Math.max(...held)).toBeLessThan(64);
 });
 
 test('a missing table rejects no record while the pipeline retries', async () => {
@@ -188,73 +279,5 @@ describe('a file with a bad line', () => {
     await publish(path);
     await eventually(() => pipeline.counts.done === 1);
     expect(warnings.at(-1)).toMatch(/the first 1 records of an earlier version are stored.*delete them once/);
-  });
-});
-
-describe('a call that gets no answer', () => {
-  test('a reader that stalls loses its input', async () => {
-    const { texts, publish, pipeline: make, warnings } = await startWorld();
-    await publish('a');
-    const stalled = make({
-      messages: named,
-      read: counting(9, (at) => (at === 4 ? never() : undefined)),
-      commitTimeoutMs: 100,
-    });
-    void stalled.run();
-    await eventually(() => warnings.some((line) => line.includes('leaving it to any worker: no data for 200 ms')));
-    const healthy = make({ messages: named, read: counting(9) });
-    expect(await healthy.redrive()).toMatchObject({ dead: 0 });
-    await stalled.drain();
-    await healthy.redrive();
-    expect(texts()).toEqual(range('a', 9));
-  });
-
-  const CALLS = ['receive', 'acknowledge', 'open', 'commit', 'unfinished', 'identify'] as const;
-
-  /** A pipeline in which one call gets no answer, `times` times. */
-  async function silent(call: (typeof CALLS)[number], times: number, commitTimeoutMs: number) {
-    const world = await startWorld();
-    const calls = { count: 0 };
-    const muted = <P extends object>(port: P): P =>
-      new Proxy(port, {
-        get: (target, name) => {
-          const method = Reflect.get(target, name) as ((...args: unknown[]) => unknown) | undefined;
-          return (
-            method &&
-            ((...args: unknown[]) => (name === call && calls.count++ < times ? never() : method.apply(target, args)))
-          );
-        },
-      });
-    await world.publish('a');
-    const pipeline = world.pipeline({
-      from: muted<QueuePort>(topic(world.queue, 'texts/*')),
-      messages: named,
-      read: muted<Reader<string>>({ ...counting(1), identify: async (input) => input }),
-      into: muted(sqlite(world.database)),
-      commitTimeoutMs,
-      environment,
-    });
-    return { ...world, pipeline, calls, running: pipeline.run() };
-  }
-
-  test.each(CALLS)('%s times out with a log line, and the work goes on', async (call) => {
-    const { texts, warnings } = await silent(call, 1, 1_000);
-    await eventually(() => texts().length === 1 && warnings.some((line) => line.includes('did not answer within')));
-  });
-
-  test.each(CALLS)('%s does not keep drain from ending', async (call) => {
-    const { pipeline, calls, running } = await silent(call, Number.POSITIVE_INFINITY, 3_600_000);
-    await eventually(() => calls.count > 0);
-    await pipeline.drain();
-    await expect(running).resolves.toBeUndefined();
-  });
-
-  test('a listing fails the backfill', async () => {
-    const { pipeline: make } = await startWorld();
-    const list = async function* () {
-      yield await never();
-    };
-    const pipeline = make<null>({ messages: named, read: { ...counting(1), list }, commitTimeoutMs: 100 });
-    await expect(pipeline.backfill(null)).rejects.toThrow('the listing did not answer within 200 ms');
   });
 });

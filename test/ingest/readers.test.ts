@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { csv } from '../../src/ingest/formats/csv.ts';
 import { lines, ndjson } from '../../src/ingest/formats/lines.ts';
 import { rawUri } from '../../src/ingest/messages/raw-uri.ts';
-import { keyOf, type Reader, type Step } from '../../src/ingest/ports.ts';
+import { keyOf, type Reader, SkippedError, type Step } from '../../src/ingest/ports.ts';
 import { files } from '../../src/ingest/readers/files.ts';
 import { http } from '../../src/ingest/readers/http.ts';
 import { tempDirForFile } from '../support/temp.ts';
@@ -36,7 +36,7 @@ describe('files', () => {
   it('a file that is gone is dead or skipped', async () => {
     const gone = join(directory, 'gone');
     await expect(read(files({ format: lines() }), gone)).rejects.toThrow(`There is no file ${gone}`);
-    expect(await read(files({ format: lines(), missing: 'skip' }), gone)).toEqual([]);
+    await expect(read(files({ format: lines(), missing: 'skip' }), gone)).rejects.toThrow(SkippedError);
   });
 
   it('a folder, and a name that no file can have, fail for good', async () => {

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { lines } from '../../src/ingest/formats/lines.ts';
 import { rawUri } from '../../src/ingest/messages/raw-uri.ts';
 import { s3Notification } from '../../src/ingest/messages/s3-notification.ts';
-import { type Input, keyOf } from '../../src/ingest/ports.ts';
+import { type Input, keyOf, SkippedError } from '../../src/ingest/ports.ts';
 import { s3Objects } from '../../src/ingest/readers/s3-objects.ts';
 import { type AwsServer, motoFault, notifiedBucket, s3Of, sqsOf, startMoto } from '../support/aws.ts';
 import { stepsOf } from './support/steps.ts';
@@ -90,7 +90,7 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
     await put('overwritten', 'key', '3\n4\n');
     const [first, second] = await notified(queueUrl);
     await expect(read(first!)).rejects.toMatchObject({ name: 'UnrecoverableError', message: /has been overwritten/ });
-    expect(await read(first!, null, 'skip')).toEqual([]);
+    await expect(read(first!, null, 'skip')).rejects.toThrow(SkippedError);
     expect(await textOf(second!)).toBe('3|4');
     // A plain URI has no ETag. The reader pins the content once it has read the first part.
     const address = rawUri({ id: '1', payload: 's3://overwritten/key' }).inputs[0]!;
@@ -124,7 +124,7 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
       name: 'UnrecoverableError',
       message: 'There is no object s3://gone/key.',
     });
-    expect(await read(input!, null, 'skip')).toEqual([]);
+    await expect(read(input!, null, 'skip')).rejects.toThrow(SkippedError);
   });
 
   it('an address that names no object is an error, also where missing ones are skipped', async () => {

@@ -6,6 +6,10 @@ export function textOf(payload: TaskPayload): string | null {
   return payload instanceof Uint8Array ? new TextDecoder().decode(payload) : null;
 }
 
+/** The approximate size of a payload in memory, in bytes. */
+export const sizeOf = (payload: TaskPayload): number =>
+  (typeof payload === 'string' || payload instanceof Uint8Array ? payload : JSON.stringify(payload)).length;
+
 /** The JSON value of a payload. Undefined: its text is not JSON. */
 export function jsonOf(payload: TaskPayload): unknown {
   const text = textOf(payload);

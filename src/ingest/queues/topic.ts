@@ -10,8 +10,6 @@ import type { Message, QueuePort } from '../ports.ts';
 const WAIT_MS = 20_000;
 /** How long a settlement is retried. If it is lost, the message comes again when its lease ends. */
 const RETRY_MS = 20_000;
-/** A safety margin. To delay a release, the port extends the lease by the delay plus this time. */
-const SPARE_MS = 30_000;
 
 /**
  * Takes messages from Ebbmark topics.
@@ -33,8 +31,6 @@ class TopicQueue implements QueuePort {
   readonly #disconnect: (() => void) | null;
   readonly #connection: Connection;
   readonly #closing = new AbortController();
-  /** Leases whose release is delayed, by their timer. */
-  readonly #kept = new Map<NodeJS.Timeout, readonly string[]>();
 
   /** @param disconnect closes the connections. Null for an embedded queue, which the caller stops itself */
   constructor(backend: Backend, topics: readonly string[], disconnect: (() => void) | null) {
@@ -70,27 +66,11 @@ class TopicQueue implements QueuePort {
     return this.#settle('ack', receipts, (leaseId) => ({ leaseId }));
   }
 
-  /** Ebbmark has no delayed release, so this process keeps the lease until `afterMs` has passed. */
   async release(receipts: readonly string[], afterMs: number): Promise<void> {
-    if (afterMs <= 0) {
-      await this.#settle('release', receipts, (leaseId) => ({ leaseId }));
-      return;
-    }
-    const refused = new Set(await this.modifyDeadlines(receipts, afterMs + SPARE_MS));
-    const kept = receipts.filter((receipt) => !refused.has(receipt));
-    const timer = setTimeout(() => {
-      this.#kept.delete(timer);
-      // If this fails, the tasks are ready when their leases end.
-      this.release(kept, 0).catch(() => {});
-    }, afterMs);
-    this.#kept.set(timer, kept);
+    await this.#settle('release', receipts, (leaseId) => ({ leaseId, delayMs: Math.ceil(afterMs) }));
   }
 
   async close(): Promise<void> {
-    const kept = [...this.#kept.values()].flat();
-    for (const timer of this.#kept.keys()) clearTimeout(timer);
-    this.#kept.clear();
-    if (kept.length > 0) await this.release(kept, 0).catch(() => {});
     this.#closing.abort();
     this.#connection.close();
     this.#disconnect?.();

@@ -2,7 +2,7 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { invalid } from '../../core/errors.ts';
 import type { Format } from '../formats/format.ts';
 import type { Location } from '../location.ts';
-import type { Reader } from '../ports.ts';
+import { type Reader, SkippedError } from '../ports.ts';
 import { Content, type Open } from './content.ts';
 
 export interface ReaderOptions<R> {
@@ -10,7 +10,7 @@ export interface ReaderOptions<R> {
   readonly format: Format<R>;
   /**
    * The outcome for an input that was deleted or overwritten before it was read. `dead`, the default, marks it as dead
-   * with an error. `skip` counts it as done.
+   * with an error. `skip` logs it, and acknowledges its message.
    */
   readonly missing?: 'dead' | 'skip';
 }
@@ -49,7 +49,8 @@ export function readerOf<R>(
         yield* format(content);
       } catch (error) {
         // `skip` does not apply to a partly stored input, because its remaining records would be lost silently.
-        if (!(error instanceof MissingError && missing === 'skip' && from === null)) throw error;
+        const isSkipped = error instanceof MissingError && missing === 'skip' && from === null;
+        throw isSkipped ? new SkippedError(error.message) : error;
       }
     },
   };

@@ -4,6 +4,7 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Format } from '../formats/format.ts';
 import type { Inline } from '../messages/inline.ts';
+import { sizeOf } from '../messages/json.ts';
 import type { Input, Reader } from '../ports.ts';
 import { Content } from './content.ts';
 
@@ -19,7 +20,7 @@ export function payloads<R = TaskPayload>(options: PayloadsOptions<R> = {}): Rea
   async function* read(input: Input, from: string | null) {
     const payload = payloadOf(input.source as Inline);
     if (format === undefined) {
-      if (from === null) yield { record: payload as R, next: '1' };
+      if (from === null) yield { record: payload as R, next: '1', bytes: sizeOf(payload) };
       return;
     }
     const bytes = payload instanceof Uint8Array || typeof payload === 'string' ? payload : JSON.stringify(payload);

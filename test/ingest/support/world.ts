@@ -1,6 +1,7 @@
 import Database from 'better-sqlite3';
 import { onTestFinished } from 'vitest';
 import type { QueueLogger } from '../../../src/index.ts';
+import { systemEnvironment } from '../../../src/ingest/context.ts';
 import {
   type IngestCounts,
   type Input,
@@ -15,6 +16,15 @@ import type { Kind } from '../../client/support/queue.ts';
 import { serverForTest } from '../../http/support/server.ts';
 
 type Options<Q> = Partial<PipelineOptions<unknown, Database.Database, Q>>;
+
+export const never = (): Promise<never> => new Promise(() => {});
+
+/** Time runs 100 times faster. */
+export const environment = {
+  ...systemEnvironment,
+  monotonic: () => performance.now() * 100,
+  timer: (ms: number, call: () => void) => systemEnvironment.timer(ms / 100, call),
+};
 
 /** A queue, a database with a table of texts, and pipelines from one into the other. */
 export async function startWorld(kind: Kind = 'in process') {

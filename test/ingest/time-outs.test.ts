@@ -1,0 +1,74 @@
+/** Tests what a pipeline does with calls that get no answer. */
+import { describe, expect, test } from 'vitest';
+import { type QueuePort, type Reader, topic } from '../../src/ingest/index.ts';
+import { sqlite } from '../../src/ingest/sqlite/index.ts';
+import { eventually } from '../http/support/server.ts';
+import { counting, environment, named, never, range, startWorld } from './support/world.ts';
+
+describe('a call that gets no answer', () => {
+  test('a reader that stalls loses its input', async () => {
+    const { texts, publish, pipeline: make, warnings } = await startWorld();
+    await publish('a');
+    const stalled = make({
+      messages: named,
+      read: counting(9, (at) => (at === 4 ? never() : undefined)),
+      commitTimeoutMs: 100,
+    });
+    void stalled.run();
+    await eventually(() => warnings.some((line) => line.includes('leaving it to any worker: no data for 200 ms')));
+    const healthy = make({ messages: named, read: counting(9) });
+    expect(await healthy.redrive()).toMatchObject({ dead: 0 });
+    await stalled.drain();
+    await healthy.redrive();
+    expect(texts()).toEqual(range('a', 9));
+  });
+
+  const CALLS = ['receive', 'acknowledge', 'open', 'commit', 'unfinished', 'identify'] as const;
+
+  /** A pipeline in which one call gets no answer, `times` times. */
+  async function silent(call: (typeof CALLS)[number], times: number, commitTimeoutMs: number) {
+    const world = await startWorld();
+    const calls = { count: 0 };
+    const muted = <P extends object>(port: P): P =>
+      new Proxy(port, {
+        get: (target, name) => {
+          const method = Reflect.get(target, name) as ((...args: unknown[]) => unknown) | undefined;
+          return (
+            method &&
+            ((...args: unknown[]) => (name === call && calls.count++ < times ? never() : method.apply(target, args)))
+          );
+        },
+      });
+    await world.publish('a');
+    const pipeline = world.pipeline({
+      from: muted<QueuePort>(topic(world.queue, 'texts/*')),
+      messages: named,
+      read: muted<Reader<string>>({ ...counting(1), identify: async (input) => input }),
+      into: muted(sqlite(world.database)),
+      commitTimeoutMs,
+      environment,
+    });
+    return { ...world, pipeline, calls, running: pipeline.run() };
+  }
+
+  test.each(CALLS)('%s times out with a log line, and the work goes on', async (call) => {
+    const { texts, warnings } = await silent(call, 1, 1_000);
+    await eventually(() => texts().length === 1 && warnings.some((line) => line.includes('did not answer within')));
+  });
+
+  test.each(CALLS)('%s does not keep drain from ending', async (call) => {
+    const { pipeline, calls, running } = await silent(call, Number.POSITIVE_INFINITY, 3_600_000);
+    await eventually(() => calls.count > 0);
+    await pipeline.drain();
+    await expect(running).resolves.toBeUndefined();
+  });
+
+  test('a listing fails the backfill', async () => {
+    const { pipeline: make } = await startWorld();
+    const list = async function* () {
+      yield await never();
+    };
+    const pipeline = make<null>({ messages: named, read: { ...counting(1), list }, commitTimeoutMs: 100 });
+    await expect(pipeline.backfill(null)).rejects.toThrow('the listing did not answer within 200 ms');
+  });
+});
