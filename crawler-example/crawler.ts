@@ -76,7 +76,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   async function crawlPage(task: Task, link: Link): Promise<void> {
     const { url, depth } = link;
     if (results.find(url)?.error === null) return; // A crash came between the row and the acknowledgement.
-    if (link.hops > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
+    if (link.via.length > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
     const { origin } = new URL(url);
     const text = results.robots(origin);
     if (text === undefined) return readRobots(task, link, origin);
@@ -86,7 +86,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     if (subscriber.draining) return task.release();
 
     if (++fetches >= maxPages) subscriber.startDraining();
-    const page = await visit(url, get, options.onPage, task.signal);
+    const page = await visit(link, get, options.onPage, task.signal);
     // First the links, then the page, then the acknowledgement. A crash in between repeats the task and loses nothing.
     await Promise.all(scope.linksOf(link, page).map(add));
     results.save({ ...page, depth, bytes: page.body.length }, warcRecord(url, page));

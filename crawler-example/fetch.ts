@@ -17,6 +17,8 @@ const DECODERS = new Map<string, () => Transform>([
   ['deflate', createInflate],
   ['br', createBrotliDecompress],
 ]);
+/** Compressions without a decoder, and several in a row. Browsers ignore other values, such as the frequent `UTF-8`. */
+const UNREADABLE_ENCODING = /zstd|compress|,/;
 
 export interface FetchOptions {
   readonly contact?: string;
@@ -106,7 +108,7 @@ async function read(body: Readable, encoding: string, maxBytes: number): Promise
   let bytes = 0;
   const decoder = DECODERS.get(encoding)?.();
   for await (const chunk of decoder ? pipeline(body, decoder, () => {}) : body) {
-    if (!decoder && encoding !== 'identity') throw new PageError('unknown content-encoding', 'none');
+    if (UNREADABLE_ENCODING.test(encoding)) throw new PageError('unknown content-encoding', 'none');
     chunks.push(chunk);
     bytes += chunk.length;
     if (bytes >= maxBytes) break;

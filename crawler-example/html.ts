@@ -9,8 +9,8 @@ const MAX_NESTING = 5_000;
 const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
-const URL_ATTRIBUTES = ['src', 'poster', 'background'];
-const LINK_ELEMENTS = ['a', 'area', 'link'];
+const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'];
+const LINK_ELEMENTS = ['a', 'area', 'link', 'image', 'use'];
 /** `preconnect` and `dns-prefetch` name a host, not a page. */
 const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
 /** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */
@@ -29,9 +29,9 @@ export interface Parsed {
   readonly error?: string | undefined;
 }
 
-export function parseHtml(html: string, robotsTag: string): Parsed {
+export function parseHtml(html: string, robotsTags: readonly string[]): Parsed {
   const hrefs: string[][] = [];
-  let directives = robotsTag;
+  let directives = robotsTags.filter(appliesToThisCrawler).join();
   let base: string | undefined;
   let error: string | undefined;
   let title = '';
@@ -63,7 +63,7 @@ export function parseHtml(html: string, robotsTag: string): Parsed {
   });
   parser.end(html);
 
-  // `max-image-preview: none` forbids neither. A header that names another crawler counts for this one, too.
+  // `max-image-preview: none` forbids neither.
   const words = directives.toLowerCase().replace(/preview:\s*none/g, '');
   return {
     hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs.flat(), ...cssLinks(styles)],
@@ -73,6 +73,12 @@ export function parseHtml(html: string, robotsTag: string): Parsed {
   };
 }
 
+/** Whether a value of X-Robots-Tag names this crawler, or none. Some directives have a colon, too. */
+function appliesToThisCrawler(value: string): boolean {
+  const name = /^\s*([\w-]+)\s*:/.exec(value)?.[1]?.toLowerCase() ?? PRODUCT;
+  return /^(max-|unavailable_after)/.test(name) || value.toLowerCase().includes(PRODUCT) || name === PRODUCT;
+}
+
 function countEndTags(html: string): number {
   let count = 0;
   for (let at = html.indexOf('</'); at >= 0; at = html.indexOf('</', at + 2)) count++;
@@ -80,9 +86,15 @@ function countEndTags(html: string): number {
 }
 
 function elementLinks(tag: string, attributes: Readonly<Record<string, string>>): string[] {
-  const { rel = '', srcset = '', style = '', content = '', 'http-equiv': header = '' } = attributes;
+  const {
+    rel = '',
+    srcset = attributes.imagesrcset ?? '',
+    style = '',
+    content = '',
+    'http-equiv': header = '',
+  } = attributes;
   if (NOT_FOLLOWED.test(rel)) return [];
-  const names = LINK_ELEMENTS.includes(tag) ? ['href'] : tag === 'object' ? ['data'] : URL_ATTRIBUTES;
+  const names = [...(LINK_ELEMENTS.includes(tag) ? ['href'] : tag === 'object' ? ['data'] : []), ...URL_ATTRIBUTES];
   return [
     ...names.flatMap((name) => attributes[name] || []),
     ...Array.from(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]!),
@@ -91,9 +103,13 @@ function elementLinks(tag: string, attributes: Readonly<Record<string, string>>)
   ];
 }
 
-/** The targets of `url()` and `@import`, outside of comments and strings. */
+/** The targets of `url()`, `image-set()` and `@import`, outside of comments and strings. */
 export function cssLinks(css: string): string[] {
-  return Array.from(css.matchAll(CSS_TOKEN)).flatMap(([, double, single, bare]) => double || single || bare || []);
+  // In `image-set()`, a string is a URL, unless it is the argument of `type()`.
+  const plain = css
+    .replace(/type\([^()]*\)/gi, '')
+    .replace(/image-set\([^()]*/gi, (set) => set.replace(/"[^"]*"|'[^']*'/g, 'url($&)'));
+  return Array.from(plain.matchAll(CSS_TOKEN)).flatMap(([, double, single, bare]) => double || single || bare || []);
 }
 
 /** The target of a Refresh header, such as `5; url=next.html`, if it has one. */

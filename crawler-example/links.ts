@@ -1,4 +1,5 @@
 /** Finds the links of a response: in HTML, in a style sheet, or in a sitemap (sitemaps.org). */
+import { isUtf8 } from 'node:buffer';
 import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
 import type { Answer } from './fetch.ts';
@@ -9,7 +10,11 @@ import { normaliseUrl } from './url.ts';
 const MAX_LINKS = 50_000;
 const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
 const SNIFFED_BYTES = 1024;
-const SITEMAP_ROOT = /<(urlset|sitemapindex)[\s>]/;
+/** Comments, such as a licence, can come before the root element. */
+const PROLOG_BYTES = 16 * 1024;
+/** The group is the prefix of the sitemap's namespace. */
+const SITEMAP_ROOT = /<((?:\w+:)?)(?:urlset|sitemapindex)[\s>]/;
+const FEED_ROOT = /<(?:rss|feed)[\s>]/;
 
 export interface PageLinks {
   readonly title: string | null;
@@ -20,20 +25,31 @@ export interface PageLinks {
   readonly error: string | null;
 }
 
-/** @throws if a compressed sitemap is damaged or too large */
-export function readLinks(url: string, { headers, body }: Pick<Answer, 'headers' | 'body'>): PageLinks {
+/**
+ * @param isNamedSitemap whether robots.txt names the URL as a sitemap
+ * @throws if a compressed sitemap is damaged or too large
+ */
+export function readLinks(
+  url: string,
+  { headers, body }: Pick<Answer, 'headers' | 'body'>,
+  isNamedSitemap = false,
+): PageLinks {
   const unzipped = unzipStart(body);
-  const start = (unzipped ?? body).toString('latin1', 0, SNIFFED_BYTES);
+  const start = (unzipped ?? body).toString('latin1', 0, PROLOG_BYTES);
   // Browsers also take a response without a type as HTML, if it begins with a tag.
   const type = String(headers['content-type'] || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : ''));
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
-  const isSitemap = SITEMAP_ROOT.test(start);
+  const readSitemap = sitemapReader(
+    start.replace(/<!--[\s\S]*?(?:-->|$)/g, '').slice(0, SNIFFED_BYTES),
+    isNamedSitemap,
+  );
+  const isSitemap = readSitemap !== null;
   const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
   let parsed: Parsed = { hrefs: [] };
-  if (isSitemap) parsed = { hrefs: sitemapLinks(bytes.toString()) };
+  if (isSitemap) parsed = { hrefs: readSitemap(bytes.toString()) };
   else if (/^text\/css/i.test(type)) parsed = { hrefs: cssLinks(decode(bytes, type)) };
   else if (/^(text\/html|application\/xhtml\+xml)/i.test(type)) {
-    parsed = parseHtml(decode(bytes, type), String(headers['x-robots-tag'] ?? ''));
+    parsed = parseHtml(decode(bytes, type), [headers['x-robots-tag'] ?? []].flat());
   }
 
   const hrefs = [...new Set([...refreshLinks(String(headers.refresh)), ...parsed.hrefs])];
@@ -50,23 +66,35 @@ export function readLinks(url: string, { headers, body }: Pick<Answer, 'headers'
 function unzipStart(body: Buffer): Buffer | null {
   if (body[0] !== 0x1f || body[1] !== 0x8b) return null;
   try {
-    return gunzipSync(body.subarray(0, SNIFFED_BYTES), { finishFlush: constants.Z_SYNC_FLUSH });
+    return gunzipSync(body.subarray(0, 4 * SNIFFED_BYTES), { finishFlush: constants.Z_SYNC_FLUSH });
   } catch {
     return null;
   }
 }
 
-function sitemapLinks(xml: string): string[] {
-  const locations = xml.matchAll(/<loc>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))/g);
+/** Chooses among the formats of a sitemap: XML, RSS or Atom, and a URL on each line. Null: the text begins as none of them. */
+function sitemapReader(start: string, isNamed: boolean): ((text: string) => string[]) | null {
+  const prefix = SITEMAP_ROOT.exec(start)?.[1];
+  if (prefix !== undefined) return (xml) => textsOf(`${prefix}loc`, xml);
+  if (!isNamed) return null;
+  if (FEED_ROOT.test(start)) return (xml) => [...textsOf('link', xml), ...parseHtml(xml, []).hrefs];
+  return /^(\xef\xbb\xbf)?\s*https?:/i.test(start) ? (text) => text.match(/https?:.*/gi) ?? [] : null;
+}
+
+function textsOf(element: string, xml: string): string[] {
+  const locations = xml.matchAll(new RegExp(String.raw`<${element}>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'));
   return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
 }
 
-/** A byte order mark, the header or the first 1,024 bytes name the encoding. The default is UTF-8. */
+/** A byte order mark, the header or the first 1,024 bytes name the encoding. The default is UTF-8 if it fits. */
 function decode(body: Buffer, type: string): string {
   const start = body.toString('latin1', 0, SNIFFED_BYTES);
   const mark = { '\xff\xfe': 'utf-16le', '\xfe\xff': 'utf-16be', '\xef\xbb': 'utf-8' }[start.slice(0, 2)];
+  const charsetIn = (text: string) => /charset=["']?([\w-]+)/i.exec(text)?.[1];
+  // A page that can declare UTF-16 in ASCII is not UTF-16.
+  const declared = mark ?? charsetIn(type) ?? charsetIn(start)?.replace(/^utf-16.*/i, 'utf-8');
   try {
-    return new TextDecoder(mark ?? /charset=["']?([\w-]+)/i.exec(`${type} ${start}`)?.[1]).decode(body);
+    return new TextDecoder(declared ?? (isUtf8(body) ? 'utf-8' : 'windows-1252')).decode(body);
   } catch {
     return body.toString();
   }

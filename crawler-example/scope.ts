@@ -7,8 +7,10 @@ export type Link = {
   readonly url: string;
   /** The number of links from a start page. A sitemap and its entries count as one link. */
   readonly depth: number;
-  /** The number of redirects and sitemaps in a row that led here. */
-  readonly hops: number;
+  /** The redirects and sitemaps in a row that led here. */
+  readonly via: readonly string[];
+  /** True if robots.txt names this URL as a sitemap. Such a sitemap can also be a text or a feed. */
+  readonly isSitemap?: boolean;
   /** The host of the start page, after its redirects: example.org often leads to www.example.org. */
   readonly site: string;
 };
@@ -28,18 +30,21 @@ export class Scope {
   readonly #maxDepth: number;
 
   constructor({ seeds, anyHost, maxDepth = Infinity }: ScopeOptions) {
-    this.seeds = seeds.map((url) => ({ url, depth: 0, hops: 0, site: hostOf(url) }));
+    this.seeds = seeds.map((url) => ({ url, depth: 0, via: [], site: hostOf(url) }));
     this.#hosts = anyHost ? null : new Set(seeds.map(hostOf));
     this.#maxDepth = maxDepth;
   }
 
   /** The links of a page that belong to the crawl. A redirect is a link, so that robots.txt and the pause apply to it. */
-  linksOf({ depth, hops, site }: Link, { links, location, isSitemap }: Page): Link[] {
-    const step = isSitemap ? { depth: Math.max(1, depth), hops: hops + 1 } : { depth: depth + 1, hops: 0 };
-    const next = links.map((url) => ({ url, ...step, site }));
-    if (location !== null)
-      next.push({ url: location, depth, hops: hops + 1, site: depth === 0 ? hostOf(location) : site });
-    return next.filter((link) => link.depth <= this.#maxDepth && !isTrap(link.url) && this.#hasHostOf(link));
+  linksOf(from: Link, { links, location, isSitemap }: Page): Link[] {
+    const { depth, site } = from;
+    const via = [...from.via, from.url];
+    const step = isSitemap ? { depth: Math.max(1, depth), via } : { depth: depth + 1, via: [] };
+    const next: Link[] = links.map((url) => ({ url, ...step, site }));
+    if (location !== null) next.push({ ...from, url: location, via, site: depth === 0 ? hostOf(location) : site });
+    return next.filter(
+      (link) => link.depth <= this.#maxDepth && !isTrap(link.url) && (link.isSitemap || this.#hasHostOf(link)),
+    );
   }
 
   /**
@@ -48,7 +53,7 @@ export class Scope {
    */
   sitemapsOf(link: Link, urls: readonly string[]): Link[] {
     if (this.#maxDepth < 1 || !this.#hasHostOf(link)) return [];
-    return urls.map((url) => ({ url, depth: 1, hops: 0, site: link.site }));
+    return urls.map((url) => ({ url, depth: 1, via: [], isSitemap: true, site: link.site }));
   }
 
   #hasHostOf({ url, site }: Link): boolean {

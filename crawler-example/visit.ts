@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { type Answer, type Get, PageError } from './fetch.ts';
 import { type PageLinks, readLinks } from './links.ts';
+import type { Link } from './scope.ts';
 
 /** A response with its links. `error` says why it is incomplete. */
 export interface Page extends Answer, PageLinks {
@@ -18,10 +19,15 @@ export type PageHook = (page: Page, signal: AbortSignal) => unknown;
 const HOOK_TIMEOUT_MS = 300_000;
 
 /** @throws PageError */
-export async function visit(url: string, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
+export async function visit(link: Link, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
+  const { url, via, isSitemap } = link;
   const answer = await get(url, { signal: lost });
+  // The queue would drop the target as a duplicate, and the page would be missing without a failure.
+  if (answer.location !== null && [url, ...via].includes(answer.location)) {
+    throw new PageError('redirects in a loop; the site may want cookies', 'none');
+  }
   try {
-    const found = readLinks(url, answer);
+    const found = readLinks(url, answer, isSitemap);
     const error = answer.isTruncated ? `larger than ${answer.body.length} bytes; raise --max-bytes` : found.error;
     const page = { url, ...answer, ...found, error };
     if (onPage) await callHook(onPage, page, lost);

@@ -19,6 +19,7 @@ it.each([
   ['x-gzip', gzipSync],
   ['deflate', deflateSync],
   ['br', brotliCompressSync],
+  ['UTF-8', (text: string) => Buffer.from(text)],
 ])('decodes %s, although it has not asked for it', async (encoding, encode) => {
   const { origin } = await serve(site({ '/': { headers: { 'content-encoding': encoding }, body: encode('text') } }));
   expect(String((await get(origin)).body)).toBe('text');

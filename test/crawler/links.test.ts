@@ -34,6 +34,11 @@ describe('readLinks', () => {
     '<video poster=x></video>',
     '<object data=x></object>',
     '<body background=x>',
+    '<img lowsrc=x>',
+    '<svg><image href="x"/></svg>',
+    '<svg><use xlink:href="x#icon"/></svg>',
+    '<link rel=preload imagesrcset="x 2x">',
+    `<p style='background: image-set("x" type("image/avif"), "x" 2x)'>`,
     '<p style="background: URL( x )">',
     '<style>@import "x"; /* url(no) */ a { content: "url(no)" }</style>',
     `<meta http-equiv=Refresh content="0; URL='x'">`,
@@ -54,6 +59,26 @@ describe('readLinks', () => {
     const expected = { isSitemap: true, links: ['http://docs.test/1?a&b', 'http://docs.test/2?a&amp'] };
     expect(parse(xml, { 'content-type': 'text/plain' })).toMatchObject(expected);
     expect(readLinks('http://docs.test/map?page=1', { headers: {}, body: gzipSync(xml) })).toMatchObject(expected);
+  });
+
+  it.each([
+    ['a prefix', '<s:urlset xmlns:s="x"><s:loc>/1</s:loc></s:urlset>', true],
+    ['a long comment', `<!-- ${'licence '.repeat(500)} --><urlset><loc>/1</loc></urlset>`, true],
+    ['lines', '\uFEFFhttp://docs.test/1\r\n\r\n', false],
+    ['RSS', '<rss version="2.0"><item><link>/1</link></item></rss>', false],
+    ['Atom', '<feed><entry><link href="/1"/></entry></feed>', false],
+  ])('reads a sitemap with %s', (_, text, isRecognised) => {
+    const answer = { headers: { 'content-type': 'text/plain' }, body: Buffer.from(text) };
+    expect(readLinks(URL_, answer, true)).toMatchObject({ isSitemap: true, links: ['http://docs.test/1'] });
+    expect(readLinks(URL_, answer).isSitemap).toBe(isRecognised);
+  });
+
+  it.each([
+    ['googlebot: noindex, nofollow', 1],
+    ['max-snippet: 20, nofollow', 0],
+    ['googlebot: noindex, ebbmark-crawler: nofollow', 0],
+  ])('X-Robots-Tag: %s leaves %d links', (header, count) => {
+    expect(parse('<a href="b"></a>', { 'x-robots-tag': header }).links).toHaveLength(count);
   });
 
   it('does not unpack a compressed file that is no sitemap', () => {
@@ -109,6 +134,8 @@ describe('readLinks', () => {
     expect(title(latin1, 'iso-8859-1')).toBe('ä');
     expect(title(Buffer.concat([Buffer.from('<meta charset="windows-1252">'), latin1]))).toBe('ä');
     expect(title(Buffer.from('<title>ä</title>'), 'no-such-charset')).toBe('ä');
+    expect(title(latin1)).toBe('ä');
+    expect(title(Buffer.from('<meta charset=utf-16><title>ä</title>'))).toBe('ä');
   });
 
   it('survives malformed and hostile pages', () => {
@@ -125,7 +152,22 @@ describe('readLinks', () => {
     const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
     expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
     // A regular expression that backtracks would never get through these.
-    for (const unit of ['/*', 'url(', 'url( ', '@import ', ' ', ',', 'x,', '1', '"', '<loc>', '<loc><![CDATA[']) {
+    for (const unit of [
+      '/*',
+      '<!--',
+      'image-set(',
+      'type(',
+      'url(',
+      'url( ',
+      '@import ',
+      ' ',
+      ',',
+      'x,',
+      '1',
+      '"',
+      '<loc>',
+      '<loc><![CDATA[',
+    ]) {
       const text = unit.repeat(100_000);
       const html = `<img srcset='${text}' style='${text}'><meta http-equiv=refresh content='${text}'>`;
       for (const body of [html, `<urlset>${text}`]) expect(parse(body).error).toBeNull();

@@ -87,9 +87,17 @@ describe('a crawl', () => {
       '/old': 302,
       '/no': 'forbidden by robots.txt',
       '/ping': 302,
-      '/pong': 302,
+      '/pong': 'redirects in a loop; the site may want cookies',
       '/out': 302,
     });
+  });
+
+  it('reads a sitemap of lines that robots.txt names, also behind a redirect to another host', async () => {
+    const other = await serve(site({ '/map.txt': () => ({ body: `${web.origin}/listed\n` }) }));
+    const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({ '/robots.txt': { body: 'Sitemap: /map' }, '/': links(), '/map': moved(`${other.origin}/map.txt`) }),
+    );
+    expect(await web.run()).toEqual({ '/': 200, '/map': 302, [`${other.origin}/map.txt`]: 200, '/listed': 404 });
   });
 
   it('ends an endless chain of redirects', async () => {
