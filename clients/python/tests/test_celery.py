@@ -143,7 +143,7 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
     publish(
         "import datetime, celery",
         f"app.conf.task_default_queue = '{topic}'",
-        "work.delay('model')",
+        "work.apply_async(['model'], eta=datetime.datetime(1969, 1, 1))",
         "work.delay('revoked').revoke()",
         "app.control.revoke([work.apply_async(['revoked'], countdown=0.1).id, 'unknown'])",
         "work.apply_async(['expired'], countdown=0.2, expires=0.1)",
@@ -156,10 +156,14 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
         "text",
         {**model, "body": "{"},
         {**model, "body": "[1]"},
+        {**model, "content-type": "application/x-python-serialize", "content-encoding": "binary"},
         {**model, "headers": {"task": "tasks.work"}},
         {**model, "headers": {**model["headers"], "compression": "application/x-gzip"}},
     ]
     server.call("POST", path, {"tasks": [{"payload": payload, "priority": 9} for payload in foreign]})
+    Path("tasks.py").write_text(
+        TASKS + 'os.environ["C_FORCE_ROOT"] = "1"\napp.conf.accept_content = ["json", "pickle"]'
+    )
     with working("tasks", topic, "--pool", "solo") as worker:
         eventually(
             lambda: worker.poll() or {task["state"] for task in server.tasks(topic)} <= {"done", "dead", "expired"}

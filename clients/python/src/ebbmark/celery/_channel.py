@@ -22,7 +22,7 @@ from .._json import encode_fields
 from .._leasing import Lease, Leasing
 from .._log import log
 from .._tagged_json import reason_of
-from ._messages import is_in_worker, message_of, payload_of, timing_of
+from ._messages import Message, is_in_worker, message_of, payload_of, timing_of
 from ._routing import bind_task_queues
 
 if TYPE_CHECKING:
@@ -38,6 +38,7 @@ Leased: TypeAlias = tuple[Leasing, Lease]
 class Channel(virtual.Channel):  # type: ignore[misc]
     """Takes as many messages as its `prefetch_count` allows, and keeps their leases until they are acknowledged."""
 
+    Message = Message
     default_priority = 5
     supports_fanout = True
     """Without this, kombu would drop the messages of a fanout exchange in silence."""
@@ -227,9 +228,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple:
             raise NotImplementedError("Ebbmark does not support ack(multiple=True); acknowledge each message")
-        self.qos.ack(delivery_tag)
         if leased := self._held.pop(delivery_tag, None):
-            self._settle(leased, "ack")
+            error = self.qos.get(delivery_tag).decode_error
+            if error is not None and is_in_worker():
+                self._give_up(leased, error)
+            else:
+                self._settle(leased, "ack")
+        self.qos.ack(delivery_tag)
         self.take()
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:

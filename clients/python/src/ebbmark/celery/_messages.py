@@ -10,10 +10,25 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
+from kombu.transport import virtual
+
 from .._tagged_json import TaggedJson
 
 _JSON = TaggedJson()
 _LONGEST_TTL_SECONDS = 365 * 86_400
+
+
+class Message(virtual.Message):  # type: ignore[misc]
+    """Remembers why its body cannot be parsed. Celery acknowledges such a message, which would lose it."""
+
+    decode_error: Exception | None = None
+
+    def decode(self) -> Any:
+        try:
+            return super().decode()
+        except Exception as error:
+            self.decode_error = error
+            raise
 
 
 def payload_of(message: dict[str, Any]) -> Any:
@@ -30,7 +45,7 @@ def timing_of(message: dict[str, Any]) -> dict[str, Any]:
     ttl = None if expiration is None else max(1, int(expiration)) / 1000
     # The server refuses a task that expires before it is due. Celery's worker discards such a task.
     is_valid = ttl is not None and (delay + 1 if delay else 0) < ttl <= _LONGEST_TTL_SECONDS
-    return {"run_at": run_at, "ttl": ttl if is_valid else None}
+    return {"run_at": run_at if delay else None, "ttl": ttl if is_valid else None}
 
 
 def message_of(task: Mapping[str, Any], channel: Any) -> Any:
@@ -41,11 +56,9 @@ def message_of(task: Mapping[str, Any], channel: Any) -> Any:
     # The message is due. With its time, Celery would wait for its own timer as well, which can take a second.
     fields["headers"].pop("eta", None)
     message = channel.Message(fields, channel=channel)
-    # Celery would acknowledge a body that it cannot decompress or parse, and so lose it.
+    # Celery would acknowledge a body that it cannot decompress, and so lose it.
     if message.errors:
         raise message.errors[0][1]
-    if message.content_type == "application/json" and is_in_worker():
-        message.decode()
     return message
 
 
