@@ -190,6 +190,16 @@ def test_a_killed_crawl_spider_keeps_its_requests_and_its_feed(server: Server, t
         assert log.count("is complete only after a clean stop") == 1
 
 
+def test_a_resumed_crawl_continues_its_table(server: Server, topic: str) -> None:
+    with site_of({"/": []}) as site:
+        path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
+        server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
+        Path("items.csv").write_bytes(b'url,title\r\nold,"two\r\nlines"\r\ntorn,"one\r\ntw')
+        with crawling(topic, "DOWNLOAD_DELAY=0", run="quotes.py -o items.csv") as crawler:
+            log_of(crawler)
+        assert Path("items.csv").read_text() == 'url,title\nold,"two\nlines"\n' + f"{site.url},/\n" * 2
+
+
 FAILING = """
         if response.url.endswith("/callback"):
             raise KeyError("in the callback")

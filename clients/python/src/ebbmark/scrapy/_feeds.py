@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import codecs
+import csv
+import io
 import mmap
 import re
 from functools import partial
@@ -63,12 +66,47 @@ def _prepare(uri: str, options: dict[str, Any], is_resumed: bool) -> None:
     if has_items and options.get("overwrite"):
         raise ValueError(f"{uri} has the items of pages that this crawl will not fetch again; append with -o, not -O")
     is_stream = (path is not None or scheme == "stdout") and "postprocessing" not in options
-    if not is_stream or options["format"] not in (*_JSON_LINES, "csv"):
+    # The files of batches share their options, so a single one cannot go without a header.
+    is_table = options["format"] == "csv" and not options["batch_item_count"]
+    if not is_stream or not (is_table or options["format"] in _JSON_LINES):
         # The address of a remote feed can hold a password.
         name = uri if path else f"to {scheme}"
         log.warning("the feed %s is complete only after a clean stop; to survive a crash, use -o items.jsonl", name)
-    elif has_items and path is not None and options["format"] in _JSON_LINES:
-        _drop_torn_line(path)
+    elif has_items and path is not None:
+        if is_table:
+            _continue_table(path, options)
+        else:
+            _drop_torn_line(path)
+
+
+def _continue_table(path: Path, options: dict[str, Any]) -> None:
+    """Scrapy would append a second header, and order the columns as the next item has them."""
+    arguments: dict[str, Any] = options["item_export_kwargs"]
+    dialect = {name: value for name, value in arguments.items() if name == "dialect" or hasattr(csv.excel, name)}
+    encoding = options["encoding"] or "utf-8"
+    if not dialect and codecs.lookup(encoding).name.startswith("utf-8"):
+        _drop_torn_row(path)
+    if path.stat().st_size == 0 or not arguments.get("include_headers_line", True):
+        return
+    with path.open(encoding=encoding, newline="") as file:
+        options["fields"] = options["fields"] or next(csv.reader(file, **dialect))
+    options["item_export_kwargs"] = {**arguments, "include_headers_line": False}
+
+
+def _drop_torn_row(path: Path) -> None:
+    """Like `_drop_torn_line`. A row ends at the first line end outside of quotes."""
+    with path.open("r+b") as file:
+        file.seek(-1, io.SEEK_END)
+        if file.read() == b"\n":
+            return
+        file.seek(0)
+        size = end = quotes = 0
+        for line in file:
+            size += len(line)
+            quotes += line.count(b'"')
+            if quotes % 2 == 0 and line.endswith(b"\n"):
+                end = size
+        file.truncate(end)
 
 
 def _drop_torn_line(path: Path) -> None:
