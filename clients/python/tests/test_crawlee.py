@@ -145,6 +145,16 @@ def test_a_restart_keeps_the_key_value_store_of_a_named_queue() -> None:
     assert [asyncio.run(start()) for _ in range(2)] == [None, "content"]
 
 
+def test_a_data_set_that_a_restart_would_empty_is_refused() -> None:
+    async def start() -> None:
+        storage = EbbmarkStorageClient()
+        await storage.create_dataset_client()
+        await storage.create_rq_client(name="late")
+
+    with pytest.raises(RuntimeError, match="before Dataset"):
+        asyncio.run(start())
+
+
 def test_requests_come_back_as_they_were(in_queue: Callable[..., None]) -> None:
     async def use(queue: RequestQueue) -> None:
         data: Any = {"id": 2**60 + 1, "price": 1.0, "20": {"3": [1e20]}}

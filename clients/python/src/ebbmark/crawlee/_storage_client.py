@@ -37,7 +37,10 @@ class EbbmarkStorageClient(StorageClient):
         self._limits = limits_for(delay, concurrency)
         self._lease_time = lease_time
         self._others = others or FileSystemStorageClient()
+        self._has_queue = False
         self._has_named_queue = False
+        self._purges_results = False
+        """Whether this program has opened a data set that Crawlee empties at each start."""
 
     def get_storage_client_cache_key(self, configuration: Configuration) -> Hashable:
         return id(self), self._others.get_storage_client_cache_key(configuration)
@@ -51,6 +54,8 @@ class EbbmarkStorageClient(StorageClient):
         configuration: Configuration | None = None,
     ) -> DatasetClient:
         configuration = self._keep_results(configuration)
+        is_purged = (configuration or Configuration.get_global_configuration()).purge_on_start
+        self._purges_results |= is_purged and id is None and name is None
         return await self._others.create_dataset_client(id=id, name=name, alias=alias, configuration=configuration)
 
     async def create_kvs_client(
@@ -72,6 +77,12 @@ class EbbmarkStorageClient(StorageClient):
         alias: str | None = None,
         configuration: Configuration | None = None,
     ) -> EbbmarkRequestQueueClient:
+        if name is not None and self._purges_results and not self._has_queue:
+            raise RuntimeError(
+                f"a restart would empty the data set, but go on with the queue {name}; "
+                f'call RequestQueue.open(name="{name}") before Dataset.open()'
+            )
+        self._has_queue = True
         self._has_named_queue |= name is not None
         queue = id or name or alias or "default"
         frontier = Frontier(self._client, queue)
