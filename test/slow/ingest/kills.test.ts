@@ -19,9 +19,13 @@ const PROCESS = fileURLToPath(new URL('./pipeline.mjs', import.meta.url));
 /** CI makes fewer kills, to save time. */
 const KILLS = process.env.CI ? 40 : 200;
 const FILES = 50 * KILLS;
+/** Each kill costs the start of a process and 150 transactions. So the time limit depends on their number, not on the suite. */
+const KILLING = { timeout: KILLS * 10_000 };
 const PIPELINES = 3;
 const RECORDS = 16;
 const LONG = 2_100;
+
+const areDone = (files: number): string => `(SELECT count(*) = ${files} FROM ebbmark_inputs WHERE state = 'done')`;
 
 describe.skipIf(noPostgres !== null)(
   `pipelines that are killed${noPostgres === null ? '' : ` (not: ${noPostgres})`}`,
@@ -29,8 +33,8 @@ describe.skipIf(noPostgres !== null)(
     let database: PostgresServer;
     let pool: pg.Pool;
     const children = new Set<ChildProcess>();
-    /** Resolves when the pipeline of a process runs. */
-    const running = new WeakMap<ChildProcess, Promise<unknown>>();
+    /** The processes whose pipelines have written records. */
+    const writing = new WeakSet<ChildProcess>();
 
     beforeAll(async () => {
       database = await startPostgres('fsync=off');
@@ -52,7 +56,7 @@ describe.skipIf(noPostgres !== null)(
         stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
       });
       children.add(child);
-      running.set(child, once(child, 'message'));
+      child.once('message', () => writing.add(child));
       child.once('exit', () => children.delete(child));
       return child;
     };
@@ -61,16 +65,16 @@ describe.skipIf(noPostgres !== null)(
       child.kill('SIGKILL');
       await ended;
     };
-    /** Polls until the SQL condition is true. */
-    const until = async (sql: string): Promise<void> => {
-      while ((await pool.query(`SELECT ${sql} AS "isSo"`)).rows[0].isSo !== true) await sleep(50);
+    /** Polls until the SQL condition, or the other one, is true. */
+    const until = async (sql: string, other = () => false): Promise<void> => {
+      while (!other() && (await pool.query(`SELECT ${sql} AS "isSo"`)).rows[0].isSo !== true) await sleep(50);
     };
     const reset = () =>
       pool.query(
         'DROP TABLE IF EXISTS numbers, ebbmark_inputs, ebbmark_rejects, ebbmark_pipelines; CREATE TABLE numbers (n int)',
       );
 
-    test(`${KILLS} × kill -9 over ${FILES} files lose no record and store none twice`, async () => {
+    test(`${KILLS} × kill -9 over ${FILES} files lose no record and store none twice`, KILLING, async () => {
       await reset();
       const { url } = await serveWith(['--store', tempStore()]);
       const client = new Client(url);
@@ -90,13 +94,14 @@ describe.skipIf(noPostgres !== null)(
         };
         await Promise.all(Array.from({ length: count }, (_, index) => publish(killed * count + index)));
         const victim = killed % PIPELINES;
-        await running.get(pipelines[victim]!);
-        // Kill the pipeline at a random moment.
+        // The other pipelines may take all messages.
+        await until(areDone((killed + 1) * count), () => writing.has(pipelines[victim]!));
+        // Kill the pipeline at a random moment of its work. A kill during its start would test nothing.
         await sleep(random.next() * 400);
         await kill(pipelines[victim]!);
         pipelines[victim] = start(url, options);
       }
-      await until(`(SELECT count(*) = ${FILES} FROM ebbmark_inputs WHERE state = 'done')`);
+      await until(areDone(FILES));
       const { rows } = await pool.query(
         'SELECT count(*)::int AS stored, count(DISTINCT n)::int AS different FROM numbers',
       );

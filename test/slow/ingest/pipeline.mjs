@@ -5,6 +5,7 @@ import pg from 'pg';
 
 const { url, connection, commitTimeoutMs, pauseMs } = JSON.parse(process.argv[2]);
 const pool = new pg.Pool(connection);
+let hasWritten = false;
 const pipeline = new Pipeline({
   name: 'numbers',
   from: topic(url, 'numbers/*'),
@@ -13,6 +14,8 @@ const pipeline = new Pipeline({
   into: postgres(pool),
   async write(records, client) {
     await client.query('INSERT INTO numbers (n) SELECT unnest($1::int[])', [records]);
+    if (!hasWritten) process.send('writing');
+    hasWritten = true;
     if (pauseMs > 0) await client.query('SELECT pg_sleep($1)', [pauseMs / 1_000]);
   },
   commitTimeoutMs,
@@ -25,8 +28,6 @@ const pipeline = new Pipeline({
   },
 });
 process.once('SIGTERM', () => pipeline.drain());
-const running = pipeline.run();
-process.send('running');
-await running;
+await pipeline.run();
 await pool.end();
 process.disconnect();
