@@ -79,6 +79,10 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   ready_since bigint,                  -- No ready task has waited since before this time. Null: none is ready.
   leased_at bigint,                    -- The time of the last lease, for the topic's limits.
   settled_at bigint,                   -- The time of the last settlement, for the topic's limits.
+  last_lease_call bigint,              -- The number of the topic's last lease call that took a task of this log.
+  lane bigint,                         -- The lane in the active index: the tier of the waiting tasks, or 12. Null: the log is idle.
+  listed_at bigint,                    -- When the log entered its lane.
+  timer_at bigint,                     -- The entry in the timer index: the owner loads the topic at this time. Null: never.
   open_ranges text,                    -- Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.
   trim_marks text,                     -- When the completion cursor passed which id, for retention: [time, id, …, time].
   settings text,                       -- The topic's settings as JSON, without defaults.
@@ -170,13 +174,20 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
--- Counts of completed tasks below a prefix.
+-- The counts of the tasks below a prefix. The row of the prefix "*" also describes the indexes of its shard.
 CREATE TABLE IF NOT EXISTS ebbmark.prefix_count (
   prefix text,                         -- As in the table prefix.
   shard bigint,                        -- Each shard counts its own topics.
   version bigint,                      -- 1 for a new row. Each change adds 1.
+  topics bigint,                       -- The number of active topics.
+  ready bigint,                        -- The number of ready tasks.
+  delayed bigint,                      -- The number of tasks that wait for their due time.
+  leased bigint,                       -- The number of leased tasks.
+  dead bigint,                         -- The number of dead letters.
   done bigint,                         -- The number of completed tasks.
-  generation bigint,                   -- The generation of the prefix in which the count began.
+  generation bigint,                   -- The generation of the prefix in which the count of completed tasks began.
+  lanes bigint,                        -- For "*": the lanes of the active index that were ever used, as a bit set.
+  timers_from bigint,                  -- For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.
   PRIMARY KEY ((prefix), shard)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
@@ -194,6 +205,19 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
   repairs text,                        -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at bigint,               -- The time of the last repair. Null: there was none.
   PRIMARY KEY ((part), shard)
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
+
+-- The feeder's place in the active index, for recent selections of topics. A restart goes on from there.
+CREATE TABLE IF NOT EXISTS ebbmark.round (
+  shard bigint,                        -- Each shard has its own rounds.
+  slot bigint,                         -- A hash of the selection. A later selection with the same hash takes the row over.
+  version bigint,                      -- 1 for a new row. Each change adds 1.
+  selection text,                      -- The priorities and the prefix that leases ask for.
+  after_topic text,                    -- The last topic that has had its turn.
+  started_at bigint,                   -- When the round began.
+  PRIMARY KEY ((shard), slot)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
@@ -252,13 +276,27 @@ CREATE TABLE IF NOT EXISTS ebbmark.api_key (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
--- The index of active logs. A new owner of a shard reads it to find the topics that have work.
+-- The active index: the logs that have rows. Leases find topics here that are not in memory.
 CREATE TABLE IF NOT EXISTS ebbmark.active (
   shard int,                           -- The shard of the topic.
+  lane bigint,                         -- See checkpoint.lane.
   topic text,                          -- The topic of the log.
   tier bigint,                         -- The tier of the log.
-  PRIMARY KEY ((shard), topic, tier)
-) WITH comment = 'Leveled compaction: a failover reads whole partitions. No grace: tombstones go at once, and a pointer that comes back only costs a read.'
+  listed_at bigint,                    -- When the log entered the lane.
+  PRIMARY KEY ((shard, lane), topic, tier)
+) WITH comment = 'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once, and an entry that comes back only costs a read.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 0;
+
+-- The timer index: when the owner must load which topic. The owner reads it forwards, and drops whole partitions
+-- behind it.
+CREATE TABLE IF NOT EXISTS ebbmark.wake (
+  shard int,                           -- The shard of the topic.
+  period bigint,                       -- timer_at in whole hours.
+  timer_at bigint,                     -- See checkpoint.timer_at. The row stays when that column changes.
+  topic text,                          -- The topic to load.
+  PRIMARY KEY ((shard, period), timer_at, topic)
+) WITH comment = 'Leveled compaction: partitions are read in ranges, and dropped whole. No grace: nobody reads a partition that comes back.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 0;
 

@@ -73,6 +73,10 @@ CREATE TABLE checkpoint (
   ready_since INTEGER,                 -- No ready task has waited since before this time. Null: none is ready.
   leased_at INTEGER,                   -- The time of the last lease, for the topic's limits.
   settled_at INTEGER,                  -- The time of the last settlement, for the topic's limits.
+  last_lease_call INTEGER NOT NULL,    -- The number of the topic's last lease call that took a task of this log.
+  lane INTEGER,                        -- The lane in the active index: the tier of the waiting tasks, or 12. Null: the log is idle.
+  listed_at INTEGER,                   -- When the log entered its lane.
+  timer_at INTEGER,                    -- The entry in the timer index: the owner loads the topic at this time. Null: never.
   open_ranges TEXT,                    -- Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.
   trim_marks TEXT,                     -- When the completion cursor passed which id, for retention: [time, id, …, time].
   PRIMARY KEY (topic, tier)
@@ -166,14 +170,32 @@ CREATE TABLE prefix (
   PRIMARY KEY (prefix)
 ) STRICT, WITHOUT ROWID;
 
--- Counts of completed tasks below a prefix.
+-- The counts of the tasks below a prefix. The row of the prefix "*" also describes the indexes of its shard.
 CREATE TABLE prefix_count (
   prefix TEXT NOT NULL,                -- As in the table prefix.
   shard INTEGER NOT NULL,              -- Each shard counts its own topics.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  topics INTEGER NOT NULL,             -- The number of active topics.
+  ready INTEGER NOT NULL,              -- The number of ready tasks.
+  delayed INTEGER NOT NULL,            -- The number of tasks that wait for their due time.
+  leased INTEGER NOT NULL,             -- The number of leased tasks.
+  dead INTEGER NOT NULL,               -- The number of dead letters.
   done INTEGER NOT NULL,               -- The number of completed tasks.
-  generation INTEGER NOT NULL,         -- The generation of the prefix in which the count began.
+  generation INTEGER NOT NULL,         -- The generation of the prefix in which the count of completed tasks began.
+  lanes INTEGER NOT NULL,              -- For "*": the lanes of the active index that were ever used, as a bit set.
+  timers_from INTEGER,                 -- For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.
   PRIMARY KEY (prefix, shard)
+) STRICT, WITHOUT ROWID;
+
+-- The feeder's place in the active index, for recent selections of topics. A restart goes on from there.
+CREATE TABLE round (
+  shard INTEGER NOT NULL,              -- Each shard has its own rounds.
+  slot INTEGER NOT NULL,               -- A hash of the selection. A later selection with the same hash takes the row over.
+  version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  selection TEXT NOT NULL,             -- The priorities and the prefix that leases ask for.
+  after_topic TEXT NOT NULL,           -- The last topic that has had its turn.
+  started_at INTEGER NOT NULL,         -- When the round began.
+  PRIMARY KEY (shard, slot)
 ) STRICT, WITHOUT ROWID;
 
 -- The completion scanner's progress. The owner of each shard walks one slice of the checkpoint table.
@@ -256,8 +278,11 @@ CREATE TABLE loose (
   PRIMARY KEY (name)
 ) STRICT, WITHOUT ROWID;
 
--- Active logs. A starting server reads this index to find the topics that have work.
-CREATE INDEX checkpoint_active ON checkpoint (topic, tier) WHERE trimmed < next_id OR delayed > 0;
+-- The active index: the logs that have rows. Leases find topics here that are not in memory.
+CREATE INDEX checkpoint_active ON checkpoint (lane, topic, listed_at) WHERE lane IS NOT NULL;
+
+-- The timer index: when the server must load which topic.
+CREATE INDEX checkpoint_timer ON checkpoint (timer_at, topic) WHERE timer_at IS NOT NULL;
 
 -- Message ids by the end of their dedup window, for their deletion.
 CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL;

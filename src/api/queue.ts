@@ -32,11 +32,11 @@ export type * from './types.ts';
 export interface EnqueueOptions {
   /** Makes it safe to repeat the call: tasks without a message id get one from this key and their position in the call. */
   readonly idempotencyKey?: string;
-  /** The prefixes of the caller's API key, set by the HTTP server. When memory is short, large tenants are refused first. */
-  readonly tenant?: readonly string[];
 }
 
-export interface EnqueueManyOptions extends Pick<EnqueueOptions, 'tenant'> {
+export interface EnqueueManyOptions {
+  /** The prefixes of the caller's API key, set by the HTTP server. Each key has its own producers. */
+  readonly tenant?: readonly string[];
   /** Makes it safe to repeat the call, whole or in parts. */
   readonly producer?: Producer | undefined;
   /** The position of each task in the original call, set by a server that passes on a part of it. */

@@ -9,28 +9,29 @@ import { timetableOf } from '../api/cron.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
+import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
-import type { AuditableStore, Scanned } from '../storage/auditable-store.ts';
+import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
 import { type Change, delayedAfter } from '../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
   isActive,
   isContentRef,
-  type KeyOf,
   type MessageRow,
   type Rows,
 } from '../storage/tables.ts';
 import { type Gap, GapFinder } from './gaps.ts';
+import { wrongSums } from './prefix-sums.ts';
 import { type AuditReport, type Fault, Findings, type Rules } from './report.ts';
 
 /** docs/audit.md explains these rules. */
 export const RULES = {
   'missing-checkpoint': ['lost', 'a log has tasks but no checkpoint, so no server loads it'],
-  'unlisted-log': ['lost', 'the index of active logs lacks a log with tasks, so no server loads it'],
+  'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
@@ -41,6 +42,7 @@ export const RULES = {
   'cursor-order': ['disorder', 'the order trimmed ≤ completion ≤ scan ≤ next id is broken'],
   'wrong-cursor': ['disorder', 'a cursor has passed a task that waits or is leased'],
   'wrong-count': ['disorder', 'the counts of a checkpoint differ from its tasks'],
+  'wrong-sum': ['lost', 'the sums of a prefix differ from its checkpoints, so leases may skip its topics'],
 } as const satisfies Rules;
 type Rule = keyof typeof RULES;
 
@@ -75,6 +77,7 @@ class StoreAudit {
   readonly #findings: Findings;
   #entries = 0;
   #messages = 0;
+  #areCheckpointsRight = true;
 
   constructor(store: AuditableStore, options: AuditOptions) {
     this.#store = store;
@@ -83,15 +86,16 @@ class StoreAudit {
   }
 
   async run(): Promise<AuditReport> {
-    for await (const page of this.#pages('checkpoint')) {
+    for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
       for (const log of page) await (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log));
     }
     await this.#findMissingCheckpoints();
-    for await (const page of this.#pages('message')) await this.#checkMessages(page);
-    for await (const row of this.#all('topic')) await this.#checkSettings('topic', row.topic, row);
-    for await (const row of this.#all('prefix')) await this.#checkSettings('prefix', row.prefix, row);
-    for await (const { name, topic, pattern, timeZone } of this.#all('schedule')) {
+    await this.#checkSums();
+    for await (const page of scanPages(this.#store, 'message')) await this.#checkMessages(page);
+    for await (const row of scanRows(this.#store, 'topic')) await this.#checkSettings('topic', row.topic, row);
+    for await (const row of scanRows(this.#store, 'prefix')) await this.#checkSettings('prefix', row.prefix, row);
+    for await (const { name, topic, pattern, timeZone } of scanRows(this.#store, 'schedule')) {
       const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
       if (fault !== null) this.#report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
     }
@@ -113,6 +117,17 @@ class StoreAudit {
     for (const { topic, tier } of await checkpoints.unindexed(logs.filter(isActive))) {
       this.#report('unlisted-log', { topic, tier }, 'the index does not have it', null);
       if (this.#options.repair) await checkpoints.reindex({ topic, tier });
+    }
+  }
+
+  /** Checks the sums of prefixes. They follow from the checkpoints, so the check waits until those are right. */
+  async #checkSums(): Promise<void> {
+    if (!this.#areCheckpointsRight) return;
+    for await (const { before, after } of wrongSums(this.#store)) {
+      const { topics, ready, delayed, leased, dead } = after;
+      const detail = `in shard ${after.shard} they are ${JSON.stringify({ topics, ready, delayed, leased, dead })}`;
+      this.#report('wrong-sum', { topic: after.prefix }, detail, null);
+      await this.#repair({ table: 'prefixCount', before, after });
     }
   }
 
@@ -139,7 +154,7 @@ class StoreAudit {
       const [from, to] = tally.gap;
       this.#report('missing-tasks', { topic, tier, id: from }, `tasks ${from} to ${to - 1}`, 'restore a backup');
     }
-    if (faults.length === 0) return;
+    if (faults.length === 0) return this.#write(log, {}, []);
     const end = Math.max(nextId, tally.end);
     const untouched = Math.min(tally.untouched ?? end, end);
     const unsettled = Math.min(tally.unsettled ?? untouched, untouched);
@@ -165,7 +180,8 @@ class StoreAudit {
       if (rows.length < PAGE) break;
       from = delayedAfter(rows.at(-1)!);
     }
-    await this.#write(log, tally, countFaults(log, tally));
+    const faults = countFaults(log, tally);
+    await this.#write(log, faults.length === 0 ? {} : tally, faults);
   }
 
   /** Finds logs that have tasks, but no checkpoint. */
@@ -179,10 +195,11 @@ class StoreAudit {
     const row: CheckpointRow = {
       ...{ topic, tier, version: 1, nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0, ...NO_COUNTS },
       ...{ largeBytes: 0, largeUntil: 0, leasedAt: null, settledAt: null, openRanges: null, trimMarks: null },
+      ...{ lastLeaseCall: 0, lane: null, listedAt: null, timerAt: null },
     };
     this.#report('missing-checkpoint', { topic, tier }, 'it has no row', null);
-    if (!this.#options.repair) return;
     await this.#repair({ table: 'checkpoint', before: null, after: row });
+    if (!this.#options.repair) return;
     await (tier === DELAYED_TIER ? this.#checkDelayed(row) : this.#checkLog(row));
   }
 
@@ -227,13 +244,18 @@ class StoreAudit {
     patch: Partial<CheckpointRow>,
     faults: readonly (readonly [Rule, string])[],
   ): Promise<void> {
-    if (faults.length === 0) return;
     const { topic, tier } = log;
+    const ofEntries = faults.length === 0 ? entryFault(log) : null;
+    if (faults.length === 0 && ofEntries === null) return;
     for (const [rule, detail] of faults) this.#report(rule, { topic, tier }, detail, null);
+    if (ofEntries !== null) this.#report('unlisted-log', { topic, tier }, ofEntries, null);
+    const row = { ...log, ...patch, openRanges: null, version: log.version + 1 };
+    // The timer makes the next owner load the topic at once, which corrects its entries.
+    const now = isActive(row) ? this.#store.now() : null;
     await this.#repair({
       table: 'checkpoint',
       before: log,
-      after: { ...log, ...patch, openRanges: null, version: log.version + 1 },
+      after: { ...row, lane: laneOf(row, false), listedAt: now, timerAt: now },
     });
   }
 
@@ -328,19 +350,7 @@ class StoreAudit {
 
   async #repair(change: Change): Promise<void> {
     if (this.#options.repair) await this.#store.commit([change], []);
-  }
-
-  async *#pages<T extends Scanned>(table: T): AsyncGenerator<readonly Rows[T][]> {
-    for (let after: Rows[T] | null = null; ; ) {
-      const page: readonly Rows[T][] = await this.#store.scan(table, after as KeyOf<T> | null, PAGE);
-      yield page;
-      if (page.length < PAGE) return;
-      after = page.at(-1)!;
-    }
-  }
-
-  async *#all<T extends Scanned>(table: T): AsyncGenerator<Rows[T]> {
-    for await (const page of this.#pages(table)) yield* page;
+    else if (change.table === 'checkpoint') this.#areCheckpointsRight = false;
   }
 }
 

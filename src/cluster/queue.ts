@@ -228,7 +228,8 @@ export class ClusterQueue extends QueueBase implements Queue {
   status(): QueueStatus {
     if (this.#self.session === null) {
       return {
-        ...{ startedAt: this.#startedAt, store: 'not reached yet', space: null, activeTopics: 0, topicMemory: 0 },
+        ...{ startedAt: this.#startedAt, store: 'not reached yet', space: null, activeTopics: 0 },
+        ...{ residentTopics: 0, topicMemory: 0, timerLagMs: 0 },
         ...{ shards: { owned: 0, total: 0 }, servers: 1, ready: 0, delayed: 0, leased: 0, dead: 0 },
         ...{ oldestReadyMs: null, waiting: 0, ...new Counters() },
       };

@@ -34,12 +34,24 @@ export const KNOBS = {
   nameChunk: 1_000,
   /** The page size of the completion scanner's walk. It must exceed the 13 rows that one topic can have. */
   scannerPageRows: 200,
-  /** The page size for loading active topics from a shared store. It is small, so calls during a failover wait less. */
+  /** The number of topics that one step loads through an index. */
+  indexPageTopics: 200,
+  /** The number of parked topics that a selection may add to the ready topics after a lease has found too few. */
+  admittedTopics: 100,
+  /** The maximum number of selections for which the feeder keeps its place in memory. */
+  selections: 2_000,
+  /** The index entries of a loaded topic are exact for this many commits. A busier topic keeps stale entries longer. */
+  exactCommits: 4,
+  /** A timer in the store that has fired is replaced after this time, if its topic is still busy. */
+  timerRenewalMs: 15_000,
+  /** The page size for lists in a shared store. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,
 
   // ── The Cassandra store
   /** The number of task ids in one partition. */
   segmentSize: SEGMENT_SIZE,
+  /** The time that one partition of the timer index covers. */
+  timerPeriodMs: 3_600_000,
   /** The number of record slots in a journal. Kept low, so that a failover can read them all quickly. */
   journalRecords: 64,
   /** The page size for reading a journal. Eight records have a few megabytes. */

@@ -76,3 +76,18 @@ export function checkSelector(topic: unknown, path = '/topic'): { readonly text:
   }
   return { text: checkTopic(topic, path), prefix: false };
 }
+
+/** Moves surrogates above all other code units, where their code points are. */
+const codePointRank = (unit: number): number => (unit < 0xd800 ? unit : unit < 0xe000 ? unit + 0x2000 : unit - 0x800);
+
+/** Compares names as the databases do: by their bytes in UTF-8. The operator `<` would sort emoji before U+E000. */
+export function compareNames(a: string, b: string): number {
+  for (let i = 0; i < a.length && i < b.length; i++) {
+    const [one, other] = [a.charCodeAt(i), b.charCodeAt(i)];
+    if (one !== other) return codePointRank(one) - codePointRank(other);
+  }
+  return a.length - b.length;
+}
+
+/** A text that sorts after a name, and before all later names. Names have no control characters. */
+export const afterName = (name: string): string => `${name}\u0001`;

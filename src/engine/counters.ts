@@ -20,6 +20,9 @@ export class Counters {
   firingsMissed = 0;
   scannedRows = 0;
   repairs = 0;
+  loads = 0;
+  evictions = 0;
+  rounds = 0;
 }
 
 export interface Statistics {

@@ -5,17 +5,14 @@
  * and a rollback restores rows and derived state together.
  */
 import assert from 'node:assert';
-import type { Clock } from '../api/environment.ts';
-import type { TopicCounts } from '../api/queue.ts';
 import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
-import { countTransition, type Statistics } from './counters.ts';
-import type { Activity } from './history/activity.ts';
-import type { LeaseIndex } from './scheduling/lease-index.ts';
+import { countTransition } from './counters.ts';
+import type { Engine } from './engine.ts';
 import { hasOpenMark } from './scheduling/retention.ts';
-import type { Listeners, Scheduler } from './scheduling/scheduler.ts';
+import type { Listeners } from './scheduling/scheduler.ts';
 import {
   advanceCursors,
   applyDelayedChange,
@@ -26,20 +23,10 @@ import {
 } from './state/checkpoints.ts';
 import { assertCheckpoint, invariant } from './state/invariants.ts';
 import { OpenTasks } from './state/open-tasks.ts';
-import { COUNT_NAMES } from './state/prefixes.ts';
-import type { RowChange, State, StateObserver } from './state/state.ts';
+import type { RowChange, StateObserver } from './state/state.ts';
 import { isFailure, isPurged, isSettled } from './state/task-row.ts';
 import { configOf, type Log, type Topic } from './state/topic.ts';
 import { UNRECORDED } from './util/deadlines.ts';
-
-/** The parts of the engine that hold derived state. */
-interface Parts extends Statistics {
-  readonly env: Clock;
-  readonly state: State;
-  readonly scheduler: Scheduler;
-  readonly leases: LeaseIndex;
-  readonly activity: Activity;
-}
 
 type TaskChange = RowChange & { readonly table: 'task'; readonly after: TaskRow; readonly topic: Topic };
 
@@ -48,10 +35,10 @@ const isCounted = <T extends Task>(topic: Topic, row: T | null): row is T =>
   row !== null && !isSettled(row) && !isPurged(topic, row);
 
 export class DerivedState implements StateObserver {
-  readonly #engine: Parts;
+  readonly #engine: Engine;
   readonly #on: Listeners;
 
-  constructor(engine: Parts, on: Listeners) {
+  constructor(engine: Engine, on: Listeners) {
     this.#engine = engine;
     this.#on = on;
   }
@@ -83,31 +70,42 @@ export class DerivedState implements StateObserver {
 
   onTopicRolledBack(topic: Topic): void {
     this.#engine.scheduler.restore(topic);
+    this.#engine.timerReader.track(topic);
   }
 
   onQuarantined(topic: Topic): void {
     this.#engine.scheduler.remove(topic);
+    this.#engine.timerReader.track(topic);
     this.#on.damaged(topic);
   }
 
   onEvicted(topic: Topic): void {
-    this.#engine.scheduler.remove(topic);
-    this.#engine.leases.deleteTopic(topic);
+    const { scheduler, leases, shards, feeder, counters } = this.#engine;
+    scheduler.remove(topic);
+    leases.deleteTopic(topic);
+    shards.onEvicted(topic);
+    feeder.onEvicted(topic);
+    counters.evictions++;
   }
 
   /** Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree. @param open its open tasks */
   onLoaded(topic: Topic, open: readonly TaskRow[]): void {
-    const { state, scheduler } = this.#engine;
-    const counts = topic.counts();
-    for (const name of COUNT_NAMES) topic.prefix.add(name, counts[name]);
+    const { state, scheduler, timerReader, indexEntries, counters } = this.#engine;
+    counters.loads++;
     try {
       for (const log of topic.logs) this.#onLogLoaded(log, open);
       invariant(topic.own !== FALLBACK_SETTINGS, { topic: topic.name }, 'its settings are not a JSON object');
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }
-    scheduler.restore(topic);
+    // A load must not let a topic jump the feeder's round.
+    topic.isParked = topic.hasReady(null);
     state.residents.update(topic);
+    scheduler.restore(topic);
+    timerReader.track(topic);
+    if (topic.damage !== null) return;
+    if (topic.row?.purging === 1) this.#on.purgesDue([topic.name]);
+    if (topic.logs.some(indexEntries.isMisplaced)) indexEntries.correct(topic);
   }
 
   /** Moves the cursors of a log past settled tasks, once their rows are cached. @returns how far the scan cursor moved */
@@ -143,14 +141,7 @@ export class DerivedState implements StateObserver {
     if (row.era === era) return;
     const counts = topic.counts();
     for (const log of topic.logs) applyPurge(state, log);
-    for (const name of ['ready', 'delayed', 'dead'] as const) this.#addToPrefixes(topic, name, -counts[name]);
-  }
-
-  #addToPrefixes(topic: Topic, name: keyof TopicCounts, amount: number): void {
-    topic.prefix.add(name, amount);
-    this.#engine.state.undo.record(() => {
-      if (!topic.isHandedOver) topic.prefix.add(name, -amount);
-    });
+    for (const name of ['ready', 'delayed', 'dead'] as const) state.editPrefixes(topic).add(name, -counts[name]);
   }
 
   #onTaskChanged(change: TaskChange): void {
@@ -163,25 +154,33 @@ export class DerivedState implements StateObserver {
     applyTaskChange(state, log, before, after);
     const needsMark = isSettled(after) || log.scanCursor > scanCursor + 1;
     if (needsMark && !hasOpenMark(log, after.changedAt)) scheduler.retention.mark(log, env.now());
-    this.#replaceInTotals(log, before, after);
+    this.#updateSums(log, before, after);
+    this.#replaceLease(log, before, after);
     countTransition(this.#engine, before, after, 1);
     this.#engine.activity.count(topic, before, after, 1);
     state.undo.record(this.#restoreTotals, change);
   }
 
   readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {
-    // After a shard handover there is nothing to undo: the handover has removed the whole topic from the totals.
-    if (!topic.isHandedOver) this.#replaceInTotals(topic.log(after.tier), after, before);
+    // After a shard handover there is nothing to undo: the handover has removed all leases of the topic.
+    if (!topic.isHandedOver) this.#replaceLease(topic.log(after.tier), after, before);
     countTransition(this.#engine, before, after, -1);
     this.#engine.activity.count(topic, before, after, -1);
   };
 
-  /** Replaces a task in the sums of its prefixes and in the lease index. Swapping the two rows gives the inverse. */
-  #replaceInTotals(log: Log, from: TaskRow | null, to: TaskRow | null): void {
-    const { prefix } = log.topic;
-    const isDead = log.tier === DEAD_TIER;
-    if (isCounted(log.topic, from)) prefix.add(isDead ? 'dead' : countNameOf(from), -1);
-    if (isCounted(log.topic, to)) prefix.add(isDead ? 'dead' : countNameOf(to), 1);
+  #updateSums({ topic, tier }: Log, before: TaskRow | null, after: TaskRow): void {
+    const nameOf = (row: TaskRow | null) =>
+      !isCounted(topic, row) ? null : tier === DEAD_TIER ? 'dead' : countNameOf(row);
+    const from = nameOf(before);
+    const to = nameOf(after);
+    if (from === to) return;
+    const prefix = this.#engine.state.editPrefixes(topic);
+    if (from !== null) prefix.add(from, -1);
+    if (to !== null) prefix.add(to, 1);
+  }
+
+  /** Replaces a task in the lease index. Swapping the two rows gives the inverse. */
+  #replaceLease(log: Log, from: TaskRow | null, to: TaskRow | null): void {
     if (from?.status === to?.status) return;
     if (from?.status === 'leased') this.#engine.leases.delete(log, from.id);
     if (to?.status === 'leased') this.#engine.leases.add(log, to);
@@ -205,7 +204,7 @@ export class DerivedState implements StateObserver {
     assert(row !== null);
     const topic = state.topic(row.topic);
     applyDelayedChange(state, topic.log(DELAYED_TIER), before, after);
-    this.#addToPrefixes(topic, 'delayed', Number(isCounted(topic, after)) - Number(isCounted(topic, before)));
+    state.editPrefixes(topic).add('delayed', Number(isCounted(topic, after)) - Number(isCounted(topic, before)));
     if (before === null) {
       this.#engine.activity.count(topic, null, row, 1);
       state.undo.record(() => this.#engine.activity.count(topic, null, row, -1));

@@ -23,6 +23,10 @@ import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
 import { Activity } from './history/activity.ts';
 import { Loader } from './loader.ts';
+import { Feeder } from './parking/feeder.ts';
+import { IndexEntries } from './parking/index-entries.ts';
+import { Shards } from './parking/shards.ts';
+import { TimerReader } from './parking/timer-reader.ts';
 import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
@@ -45,7 +49,7 @@ const USUAL_LOADS = 4;
 const MAX_DECISION_BYTES = 32 * STEP_BYTES;
 /** After an outage of the store or a failover, no lease runs out for this long. */
 const LEASE_GRACE_MS = 10_000;
-const DEFAULT_IDLE_TOPICS = 10_000;
+const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic' | 'recentEvents' | 'backlogs'> {
@@ -65,8 +69,15 @@ export interface EngineOptions
   readonly recordsHistory?: boolean;
   /** The maximum size of a payload or a result. The default is 1 MiB. */
   readonly maxPayloadBytes?: number | null;
-  /** The maximum number of idle topics that stay resident. The default is 10,000. */
-  readonly idleTopics?: number;
+  /** The maximum number of idle or parked topics that stay resident. The default is 10,000. */
+  readonly spareTopics?: number;
+}
+
+export interface EngineListeners extends Listeners {
+  schedulesDue(names: readonly string[]): void;
+  /** The timer reader has work in these shards. */
+  shardsDue(shards: readonly number[]): void;
+  feederFailed(error: unknown): void;
 }
 
 export class Engine {
@@ -83,8 +94,10 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly leases = new LeaseIndex();
-  /** The shards whose active topics are all resident. */
-  readonly loadedShards = new Set<number>();
+  readonly shards = new Shards(this);
+  readonly indexEntries = new IndexEntries(this);
+  readonly timerReader: TimerReader;
+  readonly feeder: Feeder;
   readonly counters = new Counters();
   readonly measures = new Measures();
   readonly activity = new Activity();
@@ -93,10 +106,10 @@ export class Engine {
   readonly schedules: TimerQueue<string>;
   #leaseGraceUntil = 0;
 
-  constructor(store: Store, env: EngineOptions, on: Listeners & { schedulesDue(names: readonly string[]): void }) {
+  constructor(store: Store, env: EngineOptions, on: EngineListeners) {
     const {
       cacheBytes = MAX_CACHE_BYTES,
-      idleTopics = DEFAULT_IDLE_TOPICS,
+      spareTopics = DEFAULT_SPARE_TOPICS,
       topicBytes = Number.POSITIVE_INFINITY,
     } = env;
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
@@ -104,22 +117,29 @@ export class Engine {
     this.store = timed;
     this.env = env;
     const derived = new DerivedState(this, on);
-    const residents = new Residents({ shards: store.shards, cacheBytes, idleTopics }, (topic) =>
-      derived.onEvicted(topic),
+    const residents = new Residents(
+      { shards: store.shards, cacheBytes, topicBytes, spareTopics },
+      { mayEvict: (topic) => this.indexEntries.mayEvict(topic), onEvicted: (topic) => derived.onEvicted(topic) },
     );
     const state = new State(residents, derived, this.owns);
-    const woken = (): void => void this.commits.join();
     this.derived = derived;
     this.state = state;
-    this.scheduler = new Scheduler(state.topics, new Retention(state, store), env, { ...on, woken });
+    this.scheduler = new Scheduler(state.topics, new Retention(state, store), env, {
+      ...on,
+      woken: () => void this.commits.join(),
+      admits: (topic) => this.feeder.admits(topic),
+      admitted: (topic) => residents.update(topic),
+    });
     this.loader = new Loader({ store: timed, state, owns: this.owns, onLoaded: derived.onLoaded.bind(derived) });
     this.commits = new GroupCommit(timed, state, env, {
-      beforeSend: () => this.scheduler.waiters.serve(),
+      beforeSend: () => this.#beforeSend(),
       durable: (wasLate) => this.#onDurable(wasLate),
       rolledBack: (error, wasLate) => this.#onRolledBack(error, wasLate),
     });
     this.schedules = new TimerQueue(env, on.schedulesDue);
-    this.memory = new MemoryBudget(topicBytes, residents, this.schedules);
+    this.timerReader = new TimerReader(this, on.shardsDue);
+    this.feeder = new Feeder(this, on.feederFailed);
+    this.memory = new MemoryBudget(residents, this.schedules);
     this.topicScan = new TopicScan(state, this.scheduler, env);
     this.queryCache = new QueryCache(env.monotonic);
     this.writeAhead = new ContentWriteAhead(store);
@@ -155,7 +175,8 @@ export class Engine {
           unpin?.();
           this.writeAhead.end(decide);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
-          else if (state.hasChanges) void commits.join(writtenBytes);
+          // Eviction runs only after commits.
+          else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
         // The call may now wait for another call's write. It releases its memory reservation, which that call may need.
@@ -231,7 +252,12 @@ export class Engine {
 
   /** Whether the engine knows without a read that a topic has no tasks, not even settled ones. */
   hasNoTasks(topic: string): boolean {
-    return !this.state.topics.has(topic) && this.loadedShards.has(shardOfRow('topic', { topic }, this.store.shards));
+    return !this.state.topics.has(topic) && this.shards.loaded.has(shardOfRow('topic', { topic }, this.store.shards));
+  }
+
+  /** Whether all active topics of the whole store are resident and none is parked. */
+  get hasLoadedAll(): boolean {
+    return this.shards.loaded.size === this.store.shards;
   }
 
   /** Whether this server owns the shard of a row. */
@@ -243,7 +269,7 @@ export class Engine {
   /** Hides the topics of all shards that this server no longer owns, and evicts them in steps. Flush the commits first. */
   handOver(): void {
     const isLost = (shard: number): boolean => this.store.owns?.(shard) === false;
-    for (const shard of this.loadedShards) if (isLost(shard)) this.loadedShards.delete(shard);
+    this.shards.leave(isLost);
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
@@ -267,7 +293,17 @@ export class Engine {
   /** Ends all waiting lease calls, and cancels all timers. */
   stop(): void {
     this.schedules.stop();
+    this.timerReader.stop();
+    this.feeder.stop();
     this.scheduler.stop();
+  }
+
+  #beforeSend(): void {
+    const { waiters } = this.scheduler;
+    waiters.serve();
+    this.indexEntries.update();
+    // That update may have woken calls, which must wait for the next commit.
+    if (waiters.hasWoken) this.env.soon(() => void this.commits.join());
   }
 
   #onDurable(wasLate: boolean): void {
@@ -276,7 +312,7 @@ export class Engine {
       // The engine gave no tasks to lease calls while the store was down, so they must try again.
       this.scheduler.waiters.wakeAll();
     }
-    this.state.residents.evict(this.commits.inFlight, this.memory.isTight);
+    this.state.residents.evict(this.commits.inFlight);
   }
 
   #onRolledBack(error: unknown, wasLate: boolean): void {

@@ -58,17 +58,17 @@ export class Loader {
    */
   async load(requests: readonly LoadRequest[], maxBytes = Number.POSITIVE_INFINITY): Promise<number> {
     const loaded = { bytes: 0, maxBytes };
-    await Promise.all(mergedByTable(requests).map((request) => this.#load(request, loaded)));
+    const topics = requests.flatMap((request) => ('topic' in request ? request.topic : []));
+    const others = mergedByTable(requests).map((request) => this.#load(request, loaded));
+    await Promise.all(topics.length === 0 ? others : [this.#shareTopics([...new Set(topics)]), ...others]);
     return loaded.bytes;
   }
 
-  /**
-   * Loads many topics with few reads. It shares reads that are in flight. With a second read of a topic, the older result could
-   * arrive last.
-   */
-  async loadTopics(names: readonly string[]): Promise<void> {
-    const loading = this.#loadTopics(names.filter((name) => !this.#reads.has(name)));
-    await Promise.all([loading, ...names.map((name) => this.#share(name, () => loading))]);
+  /** Makes the root prefix of a shard resident, unless the shard goes to another server meanwhile. */
+  async loadRoot(shard: number): Promise<void> {
+    const { state, owns } = this.#context;
+    const key = { prefix: '*', shard };
+    while (owns('prefixCount', key) && state.prefixes.find(key) === undefined) await this.#loadPrefix(key);
   }
 
   /** Reads the tasks of a log from an id on, past the cache. It reads at most `count` ids, and fewer if their rows are large. */
@@ -114,9 +114,20 @@ export class Loader {
 
   async #load(request: LoadRequest, loaded: LoadedBytes): Promise<unknown> {
     if ('written' in request) return request.written;
-    if ('topic' in request) return this.#share(request.topic, () => this.#loadTopics([request.topic]));
     if ('table' in request) return this.#loadKeys(request, loaded);
-    return this.#share(request.log, () => this.#loadRange(request, loaded));
+    return 'log' in request && this.#share(request.log, () => this.#loadRange(request, loaded));
+  }
+
+  /** Loads many topics with few reads. It joins reads in flight: with a second read of a topic, the older result could win. */
+  #shareTopics(names: readonly string[]): Promise<unknown> {
+    const inFlight = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
+    const unread = names.filter((name) => !this.#reads.has(name));
+    if (unread.length === 0) return Promise.all(inFlight);
+    const loading = this.#loadTopics(unread).finally(() => {
+      for (const name of unread) this.#reads.delete(name);
+    });
+    for (const name of unread) this.#reads.set(name, loading);
+    return Promise.all([loading, ...inFlight]);
   }
 
   /** Reads rows by their keys. Large rows take several reads, each within `STEP_BYTES`. */
@@ -169,12 +180,11 @@ export class Loader {
   }
 
   #countToRead({ log, from, limit }: RangeRequest): number {
-    const { cache, activeCount } = this.#context.state.residents;
+    const { cache, usedCount } = this.#context.state.residents;
     const rowBytes = ROW_BYTES + (log.largeBytesAt(from) || log.bytes / (log.ready + 1));
-    const readAhead = Math.min(
-      KNOBS.readAheadTasks,
-      Math.floor(cache.maxBytes / 2 / Math.max(1, activeCount) / rowBytes),
-    );
+    const share = Math.floor(cache.maxBytes / 2 / Math.max(1, usedCount) / rowBytes);
+    // A parked topic is usually evicted before its next turn.
+    const readAhead = log.topic.isParked ? 0 : Math.min(KNOBS.readAheadTasks, share);
     return Math.min(Math.max(limit, readAhead), rowsWithinBytes(log, from), log.nextId - from);
   }
 
@@ -230,7 +240,7 @@ export class Loader {
     for (;;) {
       const missing = names.flatMap((name) => state.prefixes.missing(name));
       if (missing.length === 0) break;
-      await Promise.all(missing.map((key) => this.#share(`${key.shard}/${key.prefix}`, () => this.#loadPrefix(key))));
+      await Promise.all(missing.map((key) => this.#loadPrefix(key)));
     }
     return names.map((name, index) => {
       const own = checkpoints[index] ?? [];
@@ -241,9 +251,9 @@ export class Loader {
   async #loadPrefix(key: KeyOf<'prefixCount'>): Promise<void> {
     const { store, state } = this.#context;
     this.#checkOwner('prefixCount', key);
-    await this.#read(
-      () => store.read('prefixCount', [key]),
-      ([row]) => state.prefixes.adopt(key, row ?? null),
+    const read = () => store.read('prefixCount', [key]);
+    await this.#share(`${key.shard}/${key.prefix}`, () =>
+      this.#read(read, ([row]) => state.prefixes.adopt(key, row ?? null)),
     );
   }
 

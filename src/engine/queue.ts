@@ -24,7 +24,7 @@ import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { formatLeaseToken } from '../core/lease-token.ts';
-import { FencedError, pagesOf, type Store } from '../storage/store.ts';
+import { FencedError, type Store } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
@@ -39,6 +39,7 @@ import { endLeasesOfKeys } from './queries/workers.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
+import type { Prefix } from './state/prefixes.ts';
 import { readLarge } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 import type { Topic } from './state/topic.ts';
@@ -79,7 +80,7 @@ export class EngineQueue extends QueueBase implements Queue {
       changed: (topic) => {
         if (this.#events.isIdle || topic.unsettled > 0) return;
         this.#events.notify(`drained/${topic.name}`);
-        for (let { prefix } = topic; prefix.isDrained && prefix.parent !== null; prefix = prefix.parent) {
+        for (let prefix: Prefix | null = topic.prefix; prefix?.isDrained; prefix = prefix.parent) {
           this.#events.notify(`drained/${prefix.key.prefix}`);
         }
       },
@@ -88,6 +89,9 @@ export class EngineQueue extends QueueBase implements Queue {
       delayedDue: (topics) => this.#services.delayedPromoter.add(topics),
       waitingDue: (topics) => this.#services.taskExpirer.add(topics),
       trimsDue: (topics) => this.#services.logTrimmer.add(topics),
+      purgesDue: (topics) => this.#services.purgeFinisher.add(topics),
+      shardsDue: (shards) => this.#services.timerReader.add(shards.map(String)),
+      feederFailed: (err) => warn({ err }, 'failed to read the index of active topics; will retry'),
       schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
     this.#services = createServices({
@@ -113,19 +117,11 @@ export class EngineQueue extends QueueBase implements Queue {
     return queue;
   }
 
-  /** Loads the active topics of shards that this server has taken over. */
+  /** Begins to serve shards that this server has taken over. */
   async loadShards(shards: readonly number[]): Promise<void> {
-    const { store, state } = this.#engine;
-    if (store.owns !== undefined) this.#engine.extendLeaseGrace();
-    for (const shard of shards) {
-      for await (const page of pagesOf(store, 'checkpoint', shard)) {
-        const names = [...new Set(page.map(({ topic }) => topic))];
-        await this.#engine.loader.loadTopics(names.filter((name) => !state.topics.has(name)));
-        // Resumes interrupted purges, also for topics that a call had loaded before this page.
-        this.#services.purgeFinisher.add(names.filter((name) => state.topics.get(name)?.row?.purging === 1));
-      }
-      if (store.owns?.(shard) ?? true) this.#engine.loadedShards.add(shard);
-    }
+    if (this.#engine.store.owns !== undefined) this.#engine.extendLeaseGrace();
+    const behind = await this.#engine.shards.enter(shards);
+    this.#services.timerReader.add(behind.map(String));
     if (shards.includes(0)) await setScheduleTimers(this.#engine);
   }
 
@@ -220,15 +216,17 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   status(): QueueStatus {
-    const { store, state, scheduler, counters, topicScan, memory, env } = this.#engine;
+    const { store, state, scheduler, counters, topicScan, timerReader, env } = this.#engine;
     const since = topicScan.readySince();
-    const { ready, delayed, leased, dead } = state.prefixes.all;
+    const { topics, ready, delayed, leased, dead } = state.prefixes.sums;
     return {
       startedAt: this.#startedAt,
       store: store.description,
       space: store.file?.space() ?? null,
-      activeTopics: state.residents.activeCount,
-      topicMemory: memory.usedBytes / memory.limitBytes,
+      activeTopics: topics,
+      residentTopics: state.topics.size,
+      topicMemory: state.residents.bytes / Math.max(1, state.residents.limits.topicBytes),
+      timerLagMs: timerReader.lagMs,
       shards: { owned: store.shards, total: store.shards },
       servers: 1,
       ...{ ready, delayed, leased, dead },
@@ -249,7 +247,7 @@ export class EngineQueue extends QueueBase implements Queue {
 
   /** The number of leased tasks. */
   get leasedCount(): number {
-    return this.#engine.state.prefixes.all.leased;
+    return this.#engine.state.prefixes.leased;
   }
 
   busiest: Queue['busiest'] = () => this.#run(() => busiest(this.#engine));

@@ -19,3 +19,19 @@ export function sumOfRepairs(parts: readonly Repairs[]): Repairs {
   for (const part of parts) for (const kind of Object.keys(sum) as (keyof Repairs)[]) sum[kind] += part[kind];
   return sum;
 }
+
+/** How long after its due time work counts as overdue. */
+const OVERDUE_MS = 1_000;
+
+export const isOverdue = (at: number | null, now: number): boolean => at !== null && at + OVERDUE_MS <= now;
+
+/** Overdue work that no service is handling, or a missing index entry. */
+export interface Symptom {
+  readonly kind: keyof Repairs;
+  readonly topic: string;
+  /** Identifies the symptom within its topic. It also appears in the log message. */
+  readonly what: string;
+  /** Two examinations have seen the same symptom if these values are identical. */
+  readonly evidence: readonly unknown[];
+  repair(): unknown;
+}

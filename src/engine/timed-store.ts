@@ -16,7 +16,9 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     close: () => store.close(),
     read: (table, keys) => call('read', () => store.read(table, keys)),
     readRange: (table, from, limit) => call('read_range', () => store.readRange(table, from, limit)),
-    readPage: (table, shard, after, limit) => call('read_page', () => store.readPage(table, shard, after, limit)),
+    readPage: (table, after, limit) => call('read_page', () => store.readPage(table, after, limit)),
+    readActive: (shard, lanes, from, limit) => call('read_page', () => store.readActive(shard, lanes, from, limit)),
+    readTimers: (shard, from, limit) => call('read_page', () => store.readTimers(shard, from, limit)),
     commit: (changes, trimmed) => {
       // An empty commit is only an ordering barrier, so it is not measured.
       if (changes.length === 0 && trimmed.length === 0) return store.commit(changes, trimmed);

@@ -5,12 +5,32 @@ export type Scanned = Exclude<Table, 'task' | 'delayed' | 'content'>;
 
 /** A store whose tables can be read whole. The audit needs this. */
 export interface AuditableStore extends Store {
-  /** The rows after a key in the store's order, including idle checkpoints. Fewer than `limit` rows mean the end. */
+  /** The rows after a key in the store's order. Fewer than `limit` rows mean the end. */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /**
    * Yields each log that has tasks, perhaps twice. It reads the tasks themselves, and does not trust the checkpoints.
    */
   logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>>;
+}
+
+const SCAN_PAGE_ROWS = 1_000;
+
+/** Yields a whole table, page by page. */
+export async function* scanPages<T extends Scanned>(
+  store: AuditableStore,
+  table: T,
+): AsyncGenerator<readonly Rows[T][]> {
+  for (let after: Rows[T] | null = null; ; ) {
+    const page: readonly Rows[T][] = await store.scan(table, after as KeyOf<T> | null, SCAN_PAGE_ROWS);
+    yield page;
+    if (page.length < SCAN_PAGE_ROWS) return;
+    after = page.at(-1)!;
+  }
+}
+
+/** Yields a whole table, row by row. */
+export async function* scanRows<T extends Scanned>(store: AuditableStore, table: T): AsyncGenerator<Rows[T]> {
+  for await (const page of scanPages(store, table)) yield* page;
 }
 
 const LAST = Number.MAX_SAFE_INTEGER;

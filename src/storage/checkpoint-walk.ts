@@ -1,4 +1,4 @@
-/** The part of the `Store` interface that the completion scanner uses: a walk over all checkpoints, and a check of the index. */
+/** The part of the `Store` interface that the completion scanner uses: a walk over all checkpoints, and a check of the indexes. */
 import type { CheckpointRow, KeyOf } from './tables.ts';
 
 export interface CheckpointPage {
@@ -10,18 +10,18 @@ export interface CheckpointPage {
 
 export interface CheckpointWalk {
   /**
-   * Reads a page of one slice of the checkpoint table, bypassing the index of active logs. There are as many slices as shards,
+   * Reads a page of one slice of the checkpoint table, bypassing the indexes. There are as many slices as shards,
    * but a slice can hold topics of any shard.
    * @param after `next` of the previous page. Null: the first page
    * @param limit the maximum number of rows. It must exceed the 13 rows that one topic can have
    */
   page(slice: number, after: string | null, limit: number): Promise<CheckpointPage>;
   /**
-   * Returns those of the logs that are active but have no index entry. Only the owner of a log gets a reliable answer: other
-   * servers cannot tell a missing entry from one that is not written yet.
+   * Returns those of the logs whose checkpoint names an entry that an index lacks. Only the owner of a log gets a reliable
+   * answer: other servers cannot tell a missing entry from one that is not written yet.
    */
   unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly KeyOf<'checkpoint'>[]>;
-  /** Adds an active log to the index. Only the owner of the log may call this. */
+  /** Writes the index entries of a log again. Only the owner of the log may call this. */
   reindex(log: KeyOf<'checkpoint'>): Promise<void>;
 }
 

@@ -1,26 +1,26 @@
 /** The store in memory, for tests, the simulator and `ebbmark/testing`. Its content ends with the process. */
 import { SEGMENT_SIZE } from '../core/bounds.ts';
+import { compareNames } from '../core/names.ts';
 import { type AuditableStore, logsInOrder } from './auditable-store.ts';
 import { afterTopic, type CheckpointWalk, wholeTopics } from './checkpoint-walk.ts';
 import {
+  type ActiveEntry,
+  type ActivePage,
+  activePage,
+  compareTimers,
+  type TimerEntry,
+  type TimerPage,
+  timerPage,
+} from './indexes.ts';
+import {
   type Change,
   FencedError,
-  type Listed,
   type Paged,
   StoreDamagedError,
   StoreUnavailableError,
   type TrimmedRange,
 } from './store.ts';
-import {
-  type CheckpointRow,
-  isActive,
-  isContentRef,
-  type KeyOf,
-  type Rows,
-  TABLES,
-  type Table,
-  type TaskRow,
-} from './tables.ts';
+import { type CheckpointRow, isContentRef, type KeyOf, type Rows, TABLES, type Table, type TaskRow } from './tables.ts';
 
 /** The size above which content gets its own row. The same value as on SQLite. */
 const LARGE_BYTES = 4_096;
@@ -53,12 +53,31 @@ export class MemoryTables {
     return partition.slice(first, first + limit);
   }
 
-  /** The rows after a key, across partitions. It skips idle checkpoints unless `includesIdle` is set. */
-  page(table: Table, after: object | null, limit: number, includesIdle = false): readonly Row[] {
-    const isShown = (row: Row): boolean => includesIdle || table !== 'checkpoint' || isActive(row as CheckpointRow);
-    const rows = [...this.#tables[table].values()].flat().filter(isShown);
+  /** The rows after a key, across partitions. */
+  page(table: Table, after: object | null, limit: number): readonly Row[] {
+    const rows = [...this.#tables[table].values()].flat();
     const later = after === null ? rows : rows.filter((row) => compareWhole(table, row, after) > 0);
     return later.sort((a, b) => compareWhole(table, a, b)).slice(0, limit);
+  }
+
+  /** See `Indexes.readActive`. It has no index, and searches all checkpoints. */
+  active(lanes: readonly number[], from: string, limit: number): ActivePage {
+    const entries: ActiveEntry[] = [];
+    for (const logs of this.#tables.checkpoint.values() as Iterable<readonly CheckpointRow[]>) {
+      const log = logs.find(({ lane }) => lane !== null && lanes.includes(lane));
+      if (log && compareNames(log.topic, from) >= 0) entries.push({ topic: log.topic, listedAt: log.listedAt! });
+    }
+    return activePage(entries.sort((a, b) => compareNames(a.topic, b.topic)).slice(0, limit), limit);
+  }
+
+  /** See `Indexes.readTimers`. */
+  timers(from: TimerEntry, limit: number): TimerPage {
+    const entries: TimerEntry[] = [];
+    for (const logs of this.#tables.checkpoint.values() as Iterable<readonly CheckpointRow[]>) {
+      for (const { timerAt, topic } of logs)
+        if (timerAt !== null && compareTimers({ timerAt, topic }, from) >= 0) entries.push({ timerAt, topic });
+    }
+    return timerPage(entries.sort(compareTimers).slice(0, limit), limit);
   }
 
   /** Applies all changes or none. @throws StoreDamagedError if a row has another version than `before` */
@@ -168,19 +187,23 @@ export class MemoryStore implements AuditableStore {
     return this.#tables.from(table, from, limit) as readonly Rows[T][];
   }
 
-  async readPage<T extends Paged>(
-    table: T,
-    _shard: number,
-    after: KeyOf<T> | null,
-    limit: number,
-  ): Promise<readonly Listed[T][]> {
+  async readActive(_shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
     this.#checkOpen();
-    return this.#tables.page(table, after, limit) as readonly Rows[T][];
+    return this.#tables.active(lanes, from, limit);
+  }
+
+  async readTimers(_shard: number, from: TimerEntry, limit: number): Promise<TimerPage> {
+    this.#checkOpen();
+    return this.#tables.timers(from, limit);
+  }
+
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
+    return this.scan(table, after, limit);
   }
 
   async scan<T extends Table>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
     this.#checkOpen();
-    return this.#tables.page(table, after, limit, true) as readonly Rows[T][];
+    return this.#tables.page(table, after, limit) as readonly Rows[T][];
   }
 
   /** This store has no index that could lack a log. */

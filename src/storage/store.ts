@@ -20,6 +20,7 @@
  */
 import { KNOBS } from '../core/knobs.ts';
 import type { CheckpointWalk } from './checkpoint-walk.ts';
+import type { Indexes } from './indexes.ts';
 import type { KeyOf, Rows, Table } from './tables.ts';
 
 /** The change of one row, from its stored state `before` to `after`. Null: the row does not exist. */
@@ -39,14 +40,8 @@ export interface TrimmedRange {
   readonly to: number;
 }
 
-/**
- * The rows that `readPage` returns. For checkpoints it returns the keys of all active logs, and perhaps of some idle
- * ones.
- */
-export interface Listed extends Pick<Rows, 'prefix' | 'schedule' | 'apiKey'> {
-  readonly checkpoint: KeyOf<'checkpoint'>;
-}
-export type Paged = keyof Listed;
+/** The tables that `readPage` lists. Their rows belong to no topic, and are in shard 0. */
+export type Paged = 'prefix' | 'schedule' | 'apiKey';
 
 export interface DelayedPage {
   readonly rows: readonly Rows['delayed'][];
@@ -54,7 +49,7 @@ export interface DelayedPage {
   readonly next: KeyOf<'delayed'> | null;
 }
 
-export interface Store {
+export interface Store extends Indexes {
   /** The name of the store in messages and on the status page. It has no secrets. */
   readonly description: string;
   /** The number of shards. 1: only one process can open the store. */
@@ -69,7 +64,7 @@ export interface Store {
   readonly file: StoreFile | null;
   /** Payloads and results above this size get their own row (`ContentRow`). Infinity: the driver handles them. */
   readonly largeBytes: number;
-  /** Reads the whole checkpoint table and checks its index, for the completion scanner and the audit. */
+  /** Reads the whole checkpoint table and checks its indexes, for the completion scanner and the audit. */
   readonly checkpoints: CheckpointWalk;
   /** The time, in milliseconds since 1970. All servers of a store share this clock. It never goes back. */
   now(): number;
@@ -97,16 +92,10 @@ export interface Store {
   readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
 
   /**
-   * Reads one page of a shard's rows, in the store's order. Prefixes, schedules and API keys are in shard 0. Fewer than
-   * `limit` rows mean the end.
+   * Reads one page of a table, in the store's order. Fewer than `limit` rows mean the end.
    * @param after the last row of the previous page. Null: the first page
    */
-  readPage<T extends Paged>(
-    table: T,
-    shard: number,
-    after: KeyOf<T> | null,
-    limit: number,
-  ): Promise<readonly Listed[T][]>;
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
 
   /**
    * Stores all changes or none. Each row may occur only once, with its final state. An empty commit is an ordering
@@ -143,11 +132,10 @@ export const SCHEDULES_PER_READ = 16;
 export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
   table: T,
-  shard = 0,
-): AsyncGenerator<readonly Listed[T][]> {
+): AsyncGenerator<readonly Rows[T][]> {
   const limit = table === 'schedule' ? SCHEDULES_PER_READ : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
-    const page: readonly Listed[T][] = await store.readPage(table, shard, after, limit);
+    const page: readonly Rows[T][] = await store.readPage(table, after, limit);
     yield page;
     if (page.length < limit) return;
     after = page.at(-1) as KeyOf<T>;

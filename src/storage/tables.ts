@@ -83,6 +83,10 @@ const DEFINITIONS = {
       readySince: ['integer?', 'No ready task has waited since before this time. Null: none is ready.'],
       leasedAt: ['integer?', "The time of the last lease, for the topic's limits."],
       settledAt: ['integer?', "The time of the last settlement, for the topic's limits."],
+      lastLeaseCall: ['integer', "The number of the topic's last lease call that took a task of this log."],
+      lane: ['integer?', 'The lane in the active index: the tier of the waiting tasks, or 12. Null: the log is idle.'],
+      listedAt: ['integer?', 'When the log entered its lane.'],
+      timerAt: ['integer?', 'The entry in the timer index: the owner loads the topic at this time. Null: never.'],
       openRanges: ['text?', 'Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.'],
       trimMarks: ['text?', 'When the completion cursor passed which id, for retention: [time, id, …, time].'],
     },
@@ -163,15 +167,35 @@ const DEFINITIONS = {
     },
   },
   prefixCount: {
-    about: 'Counts of completed tasks below a prefix.',
+    about: 'The counts of the tasks below a prefix. The row of the prefix "*" also describes the indexes of its shard.',
     key: ['prefix', 'shard'],
     within: 0,
     columns: {
       prefix: ['text', 'As in the table prefix.'],
       shard: ['integer', 'Each shard counts its own topics.'],
       version: VERSION,
+      topics: ['integer', 'The number of active topics.'],
+      ready: ['integer', 'The number of ready tasks.'],
+      delayed: ['integer', 'The number of tasks that wait for their due time.'],
+      leased: ['integer', 'The number of leased tasks.'],
+      dead: ['integer', 'The number of dead letters.'],
       done: ['integer', 'The number of completed tasks.'],
-      generation: ['integer', 'The generation of the prefix in which the count began.'],
+      generation: ['integer', 'The generation of the prefix in which the count of completed tasks began.'],
+      lanes: ['integer', 'For "*": the lanes of the active index that were ever used, as a bit set.'],
+      timersFrom: ['integer?', 'For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.'],
+    },
+  },
+  round: {
+    about: "The feeder's place in the active index, for recent selections of topics. A restart goes on from there.",
+    key: ['shard', 'slot'],
+    within: 0,
+    columns: {
+      shard: ['integer', 'Each shard has its own rounds.'],
+      slot: ['integer', 'A hash of the selection. A later selection with the same hash takes the row over.'],
+      version: VERSION,
+      selection: ['text', 'The priorities and the prefix that leases ask for.'],
+      afterTopic: ['text', 'The last topic that has had its turn.'],
+      startedAt: ['integer', 'When the round began.'],
     },
   },
   scanner: {
@@ -279,6 +303,7 @@ export type ProducerRow = RowOf<'producer'>;
 export type TopicRow = RowOf<'topic'>;
 export type PrefixRow = RowOf<'prefix'>;
 export type PrefixCountRow = RowOf<'prefixCount'>;
+export type RoundRow = RowOf<'round'>;
 export type ScannerRow = RowOf<'scanner'>;
 export type HistoryRow = RowOf<'history'>;
 export type ApiKeyRow = RowOf<'apiKey'>;
@@ -318,7 +343,7 @@ export const expires = (table: Table): table is 'message' | 'producer' => table 
 /** The tier of the checkpoint that counts a topic's delayed tasks. */
 export const DELAYED_TIER = DEAD_TIER + 1;
 
-/** A log is active while it has tasks, or rows that await deletion. A starting server loads only active logs. */
+/** A log is active while it has tasks, or rows that await deletion. */
 export const isActive = ({
   nextId,
   trimmed,
@@ -336,7 +361,8 @@ export const contentBytes = (content: Content | null): number =>
 
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
-  if (table === 'prefixCount' || table === 'scanner' || table === 'producer') return (key as KeyOf<'scanner'>).shard;
+  const isOfShard = table === 'prefixCount' || table === 'scanner' || table === 'producer' || table === 'round';
+  if (isOfShard) return (key as KeyOf<'scanner'>).shard;
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey' || table === 'history';
   return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }

@@ -14,7 +14,7 @@ const row = (topic: string, version: number): TopicRow => ({
 });
 
 test('rows that cannot be written move to the record that overwrites theirs', async () => {
-  const buffer = new RowBuffer(() => 0);
+  const buffer = new RowBuffer(() => 0, 1);
   const records: (readonly Write[])[] = [];
   const commit = (before: TopicRow | null, after: TopicRow): void => {
     const time = 10 * (records.length + 1);
@@ -60,7 +60,7 @@ const writeAll = (buffer: RowBuffer, meanwhile = (): void => {}) =>
   Promise.all([...buffer.due(Number.POSITIVE_INFINITY, 0)].map((one) => buffer.write(one, async () => meanwhile())));
 
 test('a row stays for a read that began before its last write, also when an earlier read ends', async () => {
-  const buffer = new RowBuffer(() => 0);
+  const buffer = new RowBuffer(() => 0, 1);
   const ends: (() => void)[] = [];
   const read = () => buffer.during(() => new Promise<void>((resolve) => ends.push(resolve)));
   change(buffer, null, row('t', 1));
@@ -78,7 +78,7 @@ test('a row stays for a read that began before its last write, also when an earl
 });
 
 test('a record that takes over a write in flight also carries the changes after that write', () => {
-  const buffer = new RowBuffer(() => 0);
+  const buffer = new RowBuffer(() => 0, 1);
   const purging = { ...row('t', 2), purging: 1 };
   change(buffer, row('t', 1), purging);
   for (const one of buffer.due(Number.POSITIVE_INFINITY, 0)) void buffer.write(one, () => new Promise(() => {}));
@@ -90,7 +90,7 @@ test('a record that takes over a write in flight also carries the changes after 
 });
 
 test('a partition that changes during each of its writes does not fill the store', async () => {
-  const buffer = new RowBuffer(() => 0);
+  const buffer = new RowBuffer(() => 0, 1);
   change(buffer, null, row('t', 1));
   const { bytes } = buffer;
   for (let version = 1; version < 10; version++) {

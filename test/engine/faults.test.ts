@@ -155,7 +155,7 @@ test('a refused commit leaves nothing behind', async () => {
 
 test('settled tasks are deleted, though the store refuses that at first', async () => {
   const server = new Server();
-  const queue = await server.start({ idleTopics: 0 });
+  const queue = await server.start({ spareTopics: 0 });
   const { store } = server;
   await queue.configure('a', { retentionMs: 300_000 });
   await queue.enqueue('a', { payload: 1 });

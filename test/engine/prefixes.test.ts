@@ -74,7 +74,7 @@ test('counts of a prefix are exact after refused commits, restarts, and eviction
     expect(await server.queue.topic('crawl/even/*')).toMatchObject({ counts: { ready: 0, delayed: 10 }, done: 10 });
     expect(await server.queue.topic('*')).toMatchObject({ counts: { ready: 10, delayed: 20 }, done: 10 });
     await server.queue.stop();
-    await server.start({ idleTopics: 0 });
+    await server.start({ spareTopics: 0 });
   }
   await server.pass(60_100);
   expect(await work(server, ['*'])).toBe(30);

@@ -45,7 +45,7 @@ class Comparison {
 
   async restart(): Promise<void> {
     await this.server.queue?.stop();
-    await this.server.start(this.random.chance(0.5) ? { cacheBytes: 1, idleTopics: 0 } : {});
+    await this.server.start(this.random.chance(0.5) ? { cacheBytes: 1, spareTopics: 0 } : {});
   }
 
   async enqueue(): Promise<void> {

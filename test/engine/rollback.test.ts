@@ -57,6 +57,7 @@ class AbortingEngine extends Engine {
     super(store, env, {
       ...{ tasksDue: ignore, delayedDue: ignore, waitingDue: ignore, trimsDue: ignore, schedulesDue: ignore },
       ...{ leaseEnded: record, settled: record, failed: record, changed: record, damaged: record },
+      ...{ purgesDue: ignore, shardsDue: ignore, feederFailed: ignore },
     });
     this.events = events;
     this.#store = store;
@@ -83,9 +84,9 @@ class AbortingEngine extends Engine {
     );
     const dump = () => ({
       topics: [...state.topics.values()].map(fieldsOf),
-      all: { ...state.prefixes.all },
+      sums: state.prefixes.sums,
       leases: [...this.leases.all()].sort((a, b) => a.topic.localeCompare(b.topic) || a.tier - b.tier || a.id - b.id),
-      totals: [this.leases.countOf(KEY.id), state.residents.bytes, state.residents.activeCount],
+      totals: [this.leases.countOf(KEY.id), state.residents.bytes, state.residents.usedCount],
       counters: { ...this.counters, waits: this.measures.wait.count, successes: this.measures.ageAtSuccess.count },
     });
     const [before, events] = [dump(), this.events.length];

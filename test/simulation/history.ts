@@ -96,6 +96,8 @@ export interface History {
   readonly calls: readonly AnyCall[];
   /** True if the run had no faults. The rules on timing and fairness apply only then. */
   readonly calm: boolean;
+  /** Whether the servers evict topics that have tasks. Absent: they do not. */
+  readonly evicts?: boolean;
   /** The maximum time between a delayed task's due time and its becoming ready. */
   readonly delayedLateMs: number;
   /** The wall-clock time at simulation time 0. */

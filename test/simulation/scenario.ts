@@ -47,6 +47,8 @@ export interface Scenario {
   readonly servers: number;
   readonly shards: number;
   readonly knobs: Partial<Knobs>;
+  /** The budget for resident topics. A topic takes 1,000 to 3,000 bytes. */
+  readonly topicBytes: number;
   /** The faults that the nemesis chooses from, and the mean interval between two of them. */
   readonly keyspaceFaults: readonly KeyspaceFault[];
   readonly keyspaceFaultEveryMs: number;
@@ -141,6 +143,8 @@ const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
   schedules: 0,
 };
 
+export const ALL_TOPICS_FIT = 2 ** 30;
+
 const ALL_PRIORITIES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
 /** Multipliers for the number of tasks in a call. Most exceed 1, so that batches cross segment boundaries. */
@@ -229,6 +233,7 @@ export function drawScenario(
     schedule: random.chance(0.25) || profile === 'schedules' ? drawSchedule(random, hours) : null,
     batchFactor: random.pick(BATCH_FACTORS),
     priorities: random.pick(PRIORITIES),
+    topicBytes: random.pick([0, 0, 3_000, 6_000, ALL_TOPICS_FIT, ALL_TOPICS_FIT]),
   };
 }
 

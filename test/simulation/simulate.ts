@@ -6,7 +6,7 @@ import type { AnyCall, History } from './history.ts';
 import { checkHistory } from './history-checks/check-history.ts';
 import { Phases } from './phases.ts';
 import { Random } from './random.ts';
-import { drawScenario, type Profile, type Scenario, type StoreKind, withOrder } from './scenario.ts';
+import { ALL_TOPICS_FIT, drawScenario, type Profile, type Scenario, type StoreKind, withOrder } from './scenario.ts';
 import type { Deployment } from './world/deployment.ts';
 import { EventLoop } from './world/event-loop.ts';
 import { type FaultCounts, Faults, NO_FAULTS, type Trace } from './world/faults.ts';
@@ -90,6 +90,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
   const history: History = {
     calls: servers.calls,
     calm: scenario.profile === 'calm',
+    evicts: scenario.topicBytes < ALL_TOPICS_FIT,
     delayedLateMs: DELAYED_LATE_MS,
     epoch: EPOCH,
     setup: phases.setup,

@@ -1,16 +1,11 @@
 /** The conformance suite of the store port. A driver's test file only supplies a factory. */
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { shardOf } from '../../src/core/message-keys.ts';
 import type { CheckpointPage } from '../../src/storage/checkpoint-walk.ts';
+import type { ActivePage, TimerEntry, TimerPage } from '../../src/storage/indexes.ts';
 import { type Change, FencedError, type Store, StoreUnavailableError } from '../../src/storage/store.ts';
-import {
-  type ApiKeyRow,
-  type DelayedRow,
-  type KeyOf,
-  type Rows,
-  TABLES,
-  type Table,
-} from '../../src/storage/tables.ts';
+import { type ApiKeyRow, type DelayedRow, type Rows, TABLES, type Table } from '../../src/storage/tables.ts';
 import { common, delayed, log, message, put, task } from './rows.ts';
 
 export interface Opened {
@@ -112,32 +107,68 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(await store.read('task', [other])).toEqual([other]);
     });
 
-    it('shows all active logs of a shard page by page', async () => {
-      const logs = Array.from({ length: 25 }, (_, index) => log(`page ${randomUUID()}`, index % 11));
-      const atRest = logs.map((row) => ({ ...row, topic: `${row.topic}/rest`, trimmed: row.nextId, delayed: 0 }));
-      await write(...[...logs, ...atRest].map((row) => put('checkpoint', null, row)));
-      const changed = { ...logs[0]!, version: 4, delayed: 0, trimmed: logs[0]!.nextId };
-      await write(put('checkpoint', logs.shift()!, changed));
-      expect(await store.readRange('checkpoint', { topic: changed.topic, tier: 0 }, 12)).toEqual([changed]);
-      const found: KeyOf<'checkpoint'>[] = [];
-      for (let shard = 0; shard < store.shards; shard++) {
-        let page: readonly KeyOf<'checkpoint'>[] = [];
-        do {
-          page = await store.readPage('checkpoint', shard, page.at(-1) ?? null, 10);
-          found.push(...page);
-        } while (page.length === 10);
+    it('lists the topics of some lanes in the order of their bytes, before and after a restart', async () => {
+      const names = ['a', '\u{e000}', '😀'].flatMap((letter) =>
+        [1, 2, 3, 4, 5, 6, 7, 8].map((n) => `page ${letter}${n}`),
+      );
+      const logs = names.flatMap((topic, index) => [log(topic, index % 3), log(topic, 7)]);
+      await write(...logs.map((row) => put('checkpoint', null, row)));
+      await write(put('checkpoint', logs[0]!, { ...logs[0]!, version: 4, lane: 12 }));
+      const listed = async (shard: number, lanes: readonly number[]): Promise<readonly string[]> => {
+        const found: string[] = [];
+        for (let from: string | null = 'page '; from?.startsWith('page '); ) {
+          const { entries, next }: ActivePage = await store.readActive(shard, lanes, from, 2);
+          found.push(...entries.map(({ topic }) => topic).filter((topic) => topic.startsWith('page ')));
+          from = next;
+        }
+        return found;
+      };
+      for (const isRestarted of [false, true]) {
+        if (isRestarted) store = await opened.restart();
+        for (let shard = 0; shard < store.shards; shard++) {
+          const own = names.filter((name) => shardOf(name, store.shards) === shard);
+          expect(await listed(shard, [0, 1, 2, 7])).toEqual(own);
+          expect(await listed(shard, [12])).toEqual(own.filter((name) => name === names[0]));
+          expect(await listed(shard, [1])).toEqual(own.filter((name) => names.indexOf(name) % 3 === 1));
+        }
       }
-      // The list may still include an idle log.
-      const listed = found.filter(({ topic }) => topic.startsWith('page') && topic !== changed.topic);
-      const namesOf = (keys: readonly KeyOf<'checkpoint'>[]) =>
-        keys.map(({ topic, tier }) => `${topic} ${tier}`).sort();
-      expect(namesOf(listed)).toEqual(namesOf(logs));
+    });
+
+    it('lists timers by their time, over several hours, before and after a restart', async () => {
+      const start = 1_800_000_000_000;
+      const timers = Array.from({ length: 60 }, (_, index) => ({
+        timerAt: start + (index >> 2) * 1_000_000,
+        topic: `timer ${100 + index}`,
+      }));
+      await write(...timers.map(({ topic, timerAt }) => put('checkpoint', null, { ...log(topic, 5), timerAt })));
+      for (const isRestarted of [false, true]) {
+        if (isRestarted) store = await opened.restart();
+        for (let shard = 0; shard < Math.min(4, store.shards); shard++) {
+          const found: TimerEntry[] = [];
+          for (
+            let from: TimerEntry | null = { timerAt: start, topic: '' };
+            from && from.timerAt <= timers.at(-1)!.timerAt;
+          ) {
+            const { entries, next }: TimerPage = await store.readTimers(shard, from, 3);
+            found.push(...entries);
+            from = next;
+          }
+          expect(found).toEqual(timers.filter(({ topic }) => shardOf(topic, store.shards) === shard));
+        }
+      }
     });
 
     it('walks each checkpoint once, idle ones too, and finds all active ones in the index', async () => {
       const topics = Array.from({ length: 300 }, () => `walk ${randomUUID()}`);
       const active = topics.flatMap((topic) => [log(topic, 1), log(topic, 5)]);
-      const idle = topics.map((topic) => ({ ...log(topic, 9), nextId: 0, trimmed: 0, delayed: 0 }));
+      const idle = topics.map((topic) => ({
+        ...log(topic, 9),
+        nextId: 0,
+        trimmed: 0,
+        delayed: 0,
+        lane: null,
+        timerAt: null,
+      }));
       await write(...[...active, ...idle].map((row) => put('checkpoint', null, row)));
       expect(await store.checkpoints.unindexed([...active, ...idle])).toEqual([]);
       // A restart leaves all rows in the tables.
@@ -261,7 +292,21 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       payload: new Uint8Array([9]),
     },
     prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2 },
-    prefixCount: { prefix: 'crawl/*', shard: 7, version: 5, done: 2 ** 41, generation: 2 },
+    prefixCount: {
+      prefix: 'crawl/*',
+      shard: 7,
+      version: 5,
+      done: 2 ** 41,
+      generation: 2,
+      topics: 1,
+      ready: 2,
+      delayed: 3,
+      leased: 4,
+      dead: 6,
+      lanes: 32,
+      timersFrom: 8,
+    },
+    round: { shard: 0, slot: 999, version: 2, selection: '5:crawl/', afterTopic: topic, startedAt: 3 },
     scanner: {
       ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, lastStartedAt: 4 },
       ...{ lastFinishedAt: 6, repairs: '{"timers":1}', lastRepairAt: 5 },

@@ -58,9 +58,9 @@ export const QueueStatus = Strict({
     ),
   ),
   activeTopics: Count("This server's topics that have tasks, or had some recently."),
-  topicMemory: Real(
-    'The share of the memory for topics that is in use. From 1 on, the server refuses new topics with `store-full`.',
-  ),
+  residentTopics: Count('The topics in memory. The server loads the others when it needs them.'),
+  topicMemory: Real('The share of the cache of topics that is in use. At 1, the server evicts topics.'),
+  timerLagMs: Count('How long the oldest due timer in the store has waited to be read.'),
   shards: Strict(
     { owned: Count(), total: Count() },
     'How many of the shards this server owns. Each topic belongs to one shard.',
@@ -87,6 +87,9 @@ export const QueueStatus = Strict({
   expired: Count(),
   firings: Count('Tasks enqueued by schedules.'),
   firingsMissed: Count('Runs of schedules that were skipped after downtime.'),
+  loads: Count('Topics that the server has loaded into memory.'),
+  evictions: Count('Topics that the server has evicted from memory.'),
+  rounds: Count('Rounds that the feeder has finished over the topics of one shard and selection.'),
   scannedRows: Count('Rows that the completion scanner has read.'),
   repairs: Count('Faults that the completion scanner has repaired on this server.'),
 });

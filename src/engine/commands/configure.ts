@@ -6,6 +6,8 @@ import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { PrefixRow, TopicRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { activeNames } from '../parking/active-names.ts';
+import { withTopics } from '../parking/with-topics.ts';
 import { infoOf, prefix } from '../queries/topic-info.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
@@ -21,14 +23,34 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
       return infoOf(engine, topic);
     });
   }
+  const before = state.prefixes.ownOf(name);
   const changing = engine.execute(() => {
     state.need('prefix', [{ prefix: name }]);
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
     changePrefix(engine, name, { settings: JSON.stringify(own) }, patch.paused === true);
   });
   // Recomputes the topics' timers even if the commit fails, because the new settings were in force until the rollback.
-  await changing.finally(() => engine.topicScan.offer(name));
+  await changing.finally(() => reschedulePrefix(engine, name, before));
   return prefix(engine, name);
+}
+
+/** Makes the topics below a prefix follow its new settings. @param before the prefix's own settings until now */
+export async function reschedulePrefix(engine: Engine, name: string, before: Own): Promise<void> {
+  const { state, feeder, topicScan } = engine;
+  feeder.onSettingsChanged(name);
+  await topicScan.offer(name);
+  const after = state.prefixes.ownOf(name);
+  // The lane of a log depends on `ordered`, and its timer on `retentionMs`. If this walk fails, each topic follows at its next load.
+  if (after.ordered !== before.ordered || after.retentionMs !== before.retentionMs)
+    correctEntries(engine, name).catch(() => {});
+}
+
+async function correctEntries(engine: Engine, prefix: string): Promise<void> {
+  for await (const names of activeNames(engine, { begin: prefix.slice(0, -1) })) {
+    if (engine.scheduler.waiters.isStopped) return;
+    await withTopics(engine, names, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
+    await engine.commits.join();
+  }
 }
 
 /** Applies a patch to the own settings of a topic or prefix. @param all the effective settings, inherited ones included */
@@ -38,7 +60,7 @@ function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
   return paused ? { ...next, paused } : next;
 }
 
-/** @param isUrgent see `MemoryBudget.checkRoomForPrefix` @throws QueueError `store-full` if a new row does not fit */
+/** @param isUrgent see `MemoryBudget.checkRoom` @throws QueueError `store-full` if a new row does not fit */
 export function changePrefix(
   { state, memory }: Engine,
   prefix: string,
@@ -46,7 +68,7 @@ export function changePrefix(
   isUrgent: boolean,
 ): void {
   const row = state.get('prefix', { prefix });
-  if (row === null) memory.checkRoomForPrefix(isUrgent);
+  if (row === null) memory.checkRoom('the settings of more prefixes', isUrgent);
   const { version, settings, generation } = row ?? { version: 0, settings: '{}', generation: 0 };
   state.put('prefix', row, { prefix, version: version + 1, settings, generation, ...patch });
 }

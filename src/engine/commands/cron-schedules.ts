@@ -85,7 +85,7 @@ export async function schedules(
   for (let isMore = true; isMore && page.length < limit; ) {
     if (page.length > 0) await engine.topicScan.pause();
     const count = Math.min(SCHEDULES_PER_READ, limit - page.length);
-    const read = () => engine.store.readPage('schedule', 0, page.at(-1) ?? after, count);
+    const read = () => engine.store.readPage('schedule', page.at(-1) ?? after, count);
     const rows = await withReserved(engine.loader.budget.rows, count * PAYLOAD_BYTES, read);
     page.push(...rows.map(summaryOf));
     isMore = rows.length === count;

@@ -1,10 +1,10 @@
 /** Discards the dead letters of one kind. It works in steps, so that other calls go on in between. */
 
-import { mayUse } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
+import { topicsWithDeadLetters } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { stepsOf } from '../state/steps.ts';
 import { end, isPastRetention, stateOf } from '../state/transitions.ts';
@@ -17,13 +17,9 @@ export async function discardDeadLetters(
 ): Promise<{ readonly discarded: number }> {
   if (typeof reason !== 'string')
     throw invalid('/reason', reason, 'the reason of a group of dead letters', '"timeout"');
-  const { state, env, topicScan } = engine;
-  const names = await topicScan.below(
-    `${prefix}*`,
-    (topic) => topic.counts().dead > 0 && (only === null || mayUse(only, topic.name)),
-  );
+  const { state, env } = engine;
   let discarded = 0;
-  for (const name of names) {
+  for await (const name of topicsWithDeadLetters(engine, prefix, only)) {
     for (const places of stepsOf(await engine.execute(() => state.topic(name).log(DEAD_TIER)))) {
       discarded += await engine.step(() => {
         const now = env.now();

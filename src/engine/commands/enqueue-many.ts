@@ -52,7 +52,7 @@ export async function enqueueMany(
     if (task instanceof QueueError) return refusal(task);
     if (topic.damage !== null) return refusal(damageError(topic));
     isStoreFull ??= store.isFull();
-    return enqueueOne(engine, { topic, now, uids, isStoreFull, tenant }, task, position);
+    return enqueueOne(engine, { topic, now, uids, isStoreFull }, task, position);
   };
   const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
     // A receipt covers a whole call, so each step records the results of the earlier steps again.

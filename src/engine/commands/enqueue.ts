@@ -3,14 +3,14 @@
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
-import { ENQUEUE_TASKS, TIERS } from '../../core/bounds.ts';
+import { ENQUEUE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { DELAYED_TIER, type KeyOf, type MessageRow } from '../../storage/tables.ts';
+import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -46,7 +46,6 @@ export interface Call {
   /** The uid of each task that a run has inserted, by its index in the call. */
   readonly uids: string[];
   readonly isStoreFull: boolean;
-  readonly tenant: EnqueueOptions['tenant'];
 }
 
 export async function enqueue(
@@ -74,7 +73,7 @@ export async function enqueue(
     // Asks the store only in the first run. The task's own large payload may fill the store afterwards, and a second run must
     // not refuse it.
     isStoreFull ??= engine.store.isFull();
-    const call = { topic, now, uids, isStoreFull, tenant: options.tenant };
+    const call = { topic, now, uids, isStoreFull };
     return forAll(checked, (task, index) =>
       task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index),
     );
@@ -105,9 +104,7 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
     if (!isDebounced) return { ...known, replaced: false };
     heldBy = earlier?.status === 'leased' ? earlier.uid : null;
   }
-  const noRoom = call.isStoreFull
-    ? new QueueError('store-full')
-    : (quotaRefusal(topic, task) ?? memoryRefusal(engine, call, task, heldBy !== null));
+  const noRoom = call.isStoreFull ? new QueueError('store-full') : quotaRefusal(topic, task);
   if (noRoom !== null) return refusal(noRoom);
   uids[index] ??= engine.env.ulid(now);
   return { id: insert(engine, call, task, uids[index], message, heldBy), deduplicated: false };
@@ -253,21 +250,6 @@ function isDuplicate(
   if (settledAt === null) return true;
   const windowMs = dedupWindowOf(messageId, topic.settings);
   return onDuplicate !== 'again' && onDuplicate !== 'debounce' && (windowMs === null || now < settledAt + windowMs);
-}
-
-/** Returns an error if the memory budget has no room for the task. Only a task that makes a log active needs room. */
-function memoryRefusal(
-  { memory }: Engine,
-  { topic, tenant }: Call,
-  task: CheckedTask,
-  isHeld: boolean,
-): QueueError | null {
-  if (!memory.isTight) return null;
-  const hasLog = topic.find(tierIn(topic, task.priority))?.isActive;
-  const delayed = topic.find(DELAYED_TIER)?.delayed ?? 0;
-  // The budget already counts a log for each delayed task, up to the number of tiers.
-  const isCounted = task.dueAt === null && !isHeld ? hasLog : delayed >= (hasLog ? 1 : TIERS);
-  return isCounted ? null : memory.refusalOfTopic(tenant);
 }
 
 function quotaRefusal(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {

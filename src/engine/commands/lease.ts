@@ -66,12 +66,13 @@ interface Call {
  */
 export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
   const request = withinKeyShare(engine, asked);
-  const { env, state, scheduler } = engine;
+  const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isLate) {
     // The leases could run out before the worker gets the answer.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
+  engine.memory.checkRoomForLeases();
   const call: Call = {
     request,
     leaseId: env.token() + (request.key?.id ?? ''),
@@ -96,7 +97,8 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
   // A topic with many purged or expired tasks loses its turn, so that the next run reaches other topics.
-  if (call.ended.length >= KNOBS.stepRows) scheduler.readyTopics.countTurns(call.ended.at(-1)!, 1, state.undo);
+  if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
+  state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
   if (call.ended.length + call.skipped > 0) return null;
   checkNotAllDamaged(state, request);
@@ -108,7 +110,7 @@ function withinKeyShare({ state, leases }: Engine, request: CheckedLease): Check
   const { key, max, ahead } = request;
   if (key === undefined) return request;
   const own = leases.countOf(key.id);
-  const room = roomInShare(key, own, state.prefixes.all.leased);
+  const room = roomInShare(key, own, state.prefixes.leased);
   if (room >= max) return request;
   if (room > 0) return { ...request, max: room, ahead: aheadWithin(room, max, ahead) };
   throw new QueueError(
@@ -155,21 +157,22 @@ const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, hist
  */
 function takeByTier(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
-  const { readyTopics } = engine.scheduler;
+  const { feeder } = engine;
   let mayHaveMore = false;
   for (let tier = TIERS - 1; tier >= 0 && !isFull(call); tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    const topics = readyTopics.first({ ...request, tiers: new Set([tier]) }, width);
+    const selection = { ...request, tiers: new Set([tier]) };
+    const topics = feeder.first(selection, width);
     mayHaveMore ||= topics.length === width;
     for (const topic of topics) {
       const share = shareOf(engine, call, topic);
+      const { count } = share;
       take(engine, call, share, topic.settings.ordered ? share.logs : [topic.log(tier)], request.max);
+      if (share.count > count) feeder.countTurns(selection, topic, 1);
       if (isFull(call)) break;
     }
     throwMisses(call);
   }
-  for (const { topic, count } of call.shares.values())
-    if (count > 0) readyTopics.countTurns(topic, 1, engine.state.undo);
   return mayHaveMore;
 }
 
@@ -181,8 +184,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
  */
 function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
-  const { readyTopics } = engine.scheduler;
-  const topics = readyTopics.first(request, width);
+  const { feeder } = engine;
+  const topics = feeder.first(request, width);
   if (topics.length === 0) return false;
   const shares = topics.map((topic) => shareOf(engine, call, topic));
   const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
@@ -194,7 +197,7 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
     if (call.tasks.length === before) break;
   }
   for (const { topic, count } of shares)
-    if (count > 0) readyTopics.countTurns(topic, Math.ceil(count / tasksPerTurn), engine.state.undo);
+    if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
   return topics.length === width;
 }
 
@@ -313,7 +316,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   leased.leaseUntil = leaseUntil;
   leased.changedAt = now;
   state.put('task', row, leased);
-  if (log.lastLeaseCall <= leaseCalls) state.undo.set(log, 'lastLeaseCall', leaseCalls + 1);
+  if (log.lastLeaseCall <= leaseCalls) state.edit(log).lastLeaseCall = leaseCalls + 1;
   call.bytes += taskBytes(row);
   call.tasks.push({
     topic: row.topic,

@@ -10,7 +10,7 @@ import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
-/** How long a call may keep ending purged and expired tasks, even with `waitMs: 0`. */
+/** How long a call may keep ending purged and expired tasks, or searching parked topics, even with `waitMs: 0`. */
 const CLEANUP_MS = 500;
 /** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
 const PEER_OFFER_MS = 200;
@@ -21,6 +21,7 @@ const PEER_OFFER_MS = 200;
  * | state      | the call…                                     | event                                     | next state |
  * | ---------- | --------------------------------------------- | ----------------------------------------- | ---------- |
  * | leasing    | decides, and loads the rows that it needs     | it has leased tasks, or ended stale ones  | committing |
+ * |            |                                               | the feeder may find a task soon           | leasing    |
  * |            |                                               | no task is ready, and time is left        | waiting    |
  * |            |                                               | no task is ready, and the time is over    | answered   |
  * | waiting    | is in line, and decides whenever it is woken  | it has leased tasks, or ended stale ones  | committing |
@@ -70,7 +71,7 @@ class LongPoll {
         const state = this.#state;
         switch (state.name) {
           case 'leasing':
-            await this.#engine.execute(this.#decide, () => false);
+            await this.#lease();
             break;
           case 'waiting':
             await state.wait.ended;
@@ -100,6 +101,15 @@ class LongPoll {
     if (previous.name === 'waiting') previous.wait.close();
   }
 
+  /** Waits for one step of the feeder if it has no topic in line, and decides. */
+  async #lease(): Promise<void> {
+    const filling = this.#engine.feeder.fill(this.#request);
+    if (filling !== null) await filling.catch(() => {});
+    await this.#engine.execute(this.#decide, () => false);
+    // A failed read matters only to a call that has found no task, and would search again.
+    if (this.#state.name === 'leasing') await filling;
+  }
+
   /** Tries to lease, and changes state in the same synchronous step. So no task can arrive before the call is a waiter. */
   readonly #decide = (): void => {
     const tasks = lease(this.#engine, this.#request);
@@ -110,12 +120,18 @@ class LongPoll {
   #onDecided(tasks: readonly LeasedTask[] | null): void {
     if (tasks === null || tasks.length > 0) {
       this.#enter({ name: 'committing', tasks: tasks ?? [], durable: this.#engine.commits.join() });
-    } else if (this.#state.name === 'leasing') {
+    } else if (this.#state.name === 'leasing' && !this.#keepsSearching()) {
       const ms = this.#timeLeft(this.#request.waitMs);
       const caller = { request: this.#request, isPeer: false, serve: () => this.#onWoken() };
       if (ms > 0) this.#enter({ name: 'waiting', wait: addWaiter(this.#engine, caller, ms, this.#signal) });
       else this.#enter({ name: 'answered', tasks: [] });
     }
+  }
+
+  /** Whether a call with little time to wait gives the feeder more time. A call that waits longer is woken by the feeder. */
+  #keepsSearching(): boolean {
+    const request = this.#request;
+    return request.waitMs < CLEANUP_MS && this.#timeLeft(CLEANUP_MS) > 0 && this.#engine.feeder.isSearching(request);
   }
 
   /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
@@ -179,7 +195,14 @@ export async function untilReady(
   request: CheckedLease,
   signal: AbortSignal | undefined,
 ): Promise<readonly number[]> {
-  const { scheduler, env } = engine;
+  const { scheduler, env, feeder } = engine;
+  if (!engine.hasLoadedAll) {
+    await feeder.fill(request);
+    await engine.execute(
+      () => feeder.parkedByName(request),
+      () => false,
+    );
+  }
   let counts = readyByTier(engine, request);
   if (counts.length > 0 || request.waitMs === 0) return counts;
   const serve = (): boolean => {
@@ -195,13 +218,17 @@ export async function untilReady(
   return counts;
 }
 
-function readyByTier({ scheduler }: Engine, request: CheckedLease): readonly number[] {
+/** Counts the ready tasks of a request. A parked topic counts as one task, and so does a named topic that may have been evicted. */
+function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
+  const { scheduler, feeder } = engine;
+  void feeder.fill(request);
   const counts = new Array<number>(TIERS).fill(0);
   let left = request.max;
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    let ready = 0;
-    for (const topic of scheduler.readyTopics.first({ ...request, tiers: new Set([tier]) }, left))
+    const tiers = new Set([tier]);
+    let ready = feeder.countParked({ ...request, tiers }, request.order === 'priority' ? tiers : request.tiers);
+    for (const topic of scheduler.readyTopics.first({ ...request, tiers }, left))
       ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);

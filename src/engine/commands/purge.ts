@@ -13,6 +13,8 @@ import { QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { activeNames } from '../parking/active-names.ts';
+import { withTopics } from '../parking/with-topics.ts';
 import { known } from '../queries/topic-info.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { stepsOf } from '../state/steps.ts';
@@ -21,9 +23,6 @@ import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { changePrefix, changeTopic } from './configure.ts';
-
-/** The number of a prefix's topics that are purged concurrently. */
-const CONCURRENT_PURGES = 100;
 
 /**
  * Purges a topic, or all topics of a prefix.
@@ -44,9 +43,9 @@ export async function purgeTopics(
     await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
-  const topics = await engine.topicScan.below(name);
-  for (let at = 0; at < topics.length; at += CONCURRENT_PURGES) {
-    await Promise.all(topics.slice(at, at + CONCURRENT_PURGES).map((topic) => purgeTopic(topic, false)));
+  for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
+    const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
+    await Promise.all(topics.map((topic) => purgeTopic(topic.name, false)));
   }
   // Frees the message ids last. Otherwise a new task could reuse an id and then be purged, which would block that id again.
   if (forget) await forgetBelow(engine, name);

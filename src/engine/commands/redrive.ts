@@ -10,6 +10,7 @@ import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { topicsWithDeadLetters } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { FRONT_TIER } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
@@ -53,7 +54,7 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
     !isPastRetention(task, env.now()) &&
     (reason === undefined || failureKind(task) === reason);
-  for (const topic of isOfPrefix ? await engine.topicScan.below(name, (topic) => topic.counts().dead > 0) : [name]) {
+  for await (const topic of isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
       await engine.step(() => redriveSome(engine, tally, limit, state.all('task', places).filter(matches)));
       if (tally.redriven === limit) return tally;

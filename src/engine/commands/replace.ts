@@ -28,8 +28,6 @@ export function replace(
   const dueAt = dueAfterReplacement(message, known, task, now);
   if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
     return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
-  const noMemory = engine.memory.refusalOfPriority(topic, known.priority, priority);
-  if (noMemory !== null) return noMemory;
   const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
   if (after > before) {
     const others = { tasks: 0, bytes: topic.waitingBytes - before };

@@ -41,8 +41,6 @@ export function reschedule(
     }
     const dueAt = due ?? task.dueAt;
     const patch = { priority: priority ?? task.priority };
-    const full = engine.memory.refusalOfPriority(topic, task.priority, patch.priority);
-    if (full !== null) throw full;
     const to = dueAt !== null && dueAt > now ? { dueAt } : { tier: tierIn(topic, patch.priority) };
     return describe(state, move(state, task, to, patch, now), now);
   });

@@ -214,8 +214,6 @@ function applyChange(engine: Engine, topic: Topic, row: TaskRow, input: TaskChan
   const { priority, payload } = input;
   const fault = priority === undefined ? null : priorityFault(priority, settings);
   if (fault !== null) throw invalid('/priority', priority, fault, '9');
-  const noMemory = engine.memory.refusalOfPriority(topic, row.priority, priority ?? row.priority);
-  if (noMemory !== null) throw noMemory;
   const change = priority === undefined ? {} : { priority };
   if (payload === undefined) return change;
   const value = encodePayload(payload, '/payload', engine.maxPayloadBytes);

@@ -9,6 +9,7 @@ import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { observe } from '../../core/histogram.ts';
 import type { Task, TaskRow } from '../../storage/tables.ts';
+import type { Prefix } from '../state/prefixes.ts';
 import { isFailure } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { busiest, countEvents, noEvents } from './scopes.ts';
@@ -43,7 +44,7 @@ export class Activity {
     const { topics, prefixes, workers } = this.#intervalAt(after.changedAt);
     const ms = before === null ? 0 : after.changedAt - (change === 'leased' ? before.changedAt : before.leasedAt!);
     add(topics, topic.name, change, ms, by);
-    for (let { prefix } = topic; prefix.parent !== null; prefix = prefix.parent)
+    for (let prefix: Prefix | null = topic.prefix; prefix !== null; prefix = prefix.parent)
       add(prefixes, prefix.key.prefix, change, ms, by);
     if (before === null || (change !== 'completed' && change !== 'failed')) return;
     if (!workers.has(before.worker) && workers.size < TRACKED)

@@ -16,7 +16,9 @@ import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
 import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf } from '../history/rings.ts';
 import { noEvents, sumByScope } from '../history/scopes.ts';
+import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
+import { readSums } from './topic-info.ts';
 
 /** The recorder may be this late before a missing row counts as an idle interval. */
 const LATE_MS = 2 * INTERVAL_MS;
@@ -107,10 +109,12 @@ const periodOf = ({ completed, failed, wait, run }: ScopeEvents): Trend['recent'
   runMs: percentile(run, 0.95),
 });
 
-/** This server's share of the counts of some scopes. It reads only memory: a scope that is not resident has no tasks. */
-export function backlogs({ state }: Engine, { scopes }: { readonly scopes: readonly string[] }): Backlogs {
-  const { prefixes, topics } = state;
-  const partsOf = (scope: string): readonly (TopicCounts | undefined)[] =>
-    isPrefix(scope) ? prefixes.in(scope).map((key) => prefixes.find(key)) : [topics.get(scope)?.counts()];
-  return { counts: scopes.map((scope) => sumOf(partsOf(scope).filter((part) => part !== undefined))) };
+/** This server's share of the counts of some scopes. */
+export async function backlogs(engine: Engine, { scopes }: { readonly scopes: readonly string[] }): Promise<Backlogs> {
+  const countsOf = async (scope: string): Promise<TopicCounts> => {
+    if (isPrefix(scope)) return sumOf((await readSums(engine, scope))());
+    const names = engine.hasNoTasks(scope) ? [] : [scope];
+    return withTopics(engine, names, (topics) => sumOf(topics.map((topic) => topic.counts())));
+  };
+  return { counts: await Promise.all(scopes.map(countsOf)) };
 }

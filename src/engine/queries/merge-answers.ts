@@ -16,6 +16,7 @@ import type {
   WorkerList,
 } from '../../api/queue.ts';
 
+import { compareNames } from '../../core/names.ts';
 import { TOPICS_OF_WORKER } from '../history/activity.ts';
 
 export const SEARCH_RESULTS = 20;
@@ -30,7 +31,7 @@ export const sumOf = (all: readonly TopicCounts[]): TopicCounts => {
 
 export function mergeTopicPages(pages: readonly TopicPage[], { limit = 100 }: { readonly limit?: number }): TopicPage {
   const found = pages.flatMap(({ topics }) => topics);
-  const topics = found.sort((a, b) => (a.topic < b.topic ? -1 : 1)).slice(0, limit);
+  const topics = found.sort((a, b) => compareNames(a.topic, b.topic)).slice(0, limit);
   const hasMore = found.length > limit || pages.some(({ after }) => after !== undefined);
   return hasMore && topics.length > 0 ? { topics, after: topics.at(-1)!.topic } : { topics };
 }

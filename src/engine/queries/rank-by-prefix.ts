@@ -1,11 +1,13 @@
 /** A ranking lists the top-k topics below a prefix in each order: most tasks, longest wait, and so on. One scan fills all orders. */
 
 import { TOPIC_SORTS, type TopicCounts, type TopicPrefix, type TopicSort } from '../../api/queue.ts';
-import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
+import { prefixesOf, sumOfShards } from '../state/prefixes.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
+import { sampleTopics } from './sample-topics.ts';
+import { readSums } from './topic-info.ts';
 
 /** A ranking keeps this many topics for each order. */
 export const RANKED = 100;
@@ -24,11 +26,8 @@ export interface Ranking {
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
   engine.queryCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
-async function rankAll(
-  { topicScan, env, scheduler }: Engine,
-  prefix: string,
-  only: readonly string[] | null,
-): Promise<Ranking> {
+async function rankAll(engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> {
+  const { topicScan, env, scheduler } = engine;
   // Without this pause, a series of short scans would block the event loop.
   await topicScan.pause();
   const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
@@ -56,14 +55,25 @@ async function rankAll(
     }
     if (child.prefix !== '') addTo(child, stats);
   };
-  // The scan for an API key visits only that key's prefixes.
-  for (const begin of only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix)))
-    await topicScan.each(visit, begin);
+  await sampleTopics(engine, prefix, only, visit);
   if (child.topics > 0) prefixes.add(child, child.topics);
   if (prefix === '' && only === null) topicScan.noteReadySince(since);
-  const { topics: count, counts } = sum;
+  const isSampled = !engine.shards.areAllLoaded && only === null;
+  const exact = (sampled: TopicPrefix) => (isSampled ? withStoredSums(engine, sampled) : sampled);
+  const [{ topics: count, counts }, children] = await Promise.all([
+    exact({ ...sum, prefix }),
+    Promise.all(prefixes.take().map(exact)),
+  ]);
   const ranked = first.map(({ order, best }) => [order, best.take()]);
-  return { count, counts, prefixes: prefixes.take(), first: Object.fromEntries(ranked) as Ranking['first'] };
+  return { count, counts, prefixes: children, first: Object.fromEntries(ranked) as Ranking['first'] };
+}
+
+/** Replaces the sums of a sample with those of all topics. The store has them only for prefixes that end with a slash. */
+async function withStoredSums(engine: Engine, sampled: TopicPrefix): Promise<TopicPrefix> {
+  const name = `${sampled.prefix}*`;
+  if (!prefixesOf(sampled.prefix).includes(name)) return sampled;
+  const { topics, ...counts } = sumOfShards((await readSums(engine, name))());
+  return { prefix: sampled.prefix, topics, counts };
 }
 
 /** The numbers that rank a topic. A scan reuses one object, because there may be a million topics. */

@@ -3,7 +3,6 @@
  * first, and reports what it has covered. See docs/adr/0018-history-and-search.md.
  */
 import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
-import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -15,6 +14,7 @@ import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
 import { TopK } from '../util/top-k.ts';
 import { previewOf } from './list-tasks.ts';
 import { SEARCH_RESULTS } from './merge-answers.ts';
+import { sampleTopics } from './sample-topics.ts';
 import { summaryOf } from './topic-info.ts';
 
 type Only = readonly string[] | null;
@@ -26,14 +26,8 @@ const FEW_TOPICS = 1_000;
 /** A search for an id counts each dead letter as this many tasks, because people often look for a task that has failed. */
 const DEAD_WEIGHT = 1_000;
 
-/** Visits the active topics below a prefix, within the prefixes of the caller's key. */
-async function eachTopic({ topicScan }: Engine, prefix: string, only: Only, visit: (topic: Topic) => void) {
-  for (const begin of only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix)))
-    await topicScan.each(visit, begin);
-}
-
 const shared = <T>({ state, queryCache }: Engine, query: readonly unknown[], only: Only, scan: () => Promise<T>) =>
-  state.residents.activeCount <= FEW_TOPICS ? scan() : queryCache.share(JSON.stringify(query), scan, only);
+  state.prefixes.sums.topics <= FEW_TOPICS ? scan() : queryCache.share(JSON.stringify(query), scan, only);
 
 /** An upper bound for the number of a topic's tasks in a state. @param state undefined: any state */
 function weightOf(topic: Topic, state: TaskState | undefined): number {
@@ -50,7 +44,7 @@ export const largestTopics = (engine: Engine, prefix: string, only: Only, state:
   shared(engine, ['largest', prefix, state], only, async () => {
     const best = new TopK<Topic>(state === undefined ? TOPICS.lookUp : TOPICS.filter);
     let count = 0;
-    await eachTopic(engine, prefix, only, (topic) => {
+    await sampleTopics(engine, prefix, only, (topic) => {
       const weight = weightOf(topic, state);
       if (weight <= 0) return;
       count++;
@@ -67,7 +61,7 @@ export async function search(
   const part = String(text).toLowerCase();
   const named = await shared(engine, ['named', prefix, part], only, async () => {
     const found = { topics: [] as Topic[], count: 0 };
-    await eachTopic(engine, prefix, only, (topic) => {
+    await sampleTopics(engine, prefix, only, (topic) => {
       if (part !== '' && topic.name.toLowerCase().includes(part) && found.count++ < SEARCH_RESULTS)
         found.topics.push(topic);
     });

@@ -5,10 +5,12 @@ import { DEAD_TIER, PAGE_TASKS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
-import { DELAYED_TIER } from '../../storage/tables.ts';
+import { DELAYED_TIER, type PrefixCountRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { activeNames } from '../parking/active-names.ts';
+import { withTopics } from '../parking/with-topics.ts';
 import { first } from '../scheduling/lease-index.ts';
-import { prefixesOf } from '../state/prefixes.ts';
+import { prefixesOf, sumOfShards } from '../state/prefixes.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
 
@@ -35,30 +37,34 @@ export function infoOf({ state }: Engine, topic: Topic): TopicInfo {
 
 /** Sums up the topics below a prefix. A prefix without topics has counts of zero. */
 export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
-  const { state, store } = engine;
-  const { prefixes } = state;
-  const keys = prefixes.in(name).filter((key) => engine.owns('prefixCount', key));
-  // A prefix that is not resident has only settled tasks. The store has their count.
-  const resident = keys.map((key) => prefixes.find(key));
-  const absent = keys.filter((_, index) => resident[index] === undefined);
-  const rows = await store.read('prefixCount', absent);
+  const { prefixes } = engine.state;
+  const latest = await readSums(engine, name);
   return engine.execute(() => {
-    const sum = { ready: 0, delayed: 0, leased: 0, dead: 0 };
     const generation = prefixesOf(name).reduce((sum, one) => sum + prefixes.generationOf(one), 0);
-    let done = 0;
-    for (const [index, key] of keys.entries()) {
-      // The engine may evict a prefix during the read. The evicted object still has the latest counts.
-      const node = prefixes.find(key) ?? resident[index];
-      const row = rows[absent.indexOf(key)];
-      done += node?.done ?? (row?.generation === generation ? row.done : 0);
-      for (const where of COUNTS) sum[where] += node?.[where] ?? 0;
-    }
+    const rows = latest();
+    const { topics: _, ...counts } = sumOfShards(rows);
+    const done = rows.reduce((sum, row) => sum + (row.generation === generation ? row.done : 0), 0);
     const sources = prefixes.sourcesOf(name.slice(0, -1));
-    return { topic: name, counts: sum, done, settings: prefixes.settingsOf(name), sources };
+    return { topic: name, counts, done, settings: prefixes.settingsOf(name), sources };
   });
 }
 
-const COUNTS = ['ready', 'delayed', 'leased', 'dead'] as const;
+/**
+ * Reads the rows of a prefix in this server's shards.
+ * @returns a function that gives them as they are now. Call it before the next `await`, so that all are from one moment
+ */
+export async function readSums({ state, store, owns }: Engine, name: string): Promise<() => readonly PrefixCountRow[]> {
+  const { prefixes, residents } = state;
+  const keys = prefixes.in(name).filter((key) => owns('prefixCount', key));
+  const resident = keys.map((key) => prefixes.find(key));
+  const absent = keys.filter((_, index) => resident[index] === undefined);
+  // Pins the cache, so that a prefix that is loaded and changed during the read is not evicted.
+  const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin());
+  // An evicted object still has the latest sums.
+  const rowOf = (key: (typeof keys)[number], index: number) =>
+    (prefixes.find(key) ?? resident[index])?.toRow() ?? stored[absent.indexOf(key)] ?? [];
+  return () => keys.flatMap(rowOf);
+}
 
 export function known({ state }: Engine, name: string): Topic {
   const topic = state.topic(checkTopic(name));
@@ -72,8 +78,18 @@ export async function topics(
 ): Promise<TopicPage> {
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const { after = '', prefix = '' } = request;
-  const found = engine.topicScan.named(prefix, after, limit + 1);
-  const page = found.slice(0, limit).map(summaryOf);
+  const found: TopicSummary[] = [];
+  for await (const names of activeNames(engine, { begin: prefix, after })) {
+    for (let from = 0; from < names.length && found.length <= limit; ) {
+      const some = names.slice(from, from + limit + 1 - found.length);
+      found.push(
+        ...(await withTopics(engine, some, (topics) => topics.filter(({ isIdle }) => !isIdle).map(summaryOf))),
+      );
+      from += some.length;
+    }
+    if (found.length > limit) break;
+  }
+  const page = found.slice(0, limit);
   return found.length > limit ? { topics: page, after: page.at(-1)!.topic } : { topics: page };
 }
 

@@ -1,4 +1,4 @@
-/** A topic scan visits all active topics in memory. It works in slices, and yields to other calls in between (Q10). */
+/** A topic scan visits the resident topics that are active. It works in slices, and yields to other calls in between (Q10). */
 
 import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -64,13 +64,6 @@ export class TopicScan {
     return this.#offers > 0;
   }
 
-  /** Returns the names of the active topics below a prefix such as `crawl/*`. */
-  async below(prefix: string, isWanted = (_topic: Topic) => true): Promise<readonly string[]> {
-    const names: string[] = [];
-    await this.each((topic) => isWanted(topic) && names.push(topic.name), prefix.slice(0, -1));
-    return names;
-  }
-
   /** Visits the active topics whose names start with `begin`, in the order of their names. */
   async each(visit: (topic: Topic) => void, begin = ''): Promise<void> {
     for (let [from, slice] = [begin, SLICE.min]; ; ) {
@@ -81,7 +74,7 @@ export class TopicScan {
           from = topic.name;
           break;
         }
-        if (this.#state.residents.isActive(topic)) visit(topic);
+        if (!topic.isIdle) visit(topic);
       }
       if (visited <= slice) return;
       slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause()) * TOPICS_PER_BUSY_MS)));
@@ -104,16 +97,6 @@ export class TopicScan {
     return pause;
   }
 
-  /** The first `limit` active topics whose names start with `begin` and sort after `after`. */
-  named(begin: string, after: string, limit: number): readonly Topic[] {
-    const found: Topic[] = [];
-    for (const topic of this.#state.topics.from(after > begin ? after : begin)) {
-      if (found.length === limit || !topic.name.startsWith(begin)) break;
-      if (topic.name !== after && this.#state.residents.isActive(topic)) found.push(topic);
-    }
-    return found;
-  }
-
   /** Records the result of a full scan for `readySince`. */
   noteReadySince(since: number): void {
     this.#readySince = finite(since);
@@ -121,8 +104,10 @@ export class TopicScan {
 
   /** When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan. */
   readySince(): number | null {
-    if (this.#state.residents.activeCount > FEW_TOPICS) return this.#readySince;
-    return finite(Math.min(...this.named('', '', FEW_TOPICS).map(readySince)));
+    if (this.#state.prefixes.sums.topics > FEW_TOPICS) return this.#readySince;
+    return finite(
+      [...this.#state.topics.from('')].reduce((first, topic) => Math.min(first, readySince(topic)), Infinity),
+    );
   }
 }
 

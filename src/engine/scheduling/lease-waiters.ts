@@ -7,6 +7,7 @@
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import type { Topic } from '../state/topic.ts';
+import { PrefixIndex } from '../util/prefix-index.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
 export interface Waiter {
@@ -30,9 +31,7 @@ export class LeaseWaiters {
   isStopped = false;
   readonly #all = new Set<Waiter>();
   readonly #byName = new Map<string, Set<Waiter>>();
-  readonly #byPrefix = new Map<string, Set<Waiter>>();
-  /** Counts the prefixes in `#byPrefix` by their length. A lookup cuts a topic's name only at these lengths. */
-  readonly #prefixLengths = new Map<number, number>();
+  readonly #byPrefix = new PrefixIndex<Waiter>();
   /** Maps each woken waiter to the topic that has woken it. */
   readonly #woken = new Map<Waiter, Topic | null>();
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
@@ -60,9 +59,7 @@ export class LeaseWaiters {
   add(waiter: Waiter): void {
     this.#all.add(waiter);
     for (const name of waiter.request.names ?? []) addTo(this.#byName, name, waiter);
-    for (const prefix of minimalPrefixes(waiter.request.prefixes)) {
-      if (addTo(this.#byPrefix, prefix, waiter)) this.#countLength(prefix, 1);
-    }
+    for (const prefix of minimalPrefixes(waiter.request.prefixes)) this.#byPrefix.add(prefix, waiter);
     if (this.isStopped) this.remove(waiter);
   }
 
@@ -70,9 +67,7 @@ export class LeaseWaiters {
   remove(waiter: Waiter): void {
     if (!this.#all.delete(waiter)) return;
     for (const name of waiter.request.names ?? []) deleteFrom(this.#byName, name, waiter);
-    for (const prefix of waiter.request.prefixes) {
-      if (deleteFrom(this.#byPrefix, prefix, waiter)) this.#countLength(prefix, -1);
-    }
+    for (const prefix of waiter.request.prefixes) this.#byPrefix.delete(prefix, waiter);
     const topic = this.#woken.get(waiter);
     this.#woken.delete(waiter);
     waiter.end();
@@ -83,10 +78,7 @@ export class LeaseWaiters {
   *of(topic: string): Generator<Waiter> {
     const named = this.#byName.get(topic);
     if (named !== undefined) yield* named;
-    for (const length of this.#prefixLengths.keys()) {
-      if (length > topic.length) continue;
-      for (const waiter of this.#byPrefix.get(topic.slice(0, length)) ?? []) if (!named?.has(waiter)) yield waiter;
-    }
+    for (const waiter of this.#byPrefix.of(topic)) if (!named?.has(waiter)) yield waiter;
   }
 
   /** Wakes as many waiters of a topic as `ready` tasks can satisfy. */
@@ -136,11 +128,5 @@ export class LeaseWaiters {
   #wake(waiter: Waiter, topic: Topic | null): void {
     this.#woken.set(waiter, topic);
     this.#on.woken();
-  }
-
-  #countLength({ length }: string, by: 1 | -1): void {
-    const count = (this.#prefixLengths.get(length) ?? 0) + by;
-    if (count > 0) this.#prefixLengths.set(length, count);
-    else this.#prefixLengths.delete(length);
   }
 }

@@ -64,10 +64,13 @@ export class ReadyTopics {
   countTurns(topic: Topic, turns: number, undo: UndoLog): void {
     const taken = topic.turnsTaken + turns;
     undo.set(topic, 'turnsTaken', taken >= topic.settings.weight ? 0 : taken);
-    undo.afterDecision(() => {
-      this.delete(topic);
-      this.add(topic);
-    });
+    undo.afterDecision(() => this.moveToBack(topic));
+  }
+
+  /** Gives a topic a new position. It stays at the front if it has turns left. */
+  moveToBack(topic: Topic): void {
+    this.delete(topic);
+    this.add(topic);
   }
 
   /** Returns the next `count` ready topics of a selection, in order. */

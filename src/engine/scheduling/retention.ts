@@ -50,6 +50,11 @@ export class Retention {
     return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
   }
 
+  /** When the first tasks of a log can be deleted. Infinity: it has no settled tasks to delete. */
+  trimAt(log: Log): number {
+    return log.marks.length === 0 ? Number.POSITIVE_INFINITY : trimTime(log, log.marks[0]!);
+  }
+
   /** The next time at which `trim` has work in a topic. Infinity: never. */
   nextAt({ logs }: Topic): number {
     let next = Number.POSITIVE_INFINITY;

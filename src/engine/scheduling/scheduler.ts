@@ -46,6 +46,8 @@ export interface Listeners {
   delayedDue(topics: readonly string[]): void;
   waitingDue(topics: readonly string[]): void;
   trimsDue(topics: readonly string[]): void;
+  /** Topics were loaded whose purge is not finished. */
+  purgesDue(topics: readonly string[]): void;
   /** A task has ended, or has become a dead letter. */
   settled(uid: string): void;
   /** An attempt has failed. @param task the row during the lease @param isLost true: the lease ran out. False: a nack */
@@ -59,6 +61,18 @@ export interface Listeners {
 /** Rounds a time up to the next tick. Tasks that are due within one tick are handled together. */
 export const nextTick = (at: number): number => Math.ceil(at / DUE_TICK_MS) * DUE_TICK_MS;
 
+const isServable = (topic: Topic, tiers: ReadonlySet<number> | null): boolean =>
+  topic.hasReady(tiers) && topic.damage === null && !topic.isHandedOver;
+
+interface SchedulerHooks extends Listeners {
+  /** Must schedule a commit, because woken lease calls are served right before one. */
+  woken(): void;
+  /** Whether a parked topic that can give a task joins the ready topics. */
+  admits(topic: Topic): boolean;
+  /** A topic is no longer parked. */
+  admitted(topic: Topic): void;
+}
+
 export class Scheduler {
   readonly readyTopics: ReadyTopics;
   readonly waiters: LeaseWaiters;
@@ -68,21 +82,20 @@ export class Scheduler {
   /** The running promotions of delayed tasks, by topic. */
   readonly runs = new Map<string, DelayedRun>();
   readonly #env: Pick<Environment, 'monotonic' | 'now'>;
-  readonly #on: Listeners;
+  readonly #on: SchedulerHooks;
 
-  /** @param on the listeners. `woken` must schedule a commit, because woken lease calls are served right before one */
   constructor(
     topics: ReadonlyMap<string, Topic>,
     retention: Retention,
     env: Pick<Environment, 'monotonic' | 'now' | 'timer'>,
-    on: Listeners & { woken(): void },
+    on: SchedulerHooks,
   ) {
     this.#env = env;
     this.#on = on;
     this.retention = retention;
     this.readyTopics = new ReadyTopics(topics);
     const offerAgain = (topic: Topic): void => {
-      if (topic.readyTrees !== 0) this.offer(topic);
+      if (topic.group !== null && (topic.readyTrees !== 0 || topic.isParked)) this.offer(topic);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain });
     const offerAll = (names: readonly string[]): void => {
@@ -121,13 +134,15 @@ export class Scheduler {
   /** Adds a topic to the ready topics and wakes waiting calls, if a task can be leased now. Otherwise removes the topic. */
   offer(topic: Topic): void {
     this.#on.changed(topic);
-    if (!topic.hasReady(null) || topic.damage !== null || topic.isHandedOver) {
+    if (!isServable(topic, null)) {
+      topic.isParked = false;
       this.readyTopics.delete(topic);
       return;
     }
     const { allowed, nextAt } = topic.allowance(this.#env);
     if (allowed >= 1) {
-      this.readyTopics.add(topic);
+      if (topic.isParked && this.#on.admits(topic)) this.#unpark(topic);
+      if (!topic.isParked) this.readyTopics.add(topic);
       if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.readyRows));
       return;
     }
@@ -135,6 +150,23 @@ export class Scheduler {
     if (nextAt !== null) this.timers.limits.set(topic.name, nextAt);
     const { blockedUntil } = topic.settings;
     if (blockedUntil !== null && blockedUntil > this.#env.now()) this.timers.blocks.set(topic.name, blockedUntil);
+  }
+
+  /** Whether a lease for some tiers could take a task of a topic now. @param tiers null: all tiers */
+  canGive(topic: Topic, tiers: ReadonlySet<number> | null): boolean {
+    return isServable(topic, tiers) && topic.allowance(this.#env).allowed >= 1;
+  }
+
+  /** Lets a parked topic join the ready topics. */
+  admit(topic: Topic): void {
+    if (!topic.isParked) return;
+    this.#unpark(topic);
+    this.offer(topic);
+  }
+
+  #unpark(topic: Topic): void {
+    topic.isParked = false;
+    this.#on.admitted(topic);
   }
 
   /** Sets the timers for a topic's open tasks, waiting tasks and trim marks. Clears the first two if no task needs them. */

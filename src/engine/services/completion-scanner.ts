@@ -20,9 +20,8 @@ import { openRangesOf } from '../state/open-tasks.ts';
 import { LARGE_ROW_BYTES, largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import { forCallers } from '../store-errors.ts';
-import { NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
+import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
 import { PeriodicJob } from './periodic-job.ts';
-import { isOverdue } from './rescuer.ts';
 import type { Service, ServiceContext } from './service.ts';
 
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */

@@ -16,6 +16,10 @@ import { Rescuer } from './rescuer.ts';
 import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
+/** The timer reader pauses while this many loaded topics wait for the other services. Those topics cannot be evicted. */
+const MAX_BACKLOG = 1_000;
+const BACKLOG_PAUSE_MS = 10;
+
 export type Services = ReturnType<typeof createServices>;
 
 /** Ignores `topic-damaged`, and rethrows other errors. Retrying a quarantined topic would occupy a job slot for ever. */
@@ -38,12 +42,21 @@ export function createServices(context: ServiceContext) {
   const every = (pauseMs: number, action: string, step: () => Promise<unknown>) =>
     new PeriodicJob({ action, pauseMs, step }, env, warn);
   const { file } = store;
-  const jobs = {
+  const ofTopics = {
     leaseReaper: perTopic('end leases and retry tasks', 200, reapLeases),
     delayedPromoter: perTopic('move delayed tasks that are due', 200, promoteDelayed),
     taskExpirer: perTopic('expire tasks', 200, expireTasks),
     logTrimmer: perTopic('delete settled tasks', 200, trimLogs),
     purgeFinisher: perTopic('finish a purge', 200, finishPurge),
+  };
+  const readTimers = async (shard: string): Promise<boolean> => {
+    const backlog = () => Object.values(ofTopics).reduce((sum, job) => sum + job.backlog, 0);
+    while (backlog() > MAX_BACKLOG) await context.sleep(BACKLOG_PAUSE_MS);
+    return run(() => engine.timerReader.step(Number(shard)));
+  };
+  const jobs = {
+    ...ofTopics,
+    timerReader: new KeyedJob({ action: 'read the timers in the store', concurrency: 8, step: readTimers }, env, warn),
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);

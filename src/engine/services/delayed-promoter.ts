@@ -31,7 +31,7 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   const log = state.topics.get(topic)?.find(DELAYED_TIER);
   if (log === undefined) return null;
   // An unconditional flush would cost one commit for each topic when many topics are due together.
-  if (state.hasChangesOf(log.topic)) engine.commits.flush();
+  if (state.changedTopics.has(log.topic)) engine.commits.flush();
   // A read can always start at `wakeAt`. Starting at the cursor skips more tombstones, but would miss a new task with an
   // earlier due time.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };

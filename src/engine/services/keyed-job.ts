@@ -1,6 +1,6 @@
 /**
  * A keyed job is a service with a work queue of keys. It runs once for each added key. A key is the name of a topic or a
- * schedule.
+ * schedule, or the number of a shard.
  *
  * Any number of keys can be due at the same moment. So a job runs a bounded number of them at a time, and yields to the
  * event loop between them (Q10). A key never runs twice at the same time. The job logs a key that fails, and retries it
@@ -54,6 +54,11 @@ export class KeyedJob implements Service {
   start(): void {
     this.#state = 'started';
     this.#schedule();
+  }
+
+  /** The number of keys that wait for a slot. */
+  get backlog(): number {
+    return this.#waiting.size;
   }
 
   /** Whether a key is queued, running, or in its back-off. */

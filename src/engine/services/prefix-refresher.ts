@@ -6,6 +6,7 @@ import type { QueueLogger } from '../../api/logger.ts';
 import { parseSettings } from '../../core/settings.ts';
 import { pagesOf } from '../../storage/store.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
+import { reschedulePrefix } from '../commands/configure.ts';
 import type { Engine } from '../engine.ts';
 
 export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
@@ -21,9 +22,11 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
   }
 }
 
-/** Applies the settings of a prefix to its resident topics, unless this server has the same or newer settings. */
-export async function applyPrefix({ state, topicScan }: Engine, row: PrefixRow): Promise<void> {
+/** Applies the settings of a prefix to its topics, unless this server has the same or newer settings. */
+export async function applyPrefix(engine: Engine, row: PrefixRow): Promise<void> {
+  const { state } = engine;
   if (!state.prefixes.isNewer(row)) return;
+  const before = state.prefixes.ownOf(row.prefix);
   state.prefixes.configure(row.prefix, row);
-  await topicScan.offer(row.prefix);
+  await reschedulePrefix(engine, row.prefix, before);
 }

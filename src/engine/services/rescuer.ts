@@ -5,37 +5,23 @@
  * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
  * server logs and counts each repair, and the simulator treats a repair as a failure.
  */
-import { DELAYED_TIER, isActive, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
+import { DELAYED_TIER, shardOfRow, type TaskRow } from '../../storage/tables.ts';
+import { withTopics } from '../parking/with-topics.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import { NO_REPAIRS, type Repairs, type Suspect } from '../suspect.ts';
+import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, type Symptom } from '../suspect.ts';
+import { indexSymptoms } from './index-symptoms.ts';
 import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';
 import type { ServiceContext } from './service.ts';
 
-/** How long after its due time work counts as overdue. */
-const OVERDUE_MS = 1_000;
 /** The pause between the two examinations. After a jump of the clock, a timer needs up to a second to notice. */
 const CONFIRM_MS = 3_000;
 
-export const isOverdue = (at: number | null, now: number): boolean => at !== null && at + OVERDUE_MS <= now;
-
-interface Symptom {
-  readonly kind: keyof Repairs;
-  readonly topic: string;
-  /** Identifies the symptom within its topic. It also appears in the log message. */
-  readonly what: string;
-  /** Two examinations have seen the same symptom if these values are identical. */
-  readonly evidence: readonly unknown[];
-  repair(): unknown;
-}
-
 /** The services to which the rescuer hands overdue work. */
-type Jobs = Readonly<
-  Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'purgeFinisher', KeyedJob>
->;
+type Jobs = Readonly<Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer', KeyedJob>>;
 
 export class Rescuer {
   readonly #context: ServiceContext;
@@ -65,10 +51,13 @@ export class Rescuer {
 
   async #examine(suspects: readonly Suspect[]): Promise<ReadonlyMap<string, Symptom>> {
     const { engine } = this.#context;
-    const { state, store, loadedShards } = engine;
-    const isLoaded = (log: Suspect): boolean => loadedShards.has(shardOfRow('checkpoint', log, store.shards));
-    const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isLoaded(suspect));
-    const symptoms = await this.#ofIndex(owned);
+    const { state, store, shards } = engine;
+    const isEntered = (log: Suspect): boolean => shards.served.has(shardOfRow('checkpoint', log, store.shards));
+    const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
+    const symptoms = await indexSymptoms(engine, owned);
+    // Only a resident topic can show the other symptoms.
+    const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
+    await withTopics(engine, [...new Set(suspicious.map(({ topic }) => topic))], () => {});
     // Services normally lag while the store is down, or while prefix settings change. So these checks are skipped then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
@@ -78,27 +67,6 @@ export class Rescuer {
       if (suspect.stalledIds.length > 0) symptoms.push(...(await this.#ofTasks(log, suspect.stalledIds)));
     }
     return new Map(symptoms.map((symptom) => [`${symptom.what}\n${symptom.topic}`, symptom]));
-  }
-
-  /** Finds active logs that the index lacks, or whose topic the server has not loaded. */
-  async #ofIndex(suspects: readonly Suspect[]): Promise<Symptom[]> {
-    const { engine } = this.#context;
-    const { state, store } = engine;
-    const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
-    const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
-    const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
-    // Pins the cache, so that a topic that becomes idle during the read is not evicted.
-    const unpin = state.residents.cache.pin();
-    const rows = await (absent.length === 0 ? Promise.resolve([]) : store.read('checkpoint', absent)).finally(unpin);
-    const unloaded = rows.filter((row) => row !== null && isActive(row) && !state.topics.has(row.topic));
-    return [...(unloaded as readonly KeyOf<'checkpoint'>[]), ...unindexed].map(({ topic, tier }) => ({
-      ...{ kind: 'indexEntries', topic, what: `the index entry of tier ${tier}`, evidence: [] },
-      repair: async () => {
-        for (const log of await store.checkpoints.unindexed([{ topic, tier }])) await store.checkpoints.reindex(log);
-        const { row } = await engine.execute(() => state.topic(topic));
-        if (row?.purging === 1) this.#jobs.purgeFinisher.add([topic]);
-      },
-    }));
   }
 
   /** Finds delayed tasks, expiries and deletions whose timer has not fired. */
@@ -131,8 +99,9 @@ export class Rescuer {
 
   /** Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, or a worker still waits for it. */
   #ofWakeUps(topic: Topic): readonly Symptom[] {
-    const { scheduler, env } = this.#context.engine;
-    if (!topic.hasReady(null) || topic.allowance(env).allowed < 1) return [];
+    const { scheduler } = this.#context.engine;
+    // A parked topic waits for the feeder, which may take a whole round.
+    if (topic.isParked || !scheduler.canGive(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...stateOf(topic)] },
       repair: () => scheduler.offer(topic),
@@ -207,8 +176,8 @@ export class Rescuer {
   }
 }
 
-/** Whether this server serves the topic: it is neither quarantined nor handed over to another server. */
-const isServed = (topic: Topic): boolean => topic.damage === null && !topic.isHandedOver;
+/** Whether this server serves the topic: it is neither evicted, nor quarantined, nor handed over to another server. */
+const isServed = (topic: Topic): boolean => topic.group !== null && topic.damage === null && !topic.isHandedOver;
 
 /** A fingerprint that shows whether a topic has changed. Any change would have set its timers and woken waiting calls. */
 const stateOf = (topic: Topic): readonly unknown[] => [

@@ -23,34 +23,9 @@ export interface CacheEntry {
   sequence: number;
   /** The estimated memory of the row. */
   bytes: number;
-  /** The row's neighbours in the `EvictionOrder`. */
+  /** The row's neighbours in the order of eviction. */
   older: CacheEntry | null;
   newer: CacheEntry | null;
-}
-
-/** A doubly linked list of all cached rows, sorted by their last load or commit. */
-export class EvictionOrder {
-  oldest: CacheEntry | null = null;
-  #newest: CacheEntry | null = null;
-
-  /** Adds a row as the newest, or moves it there. */
-  push(cached: CacheEntry): void {
-    this.delete(cached);
-    cached.older = this.#newest;
-    if (this.#newest === null) this.oldest = cached;
-    else this.#newest.newer = cached;
-    this.#newest = cached;
-  }
-
-  delete(cached: CacheEntry): void {
-    const { older, newer } = cached;
-    if (older !== null) older.newer = newer;
-    else if (this.oldest === cached) this.oldest = newer;
-    if (newer !== null) newer.older = older;
-    else if (this.#newest === cached) this.#newest = older;
-    cached.older = null;
-    cached.newer = null;
-  }
 }
 
 /** The memory of a cached row without its strings and bytes. */

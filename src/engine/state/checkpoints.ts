@@ -22,7 +22,7 @@ export function applyTaskChange(state: State, log: Log, before: TaskRow | null, 
   trackTimes(draft, before, after);
   trackOpen(state, log, before, after);
   if (isUntouched(after)) trackExpiry(state, log, after);
-  if (after.status === 'done') state.countCompleted(log.topic);
+  if (after.status === 'done') state.editPrefixes(log.topic).countCompleted();
   advanceCursors(state, log, draft);
 }
 

@@ -53,18 +53,6 @@ export class NameIndex extends Map<string, Topic> {
     }
   }
 
-  /** Counts the topics whose names start with a prefix. */
-  countBelow(prefix: string): number {
-    return this.#positionOf(`${prefix}\uffff`) - this.#positionOf(prefix);
-  }
-
-  #positionOf(name: string): number {
-    const index = this.#chunkOf(name);
-    let count = countBefore(this.#chunks[index]!, name);
-    for (let earlier = 0; earlier < index; earlier++) count += this.#chunks[earlier]!.length;
-    return count;
-  }
-
   /** Returns the index of the chunk in which a name belongs. */
   #chunkOf(name: string): number {
     let [low, high] = [0, this.#chunks.length - 1];

@@ -2,8 +2,8 @@
  * A prefix groups all topics whose names start with it. It holds their common settings and the sums of their counts. A topic has
  * one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
  *
- * The sums change with each task, so reading them takes constant time for any number of topics. A prefix is resident while one
- * of its topics is. The store keeps only the number of completed tasks. Loading the topics restores the other sums.
+ * The sums change with each task, and are stored in the same commit. So reading them takes constant time for any number of
+ * topics. A prefix is resident while one of its topics is. The *root* of a shard is its prefix `*`, which is never evicted.
  */
 import assert from 'node:assert';
 import type { TopicCounts } from '../../api/queue.ts';
@@ -39,33 +39,54 @@ interface PrefixConfig {
 
 export const COUNT_NAMES = ['ready', 'delayed', 'leased', 'dead'] as const;
 
+/** The counts of the tasks below a prefix, and the number of its active topics. */
+export type Sums = TopicCounts & { readonly topics: number };
+
+/** Adds up the sums of one prefix in several shards. */
+export function sumOfShards(parts: readonly (Sums | null | undefined)[]): Sums {
+  const sum = (name: keyof Sums): number => parts.reduce((total, part) => total + (part?.[name] ?? 0), 0);
+  return {
+    topics: sum('topics'),
+    ready: sum('ready'),
+    delayed: sum('delayed'),
+    leased: sum('leased'),
+    dead: sum('dead'),
+  };
+}
+
 /** Equals `counts[name] += amount`. With a variable name, V8 would search for the property on each call. */
-export function addToCount<N extends keyof TopicCounts>(counts: Record<N, number>, name: N, amount: number): void {
-  const all = counts as Record<keyof TopicCounts, number>;
+export function addToCount<N extends keyof Sums>(counts: Record<N, number>, name: N, amount: number): void {
+  const all = counts as Record<keyof Sums, number>;
   if (name === 'ready') all.ready += amount;
   else if (name === 'leased') all.leased += amount;
   else if (name === 'delayed') all.delayed += amount;
-  else all.dead += amount;
+  else if (name === 'dead') all.dead += amount;
+  else all.topics += amount;
 }
 
 /** One prefix within one shard. */
 export class Prefix {
   readonly table = 'prefixCount';
   readonly key: KeyOf<'prefixCount'>;
-  /** The next shorter prefix. Null: this is `Prefixes.all`. */
+  /** The next shorter prefix. Null: this is a root. */
   parent: Prefix | null = null;
   /** Null: the prefix was never configured or purged. */
   config: PrefixConfig | null = null;
   /** Whether the shard has gone to another server since this object was loaded. */
   isHandedOver = false;
   /** The number of resident topics in the prefix. */
-  topics = 0;
-  /** Whether the running decision has changed the count of completed tasks. `State` owns this field. */
+  residents = 0;
+  /** Whether the running decision has changed the row. `State` owns this field. */
   isInDecision = false;
+
+  // The columns of the row. `PrefixCountRow` explains them, and `State` makes them writable.
+  readonly topics: number = 0;
   readonly ready: number = 0;
   readonly delayed: number = 0;
   readonly leased: number = 0;
   readonly dead: number = 0;
+  readonly lanes: number = 0;
+  readonly timersFrom: number | null = null;
   #version = 0;
   #done = 0;
   /** The generation (see `generation`) in which `#done` was counted. */
@@ -76,16 +97,29 @@ export class Prefix {
     if (row !== null) this.restore(row);
   }
 
-  /** Sets the stored count from a row, for a load or a rollback. */
-  restore({ version, done, generation }: PrefixCountRow): void {
+  /** Sets all columns from a row, for a load or a rollback. */
+  restore({ prefix: _name, shard: _shard, version, done, generation, ...columns }: PrefixCountRow): void {
+    Object.assign(this, columns);
     this.#version = version;
     this.#done = done;
     this.#doneGeneration = generation;
   }
 
   toRow(): PrefixCountRow {
-    const { prefix, shard } = this.key;
-    return { prefix, shard, version: this.#version, done: this.#done, generation: this.#doneGeneration };
+    return {
+      prefix: this.key.prefix,
+      shard: this.key.shard,
+      version: this.#version,
+      topics: this.topics,
+      ready: this.ready,
+      delayed: this.delayed,
+      leased: this.leased,
+      dead: this.dead,
+      done: this.#done,
+      generation: this.#doneGeneration,
+      lanes: this.lanes,
+      timersFrom: this.timersFrom,
+    };
   }
 
   /** Raises the version, and returns the row for a commit. */
@@ -94,19 +128,24 @@ export class Prefix {
     return this.toRow();
   }
 
+  get root(): Prefix {
+    return this.parent?.root ?? this;
+  }
+
   /** The number of tasks that workers have completed in the current generation. */
   get done(): number {
     return this.#doneGeneration === this.generation ? this.#done : 0;
   }
 
-  /** Counts a completed task. Call it only through `State.countCompleted`, which records the undo entry. */
+  /** Counts a completed task in this prefix and in all shorter ones. Call it only on the result of `State.editPrefixes`. */
   countCompleted(): void {
     this.#done = this.done + 1;
     this.#doneGeneration = this.generation;
+    this.parent?.countCompleted();
   }
 
-  /** Adds to a sum of this prefix and of all shorter ones. Inside a decision, the caller must record the undo entry. */
-  add(name: keyof TopicCounts, amount: number): void {
+  /** Adds to a sum of this prefix and of all shorter ones. Call it only on the result of `State.editPrefixes`. */
+  add(name: keyof Sums, amount: number): void {
     addToCount(this, name, amount);
     this.parent?.add(name, amount);
   }
@@ -131,10 +170,9 @@ const BYTES = { prefix: 700, config: 1_500 };
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** The root above all shards. It has the sums of the whole server. */
-  readonly all = new Prefix({ prefix: '', shard: 0 }, null);
   /** For each shard, its resident prefixes by name. */
   readonly #shards: Map<string, Prefix>[];
+  readonly #roots = new Map<number, Prefix>();
   readonly #configs = new Map<string, PrefixConfig>();
   #size = 0;
 
@@ -142,9 +180,37 @@ export class Prefixes {
     this.#shards = Array.from({ length: shards }, () => new Map());
   }
 
-  /** The estimated memory of all prefixes and their settings. */
+  /** The sums of all shards of this server. */
+  get sums(): Sums {
+    return sumOfShards([...this.#roots.values()]);
+  }
+
+  /** Equals `sums.leased`. Each lease call reads it. */
+  get leased(): number {
+    let leased = 0;
+    for (const root of this.#roots.values()) leased += root.leased;
+    return leased;
+  }
+
+  /** The lanes of the active index that any shard of this server has used, as a bit set. */
+  get lanes(): number {
+    let lanes = 0;
+    for (const root of this.#roots.values()) lanes |= root.lanes;
+    return lanes;
+  }
+
+  rootOf(shard: number): Prefix | undefined {
+    return this.#roots.get(shard);
+  }
+
+  /** The estimated memory of the resident prefixes, apart from the roots. */
   get bytes(): number {
-    return this.#size * BYTES.prefix + this.#configs.size * BYTES.config;
+    return (this.#size - this.#roots.size) * BYTES.prefix;
+  }
+
+  /** The estimated memory of the settings of all prefixes. */
+  get configBytes(): number {
+    return this.#configs.size * BYTES.config;
   }
 
   /** The estimated memory of the settings of some prefixes. */
@@ -178,35 +244,36 @@ export class Prefixes {
     const prefix = new Prefix(key, row);
     prefix.config = this.#configs.get(key.prefix) ?? null;
     this.#shards[key.shard]?.set(key.prefix, prefix);
+    if (key.prefix === '*') this.#roots.set(key.shard, prefix);
     this.#size++;
   }
 
   /** Registers a loaded topic with its prefixes, which must be resident. @returns the longest of them */
   addTopic(topic: string): Prefix {
-    let longest = this.all;
+    let longest: Prefix | null = null;
     for (const key of this.#keysOf(topic)) {
       const prefix = this.find(key);
       assert(prefix !== undefined, 'a topic was loaded before its prefixes');
       prefix.parent = longest;
-      prefix.topics++;
+      prefix.residents++;
       longest = prefix;
     }
-    return longest;
+    return longest!;
   }
 
   /** Unregisters an evicted topic, and evicts the prefixes that have no other resident topic. */
   removeTopic(longest: Prefix): void {
     if (longest.isHandedOver) return;
     for (let prefix = longest; prefix.parent !== null; prefix = prefix.parent) {
-      if (--prefix.topics === 0 && this.#shards[prefix.key.shard]?.delete(prefix.key.prefix)) this.#size--;
+      if (--prefix.residents === 0 && this.#shards[prefix.key.shard]?.delete(prefix.key.prefix)) this.#size--;
     }
   }
 
-  /** Evicts all prefixes of lost shards, and subtracts their sums from the server's. */
+  /** Evicts all prefixes of lost shards. */
   handOver(isLost: (shard: number) => boolean): void {
     for (const [shard, prefixes] of this.#shards.entries()) {
       if (!isLost(shard)) continue;
-      for (const name of COUNT_NAMES) this.all.add(name, -(prefixes.get('*')?.[name] ?? 0));
+      this.#roots.delete(shard);
       for (const prefix of prefixes.values()) prefix.isHandedOver = true;
       this.#size -= prefixes.size;
       prefixes.clear();
@@ -217,6 +284,11 @@ export class Prefixes {
   settingsOf(prefix: string): TopicSettings {
     const layers = prefixesOf(prefix.slice(0, -1)).map((name) => this.#configs.get(name)?.layer);
     return layers.reduce((inherited, layer) => layer?.over(inherited) ?? inherited, DEFAULT_SETTINGS);
+  }
+
+  /** The shortest prefix that pauses a topic. Null: none does. */
+  pausedPrefixOf(topic: string): string | null {
+    return this.#configs.size === 0 ? null : (prefixesOf(topic).find((prefix) => this.ownOf(prefix).paused) ?? null);
   }
 
   /** The settings that were set on the prefix itself. */

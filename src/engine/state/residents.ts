@@ -1,45 +1,75 @@
 /**
- * A resident topic is a topic in memory. An active topic has tasks, or rows to delete, and stays resident while this server owns
- * it. An idle topic has neither. It stays only as a cache entry, because many idle topics are soon used again.
+ * A resident topic is a topic in memory. Memory is only a cache: the indexes of the store find all other topics.
+ *
+ * A resident topic is in one of these groups. Each group evicts the topic that has been unchanged for the longest time.
+ *
+ * | group   | topics                                             | evicted                                     |
+ * | ------- | -------------------------------------------------- | ------------------------------------------- |
+ * | spare   | idle ones, and parked ones (see `Topic.isParked`)  | above `spareTopics`, or above `topicBytes`  |
+ * | used    | other active ones                                  | above `topicBytes`, after all spare topics  |
+ * | leaving | those whose index entries the next commit corrects | after that commit                           |
+ * | pinned  | those with leases, and quarantined ones            | never                                       |
  */
 
+import { LinkedList } from '../util/linked-list.ts';
 import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
 import { RowCache } from './row-cache.ts';
 import type { Topic } from './topic.ts';
 
+export type ResidentGroup = 'spare' | 'used' | 'leaving' | 'pinned';
+
 export interface ResidentLimits {
   readonly shards: number;
   readonly cacheBytes: number;
-  readonly idleTopics: number;
+  readonly topicBytes: number;
+  readonly spareTopics: number;
+}
+
+export interface EvictionEvents {
+  /**
+   * Asks whether the store alone can find all work of a topic.
+   * @returns `soon`: it can after the next commit. `no`: the topic has work that is due now
+   */
+  mayEvict(topic: Topic): 'yes' | 'soon' | 'no';
+  onEvicted(topic: Topic): void;
 }
 
 export class Residents {
   readonly topics = new NameIndex();
   readonly prefixes: Prefixes;
   readonly cache: RowCache;
-  /** The estimated memory of all resident topics, without their cached rows. */
-  bytes = 0;
+  readonly limits: ResidentLimits;
   /** How often this server has handed over shards. A read that spans a handover may return outdated rows. */
   handovers = 0;
-  /** The idle topics, the oldest first. Each maps to the number of the last commit that may change it. */
-  readonly #idle = new Map<Topic, number>();
-  readonly #maxIdle: number;
-  readonly #onEvicted: (topic: Topic) => void;
+  readonly #groups = { spare: new Group(), used: new Group(), leaving: new Group(), pinned: new Group() };
+  readonly #on: EvictionEvents;
 
-  constructor({ shards, cacheBytes, idleTopics }: ResidentLimits, onEvicted: (topic: Topic) => void) {
-    this.prefixes = new Prefixes(shards);
-    this.cache = new RowCache(this.topics, cacheBytes);
-    this.#maxIdle = idleTopics;
-    this.#onEvicted = onEvicted;
+  constructor(limits: ResidentLimits, on: EvictionEvents) {
+    this.limits = limits;
+    this.prefixes = new Prefixes(limits.shards);
+    this.cache = new RowCache(this.topics, limits.cacheBytes);
+    this.#on = on;
   }
 
-  get activeCount(): number {
-    return this.topics.size - this.#idle.size;
+  /** The estimated memory of the topics that stay, and of their prefixes. It excludes cached rows. */
+  get bytes(): number {
+    const { spare, used, pinned } = this.#groups;
+    return spare.bytes + used.bytes + pinned.bytes + this.prefixes.bytes;
   }
 
-  isActive(topic: Topic): boolean {
-    return !this.#idle.has(topic);
+  get pinnedBytes(): number {
+    return this.#groups.pinned.bytes;
+  }
+
+  /** The number of topics that are not spare. */
+  get usedCount(): number {
+    return this.topics.size - this.#groups.spare.size;
+  }
+
+  /** Whether `evict` has work. */
+  get isOverBudget(): boolean {
+    return this.#groups.spare.size > this.limits.spareTopics || this.bytes > this.limits.topicBytes;
   }
 
   /** Registers a loaded topic. If its shard has returned to this server, the copy from before the handover is evicted first. */
@@ -49,29 +79,39 @@ export class Residents {
     this.topics.set(topic.name, topic);
   }
 
-  /** Updates the size of a topic that was loaded or changed, and whether it is idle. */
+  /** Updates the size and the group of a topic that was loaded or changed. */
   update(topic: Topic): void {
-    const bytes = topic.estimatedBytes;
-    this.bytes += bytes - topic.countedBytes;
-    topic.countedBytes = bytes;
-    this.#idle.delete(topic);
-    if (topic.isIdle) this.#idle.set(topic, this.cache.commits + 1);
+    const { isIdle } = topic;
+    topic.lastCommit = this.cache.commits + 1;
+    if (!isIdle && (topic.hasLeases || topic.damage !== null)) this.#move(topic, 'pinned');
+    else if (topic.group === 'leaving') this.#move(topic, 'leaving');
+    else this.#move(topic, isIdle || topic.isParked ? 'spare' : 'used');
   }
 
   /**
-   * Evicts the oldest idle topics and the oldest rows, until both are within their limits.
+   * Evicts topics and rows until both are within their limits.
    * @param commitsInFlight a topic stays until its changes are durable, because a rollback would need it
-   * @param isTight memory is short, so no idle topic may stay
    */
-  evict(commitsInFlight: number, isTight: boolean): void {
-    const maxIdle = isTight ? 0 : this.#maxIdle;
+  evict(commitsInFlight: number): void {
+    const { spare, used, leaving } = this.#groups;
     const durable = this.cache.commits - commitsInFlight;
-    const evictableUpTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
-    for (const [topic, lastCommit] of this.#idle) {
-      if (this.#idle.size <= maxIdle || lastCommit > evictableUpTo) break;
-      this.#evict(topic);
-    }
+    const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
+    this.#evictFrom(leaving, upTo, () => true);
+    this.#evictFrom(spare, upTo, () => this.isOverBudget);
+    this.#evictFrom(used, upTo, () => this.bytes > this.limits.topicBytes);
     this.cache.evict();
+  }
+
+  /** @param upTo the last commit whose topics may go */
+  #evictFrom({ order }: Group, upTo: number, isNeeded: () => boolean): void {
+    for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(); topic = order.oldest) {
+      const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic);
+      if (answer === 'yes') this.#evict(topic);
+      else {
+        topic.lastCommit = this.cache.commits + 1;
+        this.#move(topic, answer === 'soon' ? 'leaving' : 'used');
+      }
+    }
   }
 
   /**
@@ -94,12 +134,36 @@ export class Residents {
     }
   }
 
+  #move(topic: Topic, to: ResidentGroup | null): void {
+    if (topic.group !== null) this.#groups[topic.group].delete(topic);
+    topic.group = to;
+    if (to !== null) this.#groups[to].add(topic);
+  }
+
   #evict(topic: Topic): void {
-    this.#idle.delete(topic);
+    this.#move(topic, null);
     this.topics.delete(topic.name);
-    this.bytes -= topic.countedBytes;
-    this.#onEvicted(topic);
+    this.#on.onEvicted(topic);
     this.prefixes.removeTopic(topic.prefix);
     this.cache.evictTasksOf(topic);
+  }
+}
+
+class Group {
+  readonly order = new LinkedList<Topic>();
+  size = 0;
+  bytes = 0;
+
+  add(topic: Topic): void {
+    topic.countedBytes = topic.estimatedBytes;
+    this.order.push(topic);
+    this.size++;
+    this.bytes += topic.countedBytes;
+  }
+
+  delete(topic: Topic): void {
+    this.order.delete(topic);
+    this.size--;
+    this.bytes -= topic.countedBytes;
   }
 }

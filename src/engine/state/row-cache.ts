@@ -9,7 +9,8 @@
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change } from '../../storage/store.ts';
 import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../../storage/tables.ts';
-import { bytesOf, type CachedTable, type CacheEntry, EvictionOrder } from './cache-entry.ts';
+import { LinkedList } from '../util/linked-list.ts';
+import { bytesOf, type CachedTable, type CacheEntry } from './cache-entry.ts';
 import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
@@ -26,7 +27,8 @@ export class RowCache {
   readonly #topics: ReadonlyMap<string, Topic>;
   /** All rows except tasks, which are in `Log.cached`. */
   readonly #rows = new Map<CacheEntry['name'], CacheEntry>();
-  readonly #order = new EvictionOrder();
+  /** All rows, sorted by their last load or commit. */
+  readonly #order = new LinkedList<CacheEntry>();
   readonly #pins = new Set<Pin>();
   #dirty: CacheEntry[] = [];
   #writes = 0;

@@ -215,12 +215,17 @@ export class State {
     return log;
   }
 
-  /** Counts a completed task in all prefixes of its topic. */
-  countCompleted(topic: Topic): void {
-    for (let { prefix } = topic; prefix.parent !== null; prefix = prefix.parent) {
-      if (!prefix.isInDecision) this.#snapshot(prefix);
-      prefix.countCompleted();
-    }
+  /** Returns the longest prefix of a topic for changing the sums of all its prefixes, valid until the decision ends. */
+  editPrefixes(topic: Topic): Pick<Prefix, 'add' | 'countCompleted'> {
+    for (let prefix: Prefix | null = topic.prefix; prefix?.isInDecision === false; prefix = prefix.parent)
+      this.#snapshot(prefix);
+    return topic.prefix;
+  }
+
+  /** Returns the columns that describe the indexes of a shard for writing, valid until the decision ends. */
+  editRoot(root: Prefix): { lanes: number; timersFrom: number | null } {
+    if (!root.isInDecision) this.#snapshot(root);
+    return root;
   }
 
   /** Deletes a range of settled tasks with the next commit. */
@@ -232,6 +237,7 @@ export class State {
 
   #touch(topic: Topic): void {
     if (topic.damage !== null) throw damageError(topic);
+    assert(topic.group !== null, 'a decision changed an evicted topic');
     if (!topic.isInDecision) this.#decision.topics.push(topic);
     topic.isInDecision = true;
   }
@@ -252,9 +258,9 @@ export class State {
     return this.#cache.hasChanges || this.#unsent.stored.size > 0;
   }
 
-  /** Whether a topic has changes that no commit has sent yet. A direct read of the store would miss them. */
-  hasChangesOf(topic: Topic): boolean {
-    return this.#unsent.topics.has(topic);
+  /** The topics with changes that no commit has sent yet. A direct read of the store would miss those changes. */
+  get changedTopics(): ReadonlySet<Topic> {
+    return this.#unsent.topics;
   }
 
   /** Collects all changes since the previous commit. */

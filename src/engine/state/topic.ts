@@ -10,12 +10,13 @@ import type { TopicCounts } from '../../api/queue.ts';
 import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/allowance.ts';
 import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
+import { type CheckpointRow, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';
 import type { CacheEntry } from './cache-entry.ts';
 import type { OpenTasks } from './open-tasks.ts';
 import { ORDERED_TIER, waitsFor } from './ordered-topics.ts';
 import { type Prefix, SettingsLayer } from './prefixes.ts';
+import type { ResidentGroup } from './residents.ts';
 import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';
 
@@ -23,7 +24,9 @@ import { NO_MARKS } from './trim-marks.ts';
  * Estimates for the memory budget. A topic with one log was measured at 680 bytes while its task waits, and at up to 1,290
  * bytes with a limit and a completed task.
  */
-const BYTES = { topic: 450, log: 500, openLog: 450, openTask: 100 };
+const BYTES = { topic: 500, log: 550, openLog: 450, openTask: 100 };
+/** The estimate for a topic that is not resident. It leaves room for a second log. */
+export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
 
 export class Log {
   readonly topic: Topic;
@@ -47,6 +50,10 @@ export class Log {
   readonly readySince: number | null = null;
   readonly leasedAt: number | null = null;
   readonly settledAt: number | null = null;
+  readonly lastLeaseCall: number = 0;
+  readonly lane: number | null = null;
+  readonly listedAt: number | null = null;
+  readonly timerAt: number | null = null;
   readonly openRanges: string | null = null;
   readonly trimMarks: string | null = null;
 
@@ -58,8 +65,6 @@ export class Log {
   readonly marks: readonly TrimMark[] = NO_MARKS;
   /** The segments above the completion cursor that are already deleted. */
   readonly holes: ReadonlySet<number> | null = null;
-  /** The value of `Topic.leaseCalls` when a lease last took a task from this log. It finds the least recently served tier. */
-  readonly lastLeaseCall: number = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
   cached: Map<string | number, CacheEntry> | null = null;
   /** Whether the running decision has changed the checkpoint. `State` owns this field. */
@@ -122,6 +127,10 @@ export class Log {
       readySince: this.readySince,
       leasedAt: this.leasedAt,
       settledAt: this.settledAt,
+      lastLeaseCall: this.lastLeaseCall,
+      lane: this.lane,
+      listedAt: this.listedAt,
+      timerAt: this.timerAt,
       openRanges: this.openRanges,
       trimMarks: this.trimMarks,
     };
@@ -153,7 +162,7 @@ export class Topic {
   /** The state of the limits, in monotonic time. Null: `limitState` derives it from the checkpoints. */
   readonly limits: LimitState | null = null;
   /** The number of lease calls that got tasks of the topic. Buckets and `tierShare` rotate by it. */
-  readonly leaseCalls: number = 0;
+  readonly leaseCalls: number;
   /** How many of its `weight` turns the topic has used in the current round. */
   readonly turnsTaken: number = 0;
   /** The violated invariant for which the topic is quarantined. Null: the topic is sound. */
@@ -162,8 +171,21 @@ export class Topic {
   rank = 0;
   /** The trees of `ReadyTopics` that contain the topic, as a bit set. */
   readyTrees = 0;
-  /** The value of `estimatedBytes` that `Residents.bytes` includes. */
+  /** Whether the topic has ready tasks, but waits for the feeder instead of among the ready topics. `Scheduler` owns this field. */
+  isParked = false;
+  /** The number of commits that have changed the topic since its load. */
+  commits = 0;
+
+  // `Residents` owns the next five fields.
+  /** Null: the topic was evicted. */
+  group: ResidentGroup | null = null;
+  older: Topic | null = null;
+  newer: Topic | null = null;
+  /** The value of `estimatedBytes` that its group includes. */
   countedBytes = 0;
+  /** The number of the last commit that may change the topic. */
+  lastCommit = 0;
+
   /** Whether the running decision has changed the topic. `State` owns this field. */
   isInDecision = false;
   #logs: readonly Log[];
@@ -173,6 +195,11 @@ export class Topic {
     this.prefix = prefix;
     this.config = configOf(row);
     this.#logs = checkpoints.map((checkpoint) => new Log(this, checkpoint.tier, checkpoint));
+    this.leaseCalls = Math.max(0, ...checkpoints.map(({ lastLeaseCall }) => lastLeaseCall));
+  }
+
+  get shard(): number {
+    return this.prefix.key.shard;
   }
 
   /** The logs, the lowest tier first. */
@@ -211,6 +238,15 @@ export class Topic {
 
   get isIdle(): boolean {
     return !this.logs.some((log) => log.isActive);
+  }
+
+  get hasLeases(): boolean {
+    return this.logs.some(({ leased }) => leased > 0);
+  }
+
+  /** The time of the last lease. 0: there was none. */
+  get leasedAt(): number {
+    return this.logs.reduce((last, { leasedAt }) => Math.max(last, leasedAt ?? 0), 0);
   }
 
   /** Whether the topic's shard has gone to another server since this object was loaded. */
@@ -262,18 +298,11 @@ export class Topic {
     return this.logs.reduce((sum, log) => sum + (log.tier === DEAD_TIER ? 0 : log.bytes), 0);
   }
 
-  /**
-   * The estimated memory of the topic, without its cached rows. It includes the logs that delayed tasks can create, because the
-   * server cannot refuse a task when it falls due.
-   */
+  /** The estimated memory of the topic, without its cached rows. */
   get estimatedBytes(): number {
     let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : 800 + this.row.settings.length);
-    let unusedTiers = TIERS;
-    for (const { tier, delayed, open } of this.logs) {
+    for (const { open } of this.logs)
       bytes += BYTES.log + (open === null ? 0 : BYTES.openLog + open.size * BYTES.openTask);
-      if (tier < TIERS) unusedTiers--;
-      else if (tier === DELAYED_TIER) bytes += BYTES.log * Math.min(delayed, unusedTiers);
-    }
     return bytes;
   }
 

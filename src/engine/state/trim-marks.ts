@@ -32,3 +32,7 @@ export function parseMarks(text: string, completionCursor: number, now: number):
     return { at: Math.min(at, now), to: to ?? completionCursor, segments: to === undefined ? null : NO_SEGMENTS };
   });
 }
+
+/** Whether stored marks lie in the future, because the clock was ahead when they were written. */
+export const areMarksAhead = (text: string | null, now: number): boolean =>
+  text !== null && (JSON.parse(text) as readonly number[]).some((value, index) => index % 2 === 0 && value > now);

@@ -98,7 +98,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
 
   async enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions) {
     this.#checkWritable(topic);
-    return this.#queue.enqueue(topic, tasks, { ...options, tenant: this.#prefixes });
+    return this.#queue.enqueue(topic, tasks, options);
   }
 
   enqueueMany: TopicQueue['enqueueMany'] = (tasks, options) =>

@@ -3,8 +3,9 @@
  * table is sorted by token, so each slice holds topics of all shards.
  */
 import { type CheckpointPage, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
+import { hasSameEntries } from '../indexes.ts';
 import { type Store, StoreUnavailableError } from '../store.ts';
-import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../tables.ts';
+import { type CheckpointRow, type KeyOf, shardOfRow } from '../tables.ts';
 import type { Keyspace } from './keyspace.ts';
 import { placeOf, rowOf, SETTINGS_TIER } from './layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
@@ -39,16 +40,17 @@ export class TokenRangeWalk implements CheckpointWalk {
 
   unindexed(logs: readonly Key[]): Promise<readonly Key[]> {
     return this.#buffer.during(async () => {
-      const missing = await this.#keyspace.activeLogs.missing(logs.filter((log) => this.#hasNoPendingPointer(log)));
-      const rows = await this.#store.read('checkpoint', missing);
-      return missing.filter((log, index) => isActiveRow(rows[index]) && this.#hasNoPendingPointer(log));
+      const rows = (await this.#store.read('checkpoint', logs)).filter((row) => row !== null);
+      const missing = await this.#keyspace.indexes.missing(rows.filter((row) => this.#isWritten(row)));
+      return missing.filter((row) => this.#isWritten(row));
     });
   }
 
-  /** Whether the log is active in all its buffered states. Otherwise a write of its index entry is still pending. */
-  #hasNoPendingPointer(log: Key): boolean {
-    const entry = this.#buffer.entry('checkpoint', log);
-    return entry === undefined || [entry.written, entry.durable, entry.latest].every(isActiveRow);
+  /** Whether all buffered states of a checkpoint have these index entries. Otherwise a write to an index is pending. */
+  #isWritten(row: CheckpointRow): boolean {
+    const entry = this.#buffer.entry('checkpoint', row);
+    const states = entry === undefined ? [] : [entry.written, entry.durable, entry.latest];
+    return states.every((state) => state !== null && hasSameEntries(state as CheckpointRow, row));
   }
 
   /** Restores an index entry by committing the unchanged checkpoint with it. So the journal fences this write like any other. */
@@ -61,10 +63,8 @@ export class TokenRangeWalk implements CheckpointWalk {
       if (row === null) return;
       const committed = this.#store.commit([{ table: 'checkpoint', before: row, after: { ...row } }], []);
       const entry = this.#buffer.entry('checkpoint', log);
-      if (entry !== undefined) entry.lacksPointer = true;
+      if (entry !== undefined) entry.isUnindexed = true;
       await committed;
     });
   }
 }
-
-const isActiveRow = (row: object | null | undefined): boolean => row != null && isActive(row as CheckpointRow);

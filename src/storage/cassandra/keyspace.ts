@@ -3,8 +3,8 @@
  * store on the same keyspace.
  */
 import type { Migration } from '../store.ts';
-import { ActiveLogs } from './active-logs.ts';
 import { DatabaseClock } from './database-clock.ts';
+import { IndexTables } from './index-tables.ts';
 import { agreeOnFormat, type Format, SCHEMA } from './meta.ts';
 import { TableReader } from './table-reader.ts';
 import { TableWriter } from './table-writer.ts';
@@ -14,7 +14,7 @@ export interface Keyspace extends Connection {
   readonly clock: DatabaseClock;
   readonly reader: TableReader;
   readonly writer: TableWriter;
-  readonly activeLogs: ActiveLogs;
+  readonly indexes: IndexTables;
   /** The number of shards. */
   readonly shards: number;
   readonly migration: Migration;
@@ -34,14 +34,14 @@ export async function startKeyspace(
   const shards = await agreeOnFormat(connection, format);
   const clock = new DatabaseClock(() => database.readClocks(), runtime, log);
   await clock.start();
-  const activeLogs = new ActiveLogs(connection, shards);
+  const indexes = new IndexTables(connection, shards);
   return {
     ...connection,
     clock,
-    activeLogs,
+    indexes,
     shards,
     reader: new TableReader(connection),
-    writer: new TableWriter(connection, activeLogs, () => clock.now()),
+    writer: new TableWriter(connection, indexes, () => clock.now()),
     migration: { schema: SCHEMA, created: format.isNew },
     close: () => {
       clock.stop();

@@ -10,6 +10,7 @@
  *     delayed       topic, 0       | due_at, uid
  *     prefix        0              | prefix
  *     prefix_count  prefix         | shard
+ *     round         shard          | slot
  *     history       span           | slot
  *     schedule      0              | name
  *     api_key       0              | id
@@ -19,6 +20,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, keyIn } from '../../core/message-keys.ts';
+import { compareNames } from '../../core/names.ts';
 import { type Column, type Content, type Rows, TABLES, type Table } from '../tables.ts';
 import type { Cells, Value } from './wide-column.ts';
 
@@ -52,6 +54,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   scanner: { name: 'scanner', partition: ['part'], within: [], order: ['shard'] },
+  round: { name: 'round', partition: ['shard'], within: [], order: ['slot'] },
   history: { name: 'history', partition: ['span'], within: [], order: ['slot'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
   apiKey: { name: 'api_key', partition: ['shard'], within: [], order: ['id'] },
@@ -119,13 +122,10 @@ export function compareRows(table: Table, a: object, b: object): number {
   for (const column of layoutOf(table).order) {
     const [one, other] = [(a as Cells)[column]!, (b as Cells)[column]!];
     if (one === other) continue;
-    return typeof one === 'string' ? compareText(one, other as string) : (one as number) - (other as number);
+    return typeof one === 'string' ? compareNames(one, other as string) : (one as number) - (other as number);
   }
   return 0;
 }
-
-/** Compares two strings as Cassandra does: by their bytes in UTF-8. */
-export const compareText = (a: string, b: string): number => Buffer.compare(Buffer.from(a), Buffer.from(b));
 
 /** The columns of a task that can hold large content. */
 export const CONTENTS = ['payload', 'result', 'progress'] as const;

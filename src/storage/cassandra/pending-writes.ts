@@ -1,9 +1,10 @@
 /** The entries of the row buffer, and the pure functions that turn their states into writes. */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import { type CheckpointRow, type Content, isActive, type Table, type Task } from '../tables.ts';
+import type { CheckpointRow, Content, PrefixCountRow, Table, Task } from '../tables.ts';
+import { entryWrites, passedWrites } from './index-tables.ts';
 import { CONTENTS, type ContentColumn, type Row } from './layout.ts';
-import { type Deletion, difference, keyOf, pointerOf, type Write } from './record.ts';
+import { type Deletion, difference, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
@@ -34,8 +35,8 @@ export interface Entry {
   missedBy: number;
   /** The estimated size of the unwritten changes. */
   bytes: number;
-  /** Whether this checkpoint's index entry is missing. If so, each write of the row also writes the index entry. */
-  lacksPointer: boolean;
+  /** Whether an index lacks an entry of this checkpoint. If so, each write of the row also writes its entries. */
+  isUnindexed: boolean;
   /** The chunks that this server has written for the durable state, or for a record in flight. */
   chunks: readonly Chunks[];
 }
@@ -106,15 +107,15 @@ export function bytesOf(before: Row | null, after: Row | null): number {
   return bytes;
 }
 
-/** Appends the writes that change a row from `before` to `after`. For a checkpoint, that may include its index entry. */
+/** Appends the writes that change a row from `before` to `after`. They include its changes of the indexes. */
 export function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row | null, time: number): void {
   const { table, key } = entry;
   if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
   else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
+  if (table === 'prefixCount') writes.push(...passedWrites(before as PrefixCountRow, after as PrefixCountRow, time));
   if (table !== 'checkpoint') return;
-  const indexed = entry.lacksPointer && after !== null && isActive(after as CheckpointRow) ? null : before;
-  const pointer = pointerOf(indexed as CheckpointRow | null, after as CheckpointRow | null, time);
-  if (pointer !== null) writes.push(pointer);
+  writes.push(...entryWrites(before as CheckpointRow | null, after as CheckpointRow | null, time));
+  if (entry.isUnindexed && after !== null) writes.push(...entryWrites(null, after as CheckpointRow, time));
 }
 
 /** The key of a deletion in `Partition.chunkDeletions`. */

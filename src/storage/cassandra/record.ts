@@ -4,7 +4,7 @@
  * of each column.
  */
 import type { TrimmedRange } from '../store.ts';
-import { type CheckpointRow, expires, isActive, shardOfRow, TABLES, type Table } from '../tables.ts';
+import { expires, shardOfRow, TABLES, type Table } from '../tables.ts';
 import { columnsOf, contentText, isContent, type Row } from './layout.ts';
 import type { Cells, Value } from './wide-column.ts';
 
@@ -14,27 +14,26 @@ type Timed = { readonly time: number };
 /** `gone` deletes a row with its chunks. `replaced` deletes the chunks of one column, which the cell `column` names. */
 export type Deletion = { readonly kind: 'gone' | 'replaced'; readonly table: Table; readonly cells: Cells } & Timed;
 
+const INDEX_KINDS = ['listed', 'unlisted', 'timer', 'passed'] as const;
+
+/** A change of an index table (`index-tables.ts`). The table and the key in the cells are those of the row that causes it. */
+export type IndexWrite = {
+  readonly kind: (typeof INDEX_KINDS)[number];
+  readonly table: 'checkpoint' | 'prefixCount';
+  readonly cells: Cells;
+} & Timed;
+
 export type Write =
   | ({ readonly kind: 'row'; readonly table: Table; readonly cells: Cells } & Timed)
   | Deletion
-  /** A change of the index of active logs. The cells are the checkpoint's key, and `isActive` as 1 or 0. */
-  | ({ readonly kind: 'pointer'; readonly table: 'checkpoint'; readonly cells: Cells } & Timed)
+  | IndexWrite
   | ({ readonly kind: 'trimmed'; readonly range: TrimmedRange } & Timed);
 
 export const shardOfWrite = (write: Write, shards: number): number =>
   write.kind === 'trimmed' ? shardOfRow('task', write.range, shards) : shardOfRow(write.table, write.cells, shards);
 
-/** The write to the index of active logs that a checkpoint's change requires. Null: the index stays unchanged. */
-export function pointerOf(before: CheckpointRow | null, after: CheckpointRow | null, time: number): Write | null {
-  const [was, is] = [before !== null && isActive(before), after !== null && isActive(after)];
-  if (was === is) return null;
-  return {
-    kind: 'pointer',
-    table: 'checkpoint',
-    cells: { ...keyOf('checkpoint', (after ?? before)!), isActive: Number(is) },
-    time,
-  };
-}
+export const isIndexWrite = (write: Write): write is IndexWrite =>
+  (INDEX_KINDS as readonly string[]).includes(write.kind);
 
 /**
  * A row's key and its changed columns. For an expiring row it returns all columns, because a TTL covers only the columns of

@@ -8,7 +8,7 @@
  */
 
 import type { Change, TrimmedRange } from '../store.ts';
-import type { Table, Task } from '../tables.ts';
+import { type CheckpointRow, shardOfRow, type Table, type Task } from '../tables.ts';
 import { chunkDeletions } from './chunk-deletions.ts';
 import { partitionName, type Row, rowName } from './layout.ts';
 import {
@@ -36,6 +36,8 @@ export class RowBuffer {
   readonly #dirty = new Map<Partition, number>();
   /** Partitions with a write in flight, each with the number of the oldest record that the write covers. */
   readonly #writing = new Map<Partition, number>();
+  /** The buffered checkpoints of each shard. */
+  readonly #checkpoints: readonly Set<Entry>[];
   readonly #monotonic: () => number;
   #lastCommit = 0;
   #durableCommit = 0;
@@ -45,7 +47,8 @@ export class RowBuffer {
   #evictable: { readonly since: number; readonly partition: Partition }[] = [];
   bytes = 0;
 
-  constructor(monotonic: () => number) {
+  constructor(monotonic: () => number, shards: number) {
+    this.#checkpoints = Array.from({ length: shards }, () => new Set());
     this.#monotonic = monotonic;
   }
 
@@ -79,11 +82,16 @@ export class RowBuffer {
     return this.#partitions.get(partitionName(table, key));
   }
 
-  /** The buffered rows of a table. */
-  *of(table: Table): Generator<Entry> {
-    for (const { entries } of this.#partitions.values()) {
-      for (const entry of entries.values()) if (entry.table === table) yield entry;
+  /** The buffered checkpoints of a shard, in their latest and their durable state. The indexes may lack their entries. */
+  *checkpointsOf(shard: number): Generator<CheckpointRow> {
+    for (const { latest, durable } of this.#checkpoints[shard]!) {
+      if (latest !== null) yield latest as CheckpointRow;
+      if (durable !== null && durable !== latest) yield durable as CheckpointRow;
     }
+  }
+
+  #checkpointsBeside({ table, key }: Entry): Set<Entry> | undefined {
+    return table === 'checkpoint' ? this.#checkpoints[shardOfRow(table, key, this.#checkpoints.length)] : undefined;
   }
 
   /** Adds a commit that is not durable yet. Reads see its changes at once. */
@@ -254,6 +262,7 @@ export class RowBuffer {
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;
         entries.delete(name);
+        this.#checkpointsBeside(entry)?.delete(entry);
         this.#setSize(entry, 0);
       }
       trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
@@ -300,10 +309,11 @@ export class RowBuffer {
       lastCommit: 0,
       missedBy: 0,
       bytes: 0,
-      lacksPointer: false,
+      isUnindexed: false,
       chunks: [],
     };
     partition.entries.set(name, entry);
+    this.#checkpointsBeside(entry)?.add(entry);
     return entry;
   }
 }

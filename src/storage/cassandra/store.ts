@@ -7,19 +7,27 @@
  */
 
 import { KNOBS } from '../../core/knobs.ts';
+import { compareNames } from '../../core/names.ts';
 import { withTimeout } from '../../core/runtime.ts';
 import type { AuditableStore, Scanned } from '../auditable-store.ts';
+import {
+  type ActivePage,
+  activePage,
+  compareTimers,
+  mergeActivePages,
+  type TimerEntry,
+  type TimerPage,
+  timerPage,
+} from '../indexes.ts';
 import {
   type Change,
   type DelayedPage,
   delayedAfter,
-  type Listed,
   type Paged,
   StoreUnavailableError,
   type TrimmedRange,
 } from '../store.ts';
-import { type CheckpointRow, isActive, type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
-import { compareLogs } from './active-logs.ts';
+import { type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { TokenRangeWalk } from './checkpoint-walk.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
@@ -55,7 +63,7 @@ export class CassandraStore implements AuditableStore {
 
   constructor(keyspace: Keyspace, journal: Journal) {
     const { database, runtime, writer } = keyspace;
-    this.#buffer = new RowBuffer(runtime.monotonic);
+    this.#buffer = new RowBuffer(runtime.monotonic, keyspace.shards);
     this.description = database.name;
     this.shards = keyspace.shards;
     this.#keyspace = keyspace;
@@ -149,34 +157,29 @@ export class CassandraStore implements AuditableStore {
       return { rows: rows.slice(0, limit), next: last && delayedAfter(last) };
     });
 
-  async readPage<T extends Paged>(
-    table: T,
-    shard: number,
-    after: KeyOf<T> | null,
-    limit: number,
-  ): Promise<readonly Listed[T][]> {
-    if (table === 'checkpoint')
-      return (await this.#activeLogs(shard, after as KeyOf<'checkpoint'> | null, limit)) as never;
-    if (shard !== 0) return [];
-    return (await this.#range(table, '>', after, limit)) as unknown as readonly Listed[T][];
+  async readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
+    return (await this.#range(table, '>', after, limit)) as unknown as readonly Rows[T][];
   }
 
-  #activeLogs(
-    shard: number,
-    after: KeyOf<'checkpoint'> | null,
-    limit: number,
-  ): Promise<readonly KeyOf<'checkpoint'>[]> {
+  readActive(shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
     return this.#buffer.during(async () => {
-      const keys = [...(await this.#keyspace.activeLogs.page(shard, after, limit))];
-      // Adds the active logs whose index entries the write-behind has not written yet.
-      for (const { latest } of this.#buffer.of('checkpoint')) {
-        const log = latest as CheckpointRow | null;
-        if (log === null || !isActive(log) || shardOfRow('checkpoint', log, this.shards) !== shard) continue;
-        if (after === null || compareLogs(log, after) > 0) keys.push(log);
-      }
-      return [...new Map(keys.map((key) => [`${key.tier}/${key.topic}`, key])).values()]
-        .sort(compareLogs)
-        .slice(0, limit);
+      const pages = await Promise.all(lanes.map((lane) => this.#keyspace.indexes.active(shard, lane, from, limit)));
+      const entries = [...this.#buffer.checkpointsOf(shard)]
+        .filter(({ lane, topic }) => lane !== null && lanes.includes(lane) && compareNames(topic, from) >= 0)
+        .map(({ topic, listedAt }) => ({ topic, listedAt: listedAt! }))
+        .sort((a, b) => compareNames(a.topic, b.topic));
+      return mergeActivePages([...pages, activePage(entries.slice(0, limit), limit)]);
+    });
+  }
+
+  readTimers(shard: number, from: TimerEntry, limit: number): Promise<TimerPage> {
+    return this.#buffer.during(async () => {
+      const { entries, next } = await this.#keyspace.indexes.timers(shard, from, limit);
+      const unwritten = [...this.#buffer.checkpointsOf(shard)]
+        .flatMap(({ timerAt, topic }) => (timerAt === null ? [] : { timerAt, topic }))
+        .filter((timer) => compareTimers(timer, from) >= 0 && compareTimers(timer, next!) < 0);
+      const all = [...entries, ...unwritten].sort(compareTimers);
+      return all.length > limit ? timerPage(all.slice(0, limit), limit) : { entries: all, next };
     });
   }
 

@@ -12,10 +12,10 @@ import { Semaphore } from '../../core/semaphore.ts';
 import { piecesOf } from '../pieces.ts';
 import type { TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
-import type { ActiveLogs } from './active-logs.ts';
 import { batched } from './batching.ts';
+import type { IndexTables } from './index-tables.ts';
 import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
-import type { Write } from './record.ts';
+import { type IndexWrite, isIndexWrite, type Write } from './record.ts';
 import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
@@ -30,28 +30,27 @@ const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in its compatible format, in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
 
-/** Any write except to the index of active logs. */
-type RowWrite = Exclude<Write, { kind: 'pointer' }>;
+type RowWrite = Exclude<Write, IndexWrite>;
 
 export class TableWriter {
   readonly #database: WideColumnDatabase;
-  readonly #active: ActiveLogs;
+  readonly #indexes: IndexTables;
   readonly #now: () => number;
   readonly #slots = new Semaphore(KNOBS.concurrentBatches);
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<void>;
 
   /** @param now the database's clock, in milliseconds since 1970 */
-  constructor({ database, runtime }: Connection, active: ActiveLogs, now: () => number) {
+  constructor({ database, runtime }: Connection, indexes: IndexTables, now: () => number) {
     this.#database = database;
-    this.#active = active;
+    this.#indexes = indexes;
     this.#now = now;
     this.#writeShared = batched(runtime, SHARED.bytes, (partitions) => this.#writeBatch(partitions.flat()));
   }
 
   /** Writes rows of one partition, and the index entries of its checkpoints. */
   async write(writes: readonly Write[]): Promise<void> {
-    const pointers = writes.filter((write) => write.kind === 'pointer').map((write) => this.#active.write(write));
-    await Promise.all([this.#writeRows(writes.filter((write) => write.kind !== 'pointer')), ...pointers]);
+    const entries = writes.filter(isIndexWrite).map((write) => this.#indexes.write(write));
+    await Promise.all([this.#writeRows(writes.filter((write): write is RowWrite => !isIndexWrite(write))), ...entries]);
   }
 
   async #writeRows(writes: readonly RowWrite[]): Promise<void> {

@@ -50,14 +50,30 @@ function definitionOf(table: Table): WideTable {
 
 export const ACTIVE: WideTable = {
   name: 'active',
-  about: 'The index of active logs. A new owner of a shard reads it to find the topics that have work.',
+  about: 'The active index: the logs that have rows. Leases find topics here that are not in memory.',
   columns: [
     ['shard', 'int', 'The shard of the topic.'],
+    ['lane', 'bigint', 'See checkpoint.lane.'],
     ['topic', 'text', 'The topic of the log.'],
     ['tier', 'bigint', 'The tier of the log.'],
+    ['listedAt', 'bigint', 'When the log entered the lane.'],
   ],
-  partition: ['shard'],
+  partition: ['shard', 'lane'],
   clustering: ['topic', 'tier'],
+};
+
+export const WAKE: WideTable = {
+  name: 'wake',
+  about:
+    'The timer index: when the owner must load which topic. The owner reads it forwards, and drops whole partitions behind it.',
+  columns: [
+    ['shard', 'int', 'The shard of the topic.'],
+    ['period', 'bigint', 'timer_at in whole hours.'],
+    ['timerAt', 'bigint', 'See checkpoint.timer_at. The row stays when that column changes.'],
+    ['topic', 'text', 'The topic to load.'],
+  ],
+  partition: ['shard', 'period'],
+  clustering: ['timerAt', 'topic'],
 };
 
 export const SHARD: WideTable = {
@@ -123,4 +139,4 @@ const OF_ENGINE = new Map(
 /** The wide table that stores the rows of one of the engine's tables. */
 export const wideTableOf = (table: Table): WideTable => OF_ENGINE.get(table === 'topic' ? 'checkpoint' : table)!;
 
-export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE, SHARD, SERVER, META, JOURNAL];
+export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE, WAKE, SHARD, SERVER, META, JOURNAL];

@@ -68,8 +68,12 @@ export const SQL_TABLES: readonly TableDefinition[] = [
 
 export const INDEXES_AND_TRIGGERS: readonly (readonly [about: string, statement: string])[] = [
   [
-    'Active logs. A starting server reads this index to find the topics that have work.',
-    'CREATE INDEX checkpoint_active ON checkpoint (topic, tier) WHERE trimmed < next_id OR delayed > 0',
+    'The active index: the logs that have rows. Leases find topics here that are not in memory.',
+    'CREATE INDEX checkpoint_active ON checkpoint (lane, topic, listed_at) WHERE lane IS NOT NULL',
+  ],
+  [
+    'The timer index: when the server must load which topic.',
+    'CREATE INDEX checkpoint_timer ON checkpoint (timer_at, topic) WHERE timer_at IS NOT NULL',
   ],
   [
     'Message ids by the end of their dedup window, for their deletion.',

@@ -14,8 +14,9 @@
  * A start replays all records. Each update is conditional on the row's version, so a repeated update changes nothing.
  */
 import type { Database, Statement } from 'better-sqlite3';
+import { hasSameEntries } from '../indexes.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
-import { type CheckpointRow, isActive, isContentRef, type Table, type TaskRow } from '../tables.ts';
+import { type CheckpointRow, isContentRef, type Table, type TaskRow } from '../tables.ts';
 import type { RowChange, TableRows, Update } from './table-rows.ts';
 
 /**
@@ -227,8 +228,8 @@ const mayWait = (table: Table): boolean => table === 'task' || table === 'checkp
 
 function canWait({ table, before, after }: RowChange): boolean {
   if (before === null || after === null || !mayWait(table)) return false;
-  // The index of active logs is built from the table, so a log that becomes active or idle must be written at once.
-  if (table === 'checkpoint') return isActive(before as never) === isActive(after as never);
+  // The indexes are built from the table, so a change of their entries must be written at once.
+  if (table === 'checkpoint') return hasSameEntries(before as never, after as never);
   return (
     fits(before.payload, after.payload) && fits(before.result, after.result) && fits(before.progress, after.progress)
   );

@@ -6,20 +6,21 @@ import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { type AuditableStore, logsInOrder } from '../auditable-store.ts';
 import { afterTopic, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
+import type { ActivePage, TimerEntry, TimerPage } from '../indexes.ts';
 import {
   type Change,
-  type Listed,
   OutcomeUnknownError,
   type Paged,
   type StoreFile,
   StoreUnavailableError,
   type TrimmedRange,
 } from '../store.ts';
-import { type ContentRow, isActive, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
+import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { BulkDeletes } from './bulk-deletes.ts';
 import { isDamage, isDiskError, isUnconfirmed, storeError } from './driver-errors.ts';
 import { FileGuard, type GuardLog } from './file-guard.ts';
 import { SCHEMA } from './format.ts';
+import { CheckpointIndexes } from './indexes.ts';
 import { Journal } from './journal.ts';
 import { LargeContent } from './large-content.ts';
 import { type OpenFile, openFile } from './open-file.ts';
@@ -69,6 +70,7 @@ export class SqliteStore implements AuditableStore, Writes {
   readonly #snapshots: Snapshots | null;
   readonly #guard: FileGuard;
   readonly #tables: AllRows;
+  readonly #indexes: CheckpointIndexes;
   readonly #journal: Journal;
   readonly #large: LargeContent;
   readonly #begin: Statement;
@@ -99,6 +101,7 @@ export class SqliteStore implements AuditableStore, Writes {
     const tables = Object.keys(TABLES).map((table) => [table, new TableRows(db, table as Table)]);
     this.#tables = Object.fromEntries(tables) as AllRows;
     try {
+      this.#indexes = new CheckpointIndexes(db);
       this.#journal = new Journal(db, (table) => this.#tables[table] as TableRows<Table>);
       try {
         this.#commitReplay();
@@ -197,13 +200,17 @@ export class SqliteStore implements AuditableStore, Writes {
     return this.#read(table, (rows) => rows.from(from, limit));
   }
 
-  readPage<T extends Paged>(
-    table: T,
-    _shard: number,
-    after: KeyOf<T> | null,
-    limit: number,
-  ): Promise<readonly Listed[T][]> {
-    return this.#read(table, (rows) => rows.page(after, limit));
+  // The journal defers no change of an index entry, so these two reads need not merge its rows.
+  readActive(_shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
+    return this.#guarded(() => this.#indexes.active(lanes, from, limit));
+  }
+
+  readTimers(_shard: number, from: TimerEntry, limit: number): Promise<TimerPage> {
+    return this.#guarded(() => this.#indexes.timers(from, limit));
+  }
+
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
+    return this.scan(table, after, limit);
   }
 
   scan<T extends Table>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
@@ -221,17 +228,12 @@ export class SqliteStore implements AuditableStore, Writes {
     page: async (_slice, after, limit) => wholeTopics(await this.scan('checkpoint', afterTopic(after), limit), limit),
     unindexed: (logs) =>
       this.#read('checkpoint', (rows) =>
-        logs.flatMap(({ topic, tier }) => {
-          // Compares the index with the table: `page` reads through the index of active logs, and `find` reads the table.
-          const [listed] = rows.page({ topic, tier: tier - 1 }, 1);
-          const row = listed?.topic === topic && listed.tier === tier ? null : rows.find({ topic, tier });
-          return row !== null && isActive(row) ? [row] : [];
-        }),
+        logs.flatMap((log) => rows.find(log) ?? []).filter((row) => !this.#indexes.has(row)),
       ),
     reindex: () =>
       this.#guarded(() => {
         this.#prepareWrite();
-        this.#db.exec('REINDEX checkpoint_active');
+        this.#db.exec('REINDEX checkpoint_active; REINDEX checkpoint_timer');
       }),
   };
 

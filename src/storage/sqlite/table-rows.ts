@@ -63,9 +63,8 @@ export class TableRows<T extends Table> {
   readonly #find: Statement;
   /** The statement for range reads. Null: rows of this table are not read in ranges. */
   readonly #range: Statement | null;
-  readonly #listed: Pages;
-  /** Like `#listed`, but includes idle checkpoints. It is prepared at first use. */
-  #all: Pages | null = null;
+  /** They are prepared at first use. */
+  #pages: Pages | null = null;
   /** Prepared statements, by the bit set of the columns they write. Only those are bound: binding costs more than storing. */
   readonly #inserts = new Map<number, Write>();
   readonly #updates = new Map<number, UpdateOfColumns>();
@@ -88,8 +87,6 @@ export class TableRows<T extends Table> {
       within === 0
         ? null
         : db.prepare(`${select} ${same.join(' ')} ${keyComparison(rest, '>=')} ${inOrder(parts)}`).raw();
-    // SQLite uses the partial index `checkpoint_active` only if this condition repeats its text.
-    this.#listed = this.#pagesOf(table === 'checkpoint' ? '(trimmed < next_id OR delayed > 0)' : 'true');
   }
 
   find(key: object): Rows[T] | null {
@@ -101,26 +98,18 @@ export class TableRows<T extends Table> {
     return this.#toRows(this.#range!.all([...this.#keyOf(key), limit]));
   }
 
-  /** Reads a page of rows in key order, without idle checkpoints. @param after null: from the beginning */
-  page(after: object | null, limit: number): readonly Rows[T][] {
-    return this.#read(this.#listed, after, limit);
-  }
-
-  /** Like `page`, but includes idle checkpoints. */
+  /** Reads a page of rows in key order. @param after null: from the beginning */
   scan(after: object | null, limit: number): readonly Rows[T][] {
-    this.#all ??= this.#pagesOf('true');
-    return this.#read(this.#all, after, limit);
-  }
-
-  #read({ first, next }: Pages, after: object | null, limit: number): readonly Rows[T][] {
+    this.#pages ??= this.#preparePages();
+    const { first, next } = this.#pages;
     return this.#toRows(after === null ? first.all(limit) : next.all([...this.#keyOf(after), limit]));
   }
 
-  #pagesOf(condition: string): Pages {
+  #preparePages(): Pages {
     const parts = this.#key.map(sqlName);
-    const page = (more: string): Statement =>
-      this.#db.prepare(`${this.#select()} ${condition} ${more} ${inOrder(parts)}`).raw();
-    return { first: page(''), next: page(`AND ${keyComparison(parts, '>')}`) };
+    const page = (condition: string): Statement =>
+      this.#db.prepare(`${this.#select()} ${condition} ${inOrder(parts)}`).raw();
+    return { first: page('true'), next: page(keyComparison(parts, '>')) };
   }
 
   #select(): string {

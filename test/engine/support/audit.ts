@@ -16,6 +16,7 @@ export async function auditStore(store: MemoryStore): Promise<readonly string[]>
     if (log.tier === DELAYED_TIER) await auditDelayed(store, log, tell);
     else await auditLog(store, log, tell);
   }
+  faults.push(...(await auditIndexes(store)));
   // The count of done tasks can be checked only until the first task is deleted.
   const rows = await store.scan('task', null, MANY);
   const ids = (await store.scan('checkpoint', null, MANY)).reduce((sum, { nextId }) => sum + nextId, 0);
@@ -28,6 +29,42 @@ export async function auditStore(store: MemoryStore): Promise<readonly string[]>
     const below = tasks.filter(({ topic }) => topic.startsWith(prefix.slice(0, -1)));
     if (ofShards.every(({ generation }) => generation === 0) && below.length !== done)
       faults.push(`${below.length} tasks of ${prefix} are done, and it says ${done}`);
+  }
+  return faults;
+}
+
+/** The store alone must find all work: through the lanes, the timers, and the rows of the prefixes. */
+async function auditIndexes(store: MemoryStore): Promise<readonly string[]> {
+  const faults: string[] = [];
+  const logs = await store.scan('checkpoint', null, MANY);
+  const sums = await store.scan('prefixCount', null, MANY);
+  const shardsOf = (prefix: string) => sums.filter((row) => row.prefix === prefix);
+  for (const log of logs) {
+    const { topic, tier, lane, timerAt, ready, delayed, leased, trimMarks } = log;
+    const tell = (fault: string): void => void faults.push(`${topic}/${tier}: ${fault}`);
+    if (isActive(log) !== (lane !== null)) tell(`its lane is ${lane}`);
+    // An ordered topic has all its logs in lane 5.
+    if (ready > 0 && lane !== tier && lane !== 5) tell(`it has ready tasks in lane ${lane}`);
+    if (lane !== null && !shardsOf('*').some(({ lanes }) => lanes & (1 << lane))) tell(`no shard knows lane ${lane}`);
+    const needsTimer = leased > 0 || (delayed > 0 && (log.wakeAt ?? 0) < 2 ** 47) || trimMarks !== null;
+    if (needsTimer && timerAt === null) tell('it has no timer');
+    if (timerAt !== null && !shardsOf('*').some(({ timersFrom }) => timersFrom !== null && timersFrom <= timerAt))
+      tell('its timer lies behind the reader');
+  }
+  for (const prefix of new Set(sums.map((row) => row.prefix))) {
+    const below = logs.filter(({ topic }) => topic.startsWith(prefix.slice(0, -1)));
+    const sum = <R>(rows: readonly R[], of: (row: R) => number): number => rows.reduce((sum, row) => sum + of(row), 0);
+    const found = {
+      topics: new Set(below.filter(isActive).map(({ topic }) => topic)).size,
+      ready: sum(below, (log) => (log.tier === TIERS ? 0 : log.ready - log.purgedReady)),
+      delayed: sum(below, (log) => log.delayed - log.purgedDelayed),
+      leased: sum(below, (log) => log.leased),
+      dead: sum(below, (log) => (log.tier === TIERS ? log.ready - log.purgedReady : 0)),
+    };
+    for (const [name, count] of Object.entries(found) as [keyof typeof found, number][]) {
+      const stored = sum(shardsOf(prefix), (row) => row[name]);
+      if (stored !== count) faults.push(`${prefix} has ${count} ${name}, and it says ${stored}`);
+    }
   }
   return faults;
 }

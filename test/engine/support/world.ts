@@ -40,7 +40,7 @@ class WatchedTables extends MemoryTables {
   }
 
   get rows(): Snapshot['rows'] {
-    this.#rows ??= rowsBy((table) => this.page(table, null, Number.POSITIVE_INFINITY, true));
+    this.#rows ??= rowsBy((table) => this.page(table, null, Number.POSITIVE_INFINITY));
     return this.#rows;
   }
 

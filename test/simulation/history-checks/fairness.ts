@@ -43,7 +43,8 @@ export function noStarvation(facts: Facts): readonly string[] {
   const open = unrestrictedTopics(facts);
   // One round is the sum of all weights. Four more leases allow for concurrent calls.
   const turns = [...facts.history.settings.values()].reduce((sum, { weight }) => sum + weight, 0);
-  const maxSkips = facts.history.servers * (turns + 4);
+  // Parked topics get every second turn, so their round takes twice as long.
+  const maxSkips = facts.history.servers * (turns * (facts.history.evicts ? 2 : 1) + 4);
   const leases = facts
     .calls('lease')
     .filter((call) => served(call).length > 0)

@@ -13,7 +13,7 @@ import {
 } from '../../../src/storage/cassandra/layout.ts';
 import { fromRecord, shardOfWrite, type Write } from '../../../src/storage/cassandra/record.ts';
 import type { Cells, ConditionalMutation } from '../../../src/storage/cassandra/wide-column.ts';
-import { ACTIVE, JOURNAL, SHARD, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, JOURNAL, SHARD, WAKE, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, TrimmedRange } from '../../../src/storage/store.ts';
 import { type CheckpointRow, expires, type Table, type TaskRow } from '../../../src/storage/tables.ts';
@@ -90,7 +90,7 @@ export class Ledger {
     const faults = STORED.filter((table) => table !== 'scanner').flatMap((table) => {
       const byName = (rows: readonly Cells[]) =>
         new Map(rows.filter((row) => isKept(table, row)).map((row) => [nameOf(table, row), pick(table, row)]));
-      const expected = byName(this.tables.page(table, null, ALL, true) as unknown as readonly Cells[]);
+      const expected = byName(this.tables.page(table, null, ALL) as unknown as readonly Cells[]);
       const found = byName(database.rowsOf(wideTableOf(table)).filter((row) => isRowOf(table, row)));
       return [...new Set([...expected.keys(), ...found.keys()])]
         .filter((name) => !isDeepStrictEqual(expected.get(name), found.get(name)))
@@ -105,9 +105,17 @@ export class Ledger {
         if (!stored.delete(name)) faults.push(`the content ${name} is missing`);
       for (const name of stored) if (this.#committedChunks.has(name)) faults.push(`the former content ${name} remains`);
     }
-    const indexed = new Set(database.rowsOf(ACTIVE).map(({ topic, tier }) => `${topic}/${tier}`));
-    for (const { topic, tier } of this.tables.page('checkpoint', null, ALL) as readonly CheckpointRow[]) {
-      if (!indexed.has(`${topic}/${tier}`)) faults.push(`the index lacks the active log ${topic}/${tier}`);
+    const listed = new Set(database.rowsOf(ACTIVE).map(({ topic, tier, lane }) => `${topic}/${tier}/${lane}`));
+    const timers = new Set(database.rowsOf(WAKE).map(({ topic, timerAt }) => `${topic}/${timerAt}`));
+    for (const { topic, tier, lane, timerAt } of this.tables.page(
+      'checkpoint',
+      null,
+      ALL,
+    ) as readonly CheckpointRow[]) {
+      if (lane !== null && !listed.has(`${topic}/${tier}/${lane}`))
+        faults.push(`the index lacks the active log ${topic}/${tier}`);
+      if (timerAt !== null && !timers.has(`${topic}/${timerAt}`))
+        faults.push(`the index lacks the timer of ${topic}/${tier}`);
     }
     return faults.slice(0, 3).map((fault) => `tables: ${fault}`);
   }

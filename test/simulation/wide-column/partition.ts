@@ -1,5 +1,4 @@
 /** One partition of the database in memory: sorted rows, a timestamp for each cell, and tombstones. */
-import { compareText } from '../../../src/storage/cassandra/layout.ts';
 import type { Cells, Delete, Value } from '../../../src/storage/cassandra/wide-column.ts';
 
 export type Key = readonly Value[];
@@ -28,7 +27,11 @@ export interface Tombstone extends Pick<Cell, 'time' | 'writtenAt'> {
 export const isLive = ({ value, expiresAt }: Cell, now: number): boolean => value !== null && expiresAt > now;
 
 export const compareValues = (a: Value, b: Value): number =>
-  a === b ? 0 : typeof a === 'string' ? compareText(a, b as string) : Number(a) - Number(b);
+  a === b
+    ? 0
+    : typeof a === 'string'
+      ? Buffer.compare(Buffer.from(a), Buffer.from(b as string))
+      : Number(a) - Number(b);
 
 /** Compares two keys by as many columns as the shorter one has. */
 export function compareKeys(a: Key, b: Key): number {

@@ -28,9 +28,10 @@ export interface Deployment extends ServerCode {
 export const RETENTION_MS = 300_000;
 
 /** Draws the budgets of an engine. Small caches force it to evict and reload rows. */
-export const drawBudgets = (random: Random, { timeScale }: Scenario) => ({
+export const drawBudgets = (random: Random, { timeScale, topicBytes }: Scenario) => ({
   cacheBytes: random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]),
-  idleTopics: random.pick([0, 1, 10_000]),
+  spareTopics: random.pick([0, 1, 10_000]),
+  topicBytes,
   scanner: { intervalMs: random.pick([300, 2_000, 10_000]) * timeScale },
 });
 

@@ -12,7 +12,7 @@ describe.skipIf(database === null)('the index of active logs', () => {
     const address = newKeyspace();
     const topics = Array.from({ length: 10_000 }, (_, index) => `t/${index}`).filter((name) => shardOf(name, 32) === 3);
     const active = (topic: string) => log(topic, 5);
-    const resting = (topic: string) => ({ ...active(topic), trimmed: active(topic).nextId, delayed: 0 });
+    const resting = (topic: string) => ({ ...active(topic), trimmed: active(topic).nextId, delayed: 0, lane: null });
     const first = await openStore(address);
     await first.commit(
       topics.map((topic) => put('checkpoint', null, active(topic))),
@@ -31,7 +31,7 @@ describe.skipIf(database === null)('the index of active logs', () => {
     if (end === 'stop') await store.close();
 
     const heir = await storeOn(address);
-    const listed = (await heir.readPage('checkpoint', 3, null, topics.length)).map(({ topic }) => topic);
+    const listed = (await heir.readActive(3, [5], '', topics.length)).entries.map(({ topic }) => topic);
     expect(listed).toEqual([...topics.slice(0, 10), ...topics.slice(-10)].sort());
   });
 

@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
-import { ActiveLogs } from '../../../src/storage/cassandra/active-logs.ts';
+import { IndexTables } from '../../../src/storage/cassandra/index-tables.ts';
 import { recoversIndexAndCursor, recoversTimersAndWakeUps, scanningQueue } from '../../engine/scanner/recovery.ts';
 import { database, newKeyspace, openStore } from './support/keyspace.ts';
 
@@ -19,11 +19,11 @@ describe.skipIf(database === null)('the completion scanner on Cassandra', () => 
       address,
       open: () => openStore(address),
       async loseIndexEntry(topic, enqueue) {
-        const { write } = ActiveLogs.prototype;
-        ActiveLogs.prototype.write = async function (pointer) {
+        const { write } = IndexTables.prototype;
+        IndexTables.prototype.write = async function (pointer) {
           if (pointer.cells.topic !== topic) await write.call(this, pointer);
         };
-        await enqueue().finally(() => Object.assign(ActiveLogs.prototype, { write }));
+        await enqueue().finally(() => Object.assign(IndexTables.prototype, { write }));
       },
     });
   });

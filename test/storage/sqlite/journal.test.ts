@@ -26,7 +26,7 @@ const logsOf = (store: Store) =>
 const contentOf = async (store: Store) => ({
   tasks: await Promise.all(TOPICS.map((topic) => tasksOf(store, topic))),
   logs: await logsOf(store),
-  active: await store.readPage('checkpoint', 0, null, ALL),
+  active: await store.readActive(0, [5], '', ALL),
 });
 
 const firstRows = (tasks = TASKS): Change[] =>

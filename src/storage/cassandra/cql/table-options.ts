@@ -45,6 +45,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   checkpoint: OVERWRITTEN,
   prefix_count: OVERWRITTEN,
   scanner: OVERWRITTEN,
+  round: OVERWRITTEN,
   history: OVERWRITTEN,
   shard: OVERWRITTEN,
   meta: OVERWRITTEN,
@@ -59,7 +60,12 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   active: [
     PURGING,
     0,
-    'Leveled compaction: a failover reads whole partitions. No grace: tombstones go at once, and a pointer that comes back only costs a read.',
+    'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once, and an entry that comes back only costs a read.',
+  ],
+  wake: [
+    PURGING,
+    0,
+    'Leveled compaction: partitions are read in ranges, and dropped whole. No grace: nobody reads a partition that comes back.',
   ],
   journal: [
     LEVELED,

@@ -5,10 +5,10 @@
  * A commit is sent, arrives, becomes durable, and is answered. A refused commit takes all later commits with it.
  */
 import { afterTopic, type CheckpointWalk, wholeTopics } from '../../../../src/storage/checkpoint-walk.ts';
+import type { ActivePage, TimerEntry, TimerPage } from '../../../../src/storage/indexes.ts';
 import { MemoryTables } from '../../../../src/storage/memory.ts';
 import {
   type Change,
-  type Listed,
   type Paged,
   type Store,
   StoreUnavailableError,
@@ -139,21 +139,24 @@ export class SimulatedStore implements Store {
     return this.#read(`readRange ${table}`, () => tables.from(table, from, limit) as readonly Rows[T][]);
   }
 
-  readPage<T extends Paged>(
-    table: T,
-    _shard: number,
-    after: KeyOf<T> | null,
-    limit: number,
-  ): Promise<readonly Listed[T][]> {
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
     const { tables } = this.#database;
     return this.#read(`readPage ${table}`, () => tables.page(table, after, limit) as readonly Rows[T][]);
+  }
+
+  readActive(_shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
+    return this.#read('readActive', () => this.#database.tables.active(lanes, from, limit));
+  }
+
+  readTimers(_shard: number, from: TimerEntry, limit: number): Promise<TimerPage> {
+    return this.#read('readTimers', () => this.#database.tables.timers(from, limit));
   }
 
   readonly checkpoints: CheckpointWalk = {
     page: async (_slice, after, limit) => {
       await new Promise<void>((resolve) => this.#process.after(this.#database.walkDelayMs, resolve));
       return this.#read('walk checkpoints', () => {
-        const rows = this.#database.tables.page('checkpoint', afterTopic(after), limit, true);
+        const rows = this.#database.tables.page('checkpoint', afterTopic(after), limit);
         return wholeTopics(rows as readonly Rows['checkpoint'][], limit);
       });
     },

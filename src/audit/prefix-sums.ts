@@ -1,0 +1,92 @@
+/** Recomputes the rows of the table `prefix_count` from the checkpoints. */
+import { DEAD_TIER } from '../core/bounds.ts';
+import { bucketOf, shardOf } from '../core/message-keys.ts';
+import { prefixesOf } from '../engine/state/prefixes.ts';
+import { type AuditableStore, scanRows } from '../storage/auditable-store.ts';
+import type { CheckpointRow, PrefixCountRow } from '../storage/tables.ts';
+
+/** The maximum number of prefixes in memory. A store with more takes several passes over the checkpoints. */
+const MAX_PREFIXES = 500_000;
+const SUMS = ['topics', 'ready', 'delayed', 'leased', 'dead'] as const;
+
+type Draft = { -readonly [C in keyof PrefixCountRow]: PrefixCountRow[C] };
+
+export interface WrongSums {
+  readonly before: PrefixCountRow | null;
+  readonly after: PrefixCountRow;
+}
+
+const emptyRow = (prefix: string, shard: number): Draft => ({
+  ...{ prefix, shard, version: 0, topics: 0, ready: 0, delayed: 0, leased: 0, dead: 0 },
+  ...{ done: 0, generation: 0, lanes: 0, timersFrom: null },
+});
+
+/**
+ * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit the correction meanwhile.
+ * @param part with `parts`, selects the prefixes of this pass by a hash of their names
+ */
+export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): AsyncGenerator<WrongSums> {
+  const isSelected = (prefix: string): boolean => bucketOf(prefix, parts) === part;
+  const computed = await sumsOf(store, isSelected);
+  if (computed === null) {
+    yield* wrongSums(store, part, 2 * parts);
+    yield* wrongSums(store, part + parts, 2 * parts);
+    return;
+  }
+  for await (const before of scanRows(store, 'prefixCount')) {
+    if (!isSelected(before.prefix)) continue;
+    const name = `${before.shard}/${before.prefix}`;
+    const after = corrected(before, computed.get(name) ?? emptyRow(before.prefix, before.shard));
+    computed.delete(name);
+    if (after !== null) yield { before, after };
+  }
+  for (const row of computed.values()) yield { before: null, after: { ...row, version: 1 } };
+}
+
+/** @returns null if the stored row is right. Its `lanes` may have more bits, and its `timersFrom` may be earlier */
+function corrected(stored: PrefixCountRow, computed: PrefixCountRow): PrefixCountRow | null {
+  const lanes = stored.lanes | computed.lanes;
+  const timersFrom = earlier(stored.timersFrom, computed.timersFrom);
+  const areSumsRight = SUMS.every((name) => stored[name] === computed[name]);
+  if (areSumsRight && lanes === stored.lanes && timersFrom === stored.timersFrom) return null;
+  return {
+    ...computed,
+    version: stored.version + 1,
+    done: stored.done,
+    generation: stored.generation,
+    lanes,
+    timersFrom,
+  };
+}
+
+/** @returns the rows by shard and prefix. Null: they do not fit into memory */
+async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boolean) {
+  const rows = new Map<string, Draft>();
+  let lastTopic = '';
+  for await (const log of scanRows(store, 'checkpoint')) {
+    if (log.lane === null) continue;
+    const shard = shardOf(log.topic, store.shards);
+    for (const prefix of prefixesOf(log.topic).filter(isSelected)) {
+      const row = rows.get(`${shard}/${prefix}`) ?? emptyRow(prefix, shard);
+      rows.set(`${shard}/${prefix}`, row);
+      // The checkpoints of a topic are adjacent.
+      if (log.topic !== lastTopic) row.topics++;
+      addLog(row, log);
+    }
+    lastTopic = log.topic;
+    if (rows.size > MAX_PREFIXES) return null;
+  }
+  return rows;
+}
+
+function addLog(row: Draft, log: CheckpointRow): void {
+  row[log.tier === DEAD_TIER ? 'dead' : 'ready'] += log.ready - log.purgedReady;
+  row.delayed += log.delayed - log.purgedDelayed;
+  row.leased += log.leased;
+  if (row.prefix !== '*') return;
+  row.lanes |= 1 << log.lane!;
+  row.timersFrom = earlier(row.timersFrom, log.timerAt);
+}
+
+const earlier = (a: number | null, b: number | null): number | null =>
+  a === null || b === null ? (a ?? b) : Math.min(a, b);

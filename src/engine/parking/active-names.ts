@@ -1,0 +1,54 @@
+/** Lists topics by name from the active index, for calls on a prefix. They must reach topics that are not resident too. */
+import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
+import { DEAD_TIER } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { afterName, compareNames } from '../../core/names.ts';
+import { type ActivePage, lanesIn, mergeActivePages } from '../../storage/indexes.ts';
+import type { Engine } from '../engine.ts';
+
+export interface NameRange {
+  /** The text with which all names begin. */
+  readonly begin: string;
+  /** The name after which the range starts. */
+  readonly after?: string;
+  /** The lanes to read, as a bit set. Default: all. */
+  readonly lanes?: number;
+  /** Default: all shards that this server serves. */
+  readonly shards?: readonly number[];
+}
+
+/** Yields the names of active topics from the active index, sorted, in pages. A name may be stale, and a page may be empty. */
+export async function* activeNames(
+  engine: Engine,
+  { begin, after = '', lanes = -1, shards = [...engine.shards.served] }: NameRange,
+): AsyncGenerator<readonly string[]> {
+  const { store, state, commits, topicScan } = engine;
+  const limit = Math.max(Math.ceil(KNOBS.indexPageTopics / 10), Math.ceil(KNOBS.indexPageTopics / shards.length));
+  let from: string | null = compareNames(after, begin) < 0 ? begin : afterName(after);
+  commits.flush();
+  while (from?.startsWith(begin)) {
+    const start: string = from;
+    const read = (shard: number) =>
+      store.readActive(shard, lanesIn(lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0)), start, limit);
+    const { entries, next }: ActivePage = mergeActivePages(await Promise.all(shards.map(read)));
+    const names: readonly string[] = entries.map(({ topic }) => topic).filter((name) => name.startsWith(begin));
+    yield names.slice(0, KNOBS.indexPageTopics);
+    from = names[KNOBS.indexPageTopics] ?? next;
+    if (from?.startsWith(begin)) await topicScan.pause();
+  }
+}
+
+/** Yields the names of the topics that may have dead letters. @param only the prefixes of the caller's API key. Null: all */
+export async function* topicsWithDeadLetters(
+  engine: Engine,
+  prefix: string,
+  only: readonly string[] | null = null,
+): AsyncGenerator<string> {
+  for (const begin of rangesOf(prefix, only)) {
+    for await (const names of activeNames(engine, { begin, lanes: 1 << DEAD_TIER })) yield* names;
+  }
+}
+
+/** The beginnings of the names below a prefix that an API key may see. @param only the key's prefixes. Null: all topics */
+export const rangesOf = (prefix: string, only: readonly string[] | null): readonly string[] =>
+  only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix));

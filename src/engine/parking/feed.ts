@@ -1,0 +1,172 @@
+/**
+ * A feed finds the parked topics of one selection: a prefix of names, and some tiers. It goes round the active index of each
+ * shard in the order of names, and puts each topic that can give a task into its *line*. Leases empty the line.
+ *
+ * A round is *complete* if it has passed all names, and no topic was parked with a task to give meanwhile. Then the feed reads
+ * no more, until `invalidate` says that a topic was parked.
+ */
+import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { bucketOf } from '../../core/message-keys.ts';
+import { afterName } from '../../core/names.ts';
+import { lanesIn } from '../../storage/indexes.ts';
+import type { Engine } from '../engine.ts';
+import type { Topic } from '../state/topic.ts';
+import { withTopics } from './with-topics.ts';
+
+/** The number of selections whose place a shard stores. */
+const SLOTS = 1_000;
+/** A round leaves topics to the next round if they were listed this long after it began. Else rising names would prolong it. */
+const LISTED_LATER_MS = 10_000;
+
+interface Round {
+  /** The first name that was not read yet. */
+  from: string;
+  startedAt: number;
+  /** Whether the round may have missed a topic, so that another round must follow. */
+  isStale: boolean;
+  isComplete: boolean;
+}
+
+interface Place {
+  readonly shard: number;
+  readonly startedAt: number;
+  /** How many of its `weight` turns the topic has used. */
+  turns: number;
+}
+
+export class Feed {
+  readonly name: string;
+  readonly prefix: string;
+  readonly tiers: ReadonlySet<number> | null;
+  /** The names of the topics that wait for their turn. They may have been evicted since. */
+  readonly line = new Map<string, Place>();
+  /** How many more parked topics may join the ready topics. See `Feeder.admits`. */
+  room = 0;
+  /** The number of lease decisions that have used the line. */
+  calls = 0;
+  /** Settles when the running step has ended. Null: no step is running. */
+  stepping: Promise<void> | null = null;
+  readonly #engine: Engine;
+  readonly #lanes: number;
+  readonly #rounds = new Map<number, Round>();
+
+  constructor(engine: Engine, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
+    this.#engine = engine;
+    this.name = name;
+    this.prefix = prefix;
+    this.tiers = tiers;
+    this.#lanes = tiers === null ? (1 << TIERS) - 1 : [...tiers].reduce((bits, tier) => bits | (1 << tier), 0);
+  }
+
+  /** Whether the ready topics and the line have all topics of a shard that can give a task. */
+  isCompleteIn(shard: number): boolean {
+    const { shards, state } = this.#engine;
+    if (shards.loaded.has(shard) || this.#rounds.get(shard)?.isComplete) return true;
+    const root = state.prefixes.rootOf(shard);
+    return root === undefined || root.ready === 0 || (root.lanes & this.#lanes) === 0;
+  }
+
+  get isComplete(): boolean {
+    for (const shard of this.#engine.shards.served) if (!this.isCompleteIn(shard)) return false;
+    return true;
+  }
+
+  /** Notes that a parked topic of a shard may be able to give a task. */
+  invalidate(shard: number): void {
+    const round = this.#rounds.get(shard);
+    if (round?.isComplete) this.#restart(round);
+    else if (round !== undefined) round.isStale = true;
+  }
+
+  leave(shard: number): void {
+    this.#rounds.delete(shard);
+    for (const [name, place] of this.line) if (place.shard === shard) this.line.delete(name);
+  }
+
+  /** Counts turns of a topic in the running decision. After `weight` turns, the topic leaves the line. */
+  countTurns(topic: Topic, turns: number): void {
+    const { state } = this.#engine;
+    const place = this.line.get(topic.name);
+    if (place === undefined) return;
+    const isOver = place.turns + turns >= topic.settings.weight;
+    state.undo.afterDecision(() => {
+      place.turns += turns;
+      if (isOver) this.line.delete(topic.name);
+    });
+    if (!isOver) return;
+    const key = this.#keyOf(place.shard);
+    const stored = state.get('round', key);
+    const row = { selection: this.name, afterTopic: topic.name, startedAt: place.startedAt };
+    state.put('round', stored, { ...key, version: (stored?.version ?? 0) + 1, ...row });
+  }
+
+  /** Reads one page of each shard whose round is not complete. */
+  async step(): Promise<void> {
+    const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
+    const limit = Math.ceil(KNOBS.indexPageTopics / Math.max(2, shards.length));
+    const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
+    for (const result of results) if (result.status === 'rejected') throw result.reason;
+  }
+
+  async #readPage(shard: number, limit: number): Promise<void> {
+    const engine = this.#engine;
+    const { state, store, env, scheduler, commits } = engine;
+    const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
+    const lanes = lanesIn(this.#lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0));
+    const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
+    const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
+    const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
+    const earlier = selected.filter(({ listedAt }) => !isLater(listedAt));
+    const names = earlier.map(({ topic }) => topic).filter((name) => state.prefixes.pausedPrefixOf(name) === null);
+    const addToLine = (topics: readonly Topic[]): void => {
+      if (this.#rounds.get(shard) !== round) return;
+      for (const topic of topics) {
+        if (this.line.has(topic.name) || !scheduler.canGive(topic, this.tiers)) continue;
+        this.line.set(topic.name, { shard, startedAt: round.startedAt, turns: 0 });
+        if (scheduler.waiters.size > 0) scheduler.offer(topic);
+      }
+      round.isStale ||= earlier.length < selected.length;
+      this.#advance(round, next);
+    };
+    await withTopics(engine, names, (topics) => state.undo.afterDecision(() => addToLine(topics)));
+    // The next page must not be read before this one can be evicted.
+    if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
+  }
+
+  /** @param next where the next page of the index begins. Null: the index has ended */
+  #advance(round: Round, next: string | null): void {
+    const paused = next === null ? null : this.#engine.state.prefixes.pausedPrefixOf(next);
+    // In the order of names, «0» follows the slash of a prefix.
+    const from = paused === null ? next : paused === '*' ? null : `${paused.slice(0, -2)}0`;
+    if (from?.startsWith(this.prefix)) {
+      round.from = from;
+      return;
+    }
+    this.#engine.counters.rounds++;
+    if (round.isStale) this.#restart(round);
+    else round.isComplete = true;
+  }
+
+  #restart(round: Round): void {
+    Object.assign(round, { from: this.prefix, startedAt: this.#engine.env.now(), isStale: false, isComplete: false });
+  }
+
+  /** Begins the first round of a shard where the last one has stopped, also on another server (Q8). */
+  async #resume(shard: number): Promise<Round> {
+    const { state, env, shards } = this.#engine;
+    const stored = await this.#engine.execute(
+      () => state.get('round', this.#keyOf(shard)),
+      () => false,
+    );
+    const round = { from: this.prefix, startedAt: env.now(), isStale: false, isComplete: false };
+    if (stored?.selection === this.name)
+      Object.assign(round, { from: afterName(stored.afterTopic), startedAt: stored.startedAt, isStale: true });
+    if (shards.served.has(shard)) this.#rounds.set(shard, round);
+    return round;
+  }
+
+  #keyOf(shard: number) {
+    return { shard, slot: bucketOf(this.name, SLOTS) };
+  }
+}

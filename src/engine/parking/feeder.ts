@@ -1,0 +1,246 @@
+/**
+ * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not among the ready topics: it was
+ * evicted, or a load has brought it back for another reason.
+ *
+ * A lease that names a topic loads it. For a prefix, a feed (`feed.ts`) walks the active index. Every second turn goes to the
+ * lines of the feeds, and the others to the ready topics. So a new task of a small tenant is served at once beside ten million
+ * parked topics, and none of those starves.
+ */
+import type { CheckedLease } from '../../api/validate.ts';
+import { minimalPrefixes } from '../../core/api-key.ts';
+import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { Semaphore } from '../../core/semaphore.ts';
+import type { Engine } from '../engine.ts';
+import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
+import { CacheMiss, forAll } from '../state/cache-miss.ts';
+import type { Topic } from '../state/topic.ts';
+import { PrefixIndex } from '../util/prefix-index.ts';
+import { Feed } from './feed.ts';
+
+/** The maximum number of feeds that read at the same time. */
+const CONCURRENT_STEPS = 4;
+/** After a failed read, waiting calls try again this much later. */
+const RETRY_MS = 500;
+
+type Request = Selection & Pick<CheckedLease, 'order'>;
+
+export class Feeder {
+  readonly #engine: Engine;
+  /** The feeds by name, the least recently used first. */
+  readonly #feeds = new Map<string, Feed>();
+  readonly #byPrefix = new PrefixIndex<Feed>();
+  readonly #steps = new Semaphore(CONCURRENT_STEPS);
+  readonly #onFailure: (error: unknown) => void;
+  #cancelRetry: (() => void) | null = null;
+
+  constructor(engine: Engine, onFailure: (error: unknown) => void) {
+    this.#engine = engine;
+    this.#onFailure = onFailure;
+  }
+
+  /**
+   * Starts to read for each feed of a request whose line is short.
+   * @returns a promise of the next step of the feeds whose lines are empty. Null: the request has no such feed
+   */
+  fill(request: Request): Promise<unknown> | null {
+    const steps: Promise<void>[] = [];
+    for (const feed of this.#feedsOf(request)) {
+      if (feed.line.size >= Math.min(request.max, KNOBS.indexPageTopics) || feed.isComplete) continue;
+      const step = this.#step(feed);
+      if (feed.line.size === 0) steps.push(step);
+    }
+    if (steps.length === 0) return null;
+    const all = Promise.all(steps);
+    all.catch(() => {});
+    return all;
+  }
+
+  /** Whether a feed of a request may still find a topic, although its line is empty. */
+  isSearching(request: Request): boolean {
+    return this.#feedsOf(request).some((feed) => feed.line.size === 0 && !feed.isComplete);
+  }
+
+  /**
+   * Counts the parked topics of a selection that may give a task, without loading any.
+   * @param lineTiers the tiers of the feeds whose lines count
+   */
+  countParked(selection: Selection, lineTiers: Selection['tiers']): number {
+    const engine = this.#engine;
+    if (engine.hasLoadedAll) return 0;
+    const feeds = engine.shards.areAllLoaded ? [] : this.#feedsOfTiers({ ...selection, tiers: lineTiers });
+    let count = feeds.reduce((sum, { line }) => sum + line.size, 0);
+    for (const name of selection.names ?? []) {
+      const topic = engine.state.topics.get(name);
+      if (topic === undefined) count += Number(engine.owns('topic', { topic: name }) && !engine.hasNoTasks(name));
+      else count += Number(topic.isParked && engine.scheduler.canGive(topic, selection.tiers));
+    }
+    return count;
+  }
+
+  /** Returns the next `count` topics of a selection that can give a task, ready and parked ones. @throws CacheMiss */
+  first(selection: Selection, count: number): readonly Topic[] {
+    const { state, scheduler, shards } = this.#engine;
+    let topics = scheduler.readyTopics.first(selection, count);
+    const named = this.parkedByName(selection);
+    if (named.length > 0) topics = [...topics, ...named].sort((a, b) => a.leasedAt - b.leasedAt).slice(0, count);
+    const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
+    if (feeds.length === 0) return topics;
+    const isShort = topics.length < count;
+    const { calls } = feeds[0]!;
+    const lines = forAll(feeds, (feed) => this.#frontOf(feed, selection, count)).filter(({ length }) => length > 0);
+    state.undo.afterDecision(() => {
+      feeds[0]!.calls = calls + 1;
+      if (isShort) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
+    });
+    return inTurns([inTurns(lines, calls >> 1, count), topics], calls, count);
+  }
+
+  /** Loads the topics that a selection names, and returns the parked ones that can give a task. @throws CacheMiss */
+  parkedByName(selection: Selection): readonly Topic[] {
+    const engine = this.#engine;
+    if (selection.names === null || engine.hasLoadedAll) return [];
+    const names = selection.names.filter((topic) => engine.owns('topic', { topic }) && !engine.hasNoTasks(topic));
+    return forAll(names, (name) => engine.state.topic(name)).filter(
+      (topic) => topic.isParked && engine.scheduler.canGive(topic, selection.tiers) && suits(topic, selection),
+    );
+  }
+
+  /** Counts turns of a topic in the running decision, in each order that has it. */
+  countTurns(selection: Selection, topic: Topic, turns: number): void {
+    const { state, scheduler, shards } = this.#engine;
+    if (!shards.areAllLoaded) {
+      for (const feed of this.#feedsOfTiers(selection)) feed.countTurns(topic, turns);
+    }
+    if (!topic.isParked) scheduler.readyTopics.countTurns(topic, turns, state.undo);
+    else if (selection.names?.includes(topic.name)) state.undo.afterDecision(() => scheduler.admit(topic));
+  }
+
+  /**
+   * Decides whether a parked topic that can give a task joins the ready topics. It does if a feed is short of topics, or would
+   * otherwise need a whole round to find it. If it stays parked, the feeds will find it.
+   */
+  admits(topic: Topic): boolean {
+    const feeds = this.#feedsMissing(topic);
+    const admitting = feeds.find((feed) => feed.room > 0 || feed.isCompleteIn(topic.shard));
+    if (admitting !== undefined) admitting.room--;
+    else for (const feed of feeds) feed.invalidate(topic.shard);
+    return admitting !== undefined;
+  }
+
+  /** Makes sure that leases find a topic that was evicted while it could give a task. */
+  onEvicted(topic: Topic): void {
+    const { scheduler } = this.#engine;
+    if (!scheduler.canGive(topic, null)) return;
+    for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);
+    scheduler.waiters.offer(topic, topic.readyRows);
+  }
+
+  /** Searches again for the topics below a prefix such as `crawl/*`, whose settings may let them give tasks now. */
+  onSettingsChanged(prefix: string): void {
+    const { shards, scheduler } = this.#engine;
+    const begin = prefix.slice(0, -1);
+    for (const feed of this.#feeds.values()) {
+      if (!feed.prefix.startsWith(begin) && !begin.startsWith(feed.prefix)) continue;
+      for (const shard of shards.served) feed.invalidate(shard);
+    }
+    if (!shards.areAllLoaded) scheduler.waiters.wakeAll();
+  }
+
+  leave(shard: number): void {
+    for (const feed of this.#feeds.values()) feed.leave(shard);
+  }
+
+  stop(): void {
+    this.#cancelRetry?.();
+  }
+
+  /** The feeds that select a topic, and do not have it in their line. */
+  #feedsMissing(topic: Topic): readonly Feed[] {
+    return [...this.#byPrefix.of(topic.name)].filter(
+      (feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name),
+    );
+  }
+
+  /** Returns the first `count` topics of a line that suit a selection. Topics without a task to give leave the line. */
+  #frontOf(feed: Feed, selection: Selection, count: number): readonly Topic[] {
+    const { state, scheduler } = this.#engine;
+    const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
+    for (const name of feed.line.keys()) {
+      if (found.length + missing.length === count) break;
+      const topic = state.topics.get(name);
+      if (topic === undefined) missing.push({ topic: name });
+      else if (!scheduler.canGive(topic, feed.tiers)) state.undo.afterDecision(() => feed.line.delete(name));
+      else if (suits(topic, selection)) found.push(topic);
+    }
+    if (missing.length > 0) throw new CacheMiss(missing);
+    return found;
+  }
+
+  /** Runs one step of a feed, unless one is running. More steps follow until the line has a topic, or the feed is complete. */
+  #step(feed: Feed): Promise<void> {
+    if (feed.stepping !== null) return feed.stepping;
+    const { env, scheduler, topicScan } = this.#engine;
+    feed.stepping = this.#steps.run(() => feed.step()).finally(() => (feed.stepping = null));
+    const goOn = async (): Promise<void> => {
+      await topicScan.pause();
+      if (feed.line.size === 0 && !feed.isComplete && !scheduler.waiters.isStopped) void this.#step(feed);
+    };
+    feed.stepping.then(goOn, (error: unknown) => {
+      if (scheduler.waiters.isStopped) return;
+      this.#onFailure(error);
+      this.#cancelRetry ??= env.timer(RETRY_MS, () => {
+        this.#cancelRetry = null;
+        scheduler.waiters.wakeAll();
+      });
+    });
+    return feed.stepping;
+  }
+
+  /** With `order: 'priority'`, each tier is a selection of its own. */
+  #feedsOf(request: Request): readonly Feed[] {
+    if (this.#engine.shards.areAllLoaded) return [];
+    if (request.order !== 'priority') return this.#feedsOfTiers(request);
+    const tiers = [...(request.tiers ?? Array.from({ length: TIERS }, (_, tier) => tier))];
+    return tiers.flatMap((tier) => this.#feedsOfTiers({ ...request, tiers: new Set([tier]) }));
+  }
+
+  #feedsOfTiers({ prefixes, tiers }: Selection): readonly Feed[] {
+    const lanes = this.#engine.state.prefixes.lanes;
+    if (tiers !== null && ![...tiers].some((tier) => lanes & (1 << tier))) return [];
+    const ofTiers = tiers === null ? '' : [...tiers].sort().join('');
+    return (prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes).map((prefix) => {
+      const name = `${ofTiers}:${prefix}`;
+      const feed = this.#feeds.get(name) ?? this.#addFeed(new Feed(this.#engine, name, prefix, tiers));
+      this.#feeds.delete(name);
+      this.#feeds.set(name, feed);
+      return feed;
+    });
+  }
+
+  #addFeed(feed: Feed): Feed {
+    for (const old of this.#feeds.values()) {
+      if (this.#feeds.size < KNOBS.selections) break;
+      if (old.stepping !== null) continue;
+      this.#feeds.delete(old.name);
+      this.#byPrefix.delete(old.prefix, old);
+    }
+    this.#byPrefix.add(feed.prefix, feed);
+    return feed;
+  }
+}
+
+/** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits. */
+const suits = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
+
+/** Takes up to `count` distinct topics from several lists in turn. @param first selects the list that begins */
+function inTurns(lists: readonly (readonly Topic[])[], first: number, count: number): readonly Topic[] {
+  const topics = new Set<Topic>();
+  for (let index = 0; lists.some(({ length }) => index < length); index++) {
+    for (let turn = 0; turn < lists.length && topics.size < count; turn++) {
+      const topic = lists[(first + turn) % lists.length]![index];
+      if (topic !== undefined) topics.add(topic);
+    }
+  }
+  return [...topics];
+}

@@ -1,0 +1,168 @@
+/**
+ * The index entries of a log are two columns of its checkpoint: `lane` and `timerAt` (`storage/indexes.ts`). They let a server
+ * find the log's work after a restart or an eviction.
+ *
+ * Right before each commit, this class updates the entries of all topics that the commit changes. So a change and the entry that
+ * finds it are durable together. Commands need not know of the indexes.
+ *
+ * Exact entries would cost a busy topic several index writes in each commit. So an entry may be stale while its topic is
+ * resident: a lane with ready tasks may outlast them, and a timer may be too early. It is never missing or too late.
+ */
+import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { OTHER_LANE } from '../../storage/indexes.ts';
+import { type CheckpointRow, DELAYED_TIER, isActive } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { nextTick } from '../scheduling/scheduler.ts';
+import { ORDERED_TIER } from '../state/ordered-topics.ts';
+import type { Log, Topic } from '../state/topic.ts';
+import { HELD } from '../state/transitions.ts';
+import { formatMarks } from '../state/trim-marks.ts';
+
+const NEVER = Number.POSITIVE_INFINITY;
+
+type Counts = Pick<CheckpointRow, 'tier' | 'ready' | 'delayed' | 'nextId' | 'trimmed'>;
+
+/** The exact lane of a log. Leases select all logs of an ordered topic by one tier. */
+export function laneOf(log: Counts, isOrdered: boolean): number | null {
+  if (!isActive(log)) return null;
+  if (log.tier === DELAYED_TIER) return DELAYED_TIER;
+  if (log.ready === 0) return OTHER_LANE;
+  return isOrdered && log.tier < TIERS ? ORDERED_TIER : log.tier;
+}
+
+/** Checks what a checkpoint alone can show: that its entries find its waiting tasks. @returns the fault, or null */
+export function entryFault(log: CheckpointRow): string | null {
+  const { lane, timerAt } = log;
+  const exact = [laneOf(log, false), laneOf(log, true)];
+  const isStale = exact[0] === OTHER_LANE && lane !== null;
+  // The setting `ordered` may have changed since the log was listed.
+  if (!isStale && !exact.includes(lane)) return `its lane is ${lane}, not ${exact[0]}`;
+  const hasWork = log.leased + (log.tier === DELAYED_TIER ? 0 : log.delayed) > 0 || log.trimMarks !== null;
+  const needsTimer = isActive(log) && (hasWork || waitingDueAt(log) !== NEVER);
+  return needsTimer && timerAt === null ? 'it has no timer' : null;
+}
+
+/** When the first waiting task of a log falls due or expires. */
+function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<CheckpointRow, 'topic'>): number {
+  const hasWaiting = tier === DELAYED_TIER || scanCursor < nextId;
+  return hasWaiting && wakeAt !== null && wakeAt < HELD ? wakeAt : NEVER;
+}
+
+export class IndexEntries {
+  readonly #engine: Engine;
+  /** The topics that get exact entries with the next commit. */
+  readonly #requested = new Set<Topic>();
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  /** Makes the entries of a resident topic exact with the next commit. */
+  correct(topic: Topic): void {
+    this.#requested.add(topic);
+    void this.#engine.commits.join();
+  }
+
+  /** Whether a log lies in a lane in which leases would not find its waiting tasks. */
+  isMisplaced(log: Log): boolean {
+    const lane = laneOf(log, log.topic.settings.ordered);
+    return lane !== log.lane && (lane !== OTHER_LANE || log.lane === null);
+  }
+
+  /** See `EvictionEvents.mayEvict`. */
+  mayEvict(topic: Topic): 'yes' | 'soon' | 'no' {
+    if (topic.damage !== null) return topic.isIdle ? 'yes' : 'no';
+    const { env, timerReader } = this.#engine;
+    const now = env.now();
+    let isExact = true;
+    for (const log of topic.logs) {
+      const dueAt = this.#dueAt(log, now, true);
+      if (dueAt <= now) return 'no';
+      const { lane, timerAt } = log;
+      const isTimerGood = timerAt === null ? dueAt === NEVER : timerAt > now && timerAt <= nextTick(dueAt + 1);
+      isExact &&= isTimerGood && lane === laneOf(log, topic.settings.ordered);
+    }
+    if (isExact && !timerReader.hasFired(topic)) return 'yes';
+    this.correct(topic);
+    return 'soon';
+  }
+
+  /** Updates the entries of the changed and the requested topics. Call it right before a commit. */
+  update(): void {
+    const { state, env, timerReader } = this.#engine;
+    if (state.changedTopics.size + this.#requested.size === 0) return;
+    const topics = [...new Set([...state.changedTopics, ...this.#requested])].filter(isServed);
+    const now = env.now();
+    state.attempt(() => {
+      for (const topic of topics) {
+        if (topic.damage === null)
+          this.#updateTopic(topic, now, topic.commits++ < KNOBS.exactCommits || this.#requested.has(topic));
+      }
+    });
+    this.#requested.clear();
+    for (const topic of topics) timerReader.track(topic);
+  }
+
+  #updateTopic(topic: Topic, now: number, isExact: boolean): void {
+    const wasActive = topic.logs.some(isListed);
+    for (const log of topic.logs) {
+      this.#updateLane(log, now, isExact);
+      this.#updateTimer(log, now, isExact);
+    }
+    if (topic.logs.some(isListed) !== wasActive)
+      this.#engine.state.editPrefixes(topic).add('topics', wasActive ? -1 : 1);
+  }
+
+  #updateLane(log: Log, now: number, isExact: boolean): void {
+    const { state } = this.#engine;
+    const lane = laneOf(log, log.topic.settings.ordered);
+    if (lane === log.lane || !(isExact || this.isMisplaced(log))) return;
+    Object.assign(state.edit(log), { lane, listedAt: lane === null ? null : now });
+    const { root } = log.topic.prefix;
+    if (lane !== null && (root.lanes & (1 << lane)) === 0) state.editRoot(root).lanes |= 1 << lane;
+  }
+
+  #updateTimer(log: Log, now: number, isExact: boolean): void {
+    const { state } = this.#engine;
+    const stored = log.timerAt ?? NEVER;
+    if (stored <= now && !isExact && log.isActive) return;
+    const timerAt = nextTick(Math.max(now, this.#dueAt(log, now, isExact)));
+    if (timerAt === stored || (timerAt > stored && !isExact && log.isActive)) return;
+    const draft = state.edit(log);
+    draft.timerAt = timerAt === NEVER ? null : timerAt;
+    // A clock that was ahead has stored these times. Each load would count them as now, so a limit or a retention would never end.
+    if (log.leasedAt !== null && log.leasedAt > now) draft.leasedAt = now;
+    if (log.settledAt !== null && log.settledAt > now) draft.settledAt = now;
+    draft.trimMarks = formatMarks(log.marks);
+    const { root } = log.topic.prefix;
+    if (timerAt < (root.timersFrom ?? NEVER)) state.editRoot(root).timersFrom = now;
+  }
+
+  /**
+   * The next time at which a log needs its topic in memory, without any call. A log with leases needs it now, so that the next
+   * owner of the shard knows all leases after its first reads.
+   * @param includesLimits whether the end of a limit counts. It matters only for an eviction, because a new owner's feeder
+   * loads all topics with ready tasks
+   */
+  #dueAt(log: Log, now: number, includesLimits: boolean): number {
+    const { topic, tier } = log;
+    if (!log.isActive) return NEVER;
+    if (log.leased > 0 || topic.row?.purging === 1) return now;
+    return Math.min(
+      waitingDueAt(log),
+      log.open?.earliest() ?? NEVER,
+      this.#engine.scheduler.retention.trimAt(log),
+      includesLimits && tier < TIERS && log.ready > 0 ? this.#limitsEndAt(topic, now) : NEVER,
+    );
+  }
+
+  #limitsEndAt(topic: Topic, now: number): number {
+    const { env } = this.#engine;
+    const { nextAt } = topic.allowance(env);
+    return nextAt === null ? NEVER : now + Math.ceil(nextAt - env.monotonic());
+  }
+}
+
+const isListed = ({ lane }: Log): boolean => lane !== null;
+const isServed = (topic: Topic): boolean => topic.group !== null && !topic.isHandedOver;

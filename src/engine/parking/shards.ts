@@ -1,0 +1,93 @@
+/**
+ * The shards that a server serves. Entering a shard takes two reads, however many topics it has: its sums, and its first timers.
+ *
+ * If all active topics fit into memory, the server then loads them, which is the *warm-up*. A shard is *loaded* while all its
+ * active topics are resident and none is parked. Calls on such a shard need no index.
+ */
+import { KNOBS } from '../../core/knobs.ts';
+import type { Engine } from '../engine.ts';
+import { type Topic, TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
+import { activeNames } from './active-names.ts';
+import { withTopics } from './with-topics.ts';
+
+/** `enter` waits for a warm-up of at most this many topics. A longer one runs in the background. */
+const FEW_TOPICS = 1_000;
+
+export class Shards {
+  readonly served = new Set<number>();
+  readonly loaded = new Set<number>();
+  /** The shards in a warm-up. An eviction removes its shard, which ends the warm-up. */
+  readonly #warming = new Set<number>();
+  readonly #engine: Engine;
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  get areAllLoaded(): boolean {
+    return this.loaded.size === this.served.size;
+  }
+
+  /** Begins to serve shards that this server has taken over. @returns the shards whose `TimerReader.step` must run again */
+  async enter(shards: readonly number[]): Promise<readonly number[]> {
+    const { state, loader, timerReader, scheduler } = this.#engine;
+    await Promise.all(shards.map((shard) => loader.loadRoot(shard)));
+    const roots = shards.flatMap((shard) => state.prefixes.rootOf(shard) ?? []);
+    const entered = roots.map(({ key }) => key.shard);
+    for (const { key, timersFrom } of roots) {
+      this.served.add(key.shard);
+      timerReader.enter(key.shard, timersFrom);
+    }
+    const { topics } = state.prefixes.sums;
+    if (topics * TYPICAL_TOPIC_BYTES <= state.residents.limits.topicBytes) {
+      // A warm-up only saves reads. If it fails, the feeder finds the topics.
+      const warmUp = this.#warmUp(entered).catch(() => {});
+      if (topics <= FEW_TOPICS) await warmUp;
+    }
+    scheduler.waiters.wakeAll();
+    const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard)));
+    return entered.filter((_, index) => areBehind[index]);
+  }
+
+  leave(isLost: (shard: number) => boolean): void {
+    for (const shard of [...this.served].filter(isLost)) {
+      for (const shards of [this.served, this.loaded, this.#warming]) shards.delete(shard);
+      this.#engine.timerReader.leave(shard);
+      this.#engine.feeder.leave(shard);
+    }
+  }
+
+  onEvicted(topic: Topic): void {
+    if (topic.isIdle || topic.isHandedOver) return;
+    this.loaded.delete(topic.shard);
+    this.#warming.delete(topic.shard);
+  }
+
+  async #warmUp(shards: readonly number[]): Promise<void> {
+    const engine = this.#engine;
+    const { scheduler } = engine;
+    for (const shard of shards) this.#warming.add(shard);
+    const ready: Topic[] = [];
+    for await (const names of activeNames(engine, { begin: '', shards })) {
+      if (scheduler.waiters.isStopped || !shards.some((shard) => this.#warming.has(shard))) return;
+      const topics = await withTopics(engine, names, (topics) => {
+        engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
+        return topics;
+      });
+      if (topics.length < names.length) return;
+      ready.push(...topics.filter(({ readyTrees }) => readyTrees !== 0));
+    }
+    for (const shard of shards) if (this.#warming.delete(shard)) this.loaded.add(shard);
+    await this.#sortByLastLease(ready);
+  }
+
+  /** Continues the round of the former owner (Q8). In the order of names, each restart would begin with the same topics. */
+  async #sortByLastLease(topics: readonly Topic[]): Promise<void> {
+    const { scheduler, topicScan } = this.#engine;
+    const leased = topics.map((topic) => ({ topic, at: topic.leasedAt })).filter(({ at }) => at > 0);
+    for (const [index, { topic }] of leased.sort((a, b) => a.at - b.at).entries()) {
+      if (topic.readyTrees !== 0) scheduler.readyTopics.moveToBack(topic);
+      if (index % KNOBS.evictionsPerTurn === KNOBS.evictionsPerTurn - 1) await topicScan.pause();
+    }
+  }
+}

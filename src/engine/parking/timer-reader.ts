@@ -1,0 +1,158 @@
+/**
+ * The timer reader loads topics when their timers in the store are due. A loaded topic sets its timers in memory, and the
+ * services do the work. So the reader need not know why a timer was set.
+ *
+ * It reads the timer index of each shard forwards. A timer has *fired* once the reader has asked for its time. The topic then
+ * stays resident until a commit has replaced that timer. The stored position, `timersFrom`, never passes a fired timer. So a
+ * crash loses none, and the reader writes nothing for a topic that finishes its work at once.
+ */
+import { KNOBS } from '../../core/knobs.ts';
+import type { TimerEntry } from '../../storage/indexes.ts';
+import type { Engine } from '../engine.ts';
+import { TimerQueue } from '../scheduling/timer-queue.ts';
+import type { Topic } from '../state/topic.ts';
+import { withTopics } from './with-topics.ts';
+
+/** The minimum time between two writes of a shard's position. */
+const STORE_EVERY_MS = 1_000;
+/** The size of a page after a page that was not used up. Most reads find only a few due timers. */
+const SHORT_PAGE = 16;
+
+interface ShardTimers {
+  /** The first timer that was not read yet. */
+  position: TimerEntry;
+  /** All timers up to this time have fired. */
+  firedUpTo: number;
+  /** The resident topics with a fired timer. */
+  readonly fired: Set<Topic>;
+  /** Whether the last page ended with a due timer. */
+  isBehind: boolean;
+  /** Whether timers have fired since the stored position caught up. */
+  hasProgress: boolean;
+  /** When the position was last stored, in monotonic time. */
+  storedAt: number;
+}
+
+function timerOf({ logs }: Topic): number {
+  let first = Number.POSITIVE_INFINITY;
+  for (const { timerAt } of logs) if (timerAt !== null && timerAt < first) first = timerAt;
+  return first;
+}
+
+export class TimerReader {
+  readonly #engine: Engine;
+  readonly #shards = new Map<number, ShardTimers>();
+  /** The time of each shard's next step. */
+  readonly #steps: TimerQueue<number>;
+
+  /** @param onDue must call `step` for each of these shards */
+  constructor(engine: Engine, onDue: (shards: readonly number[]) => void) {
+    this.#engine = engine;
+    this.#steps = new TimerQueue(engine.env, onDue);
+  }
+
+  /** Begins to serve a shard. The caller must run the first `step`. @param from the shard's `timersFrom` */
+  enter(shard: number, from: number | null): void {
+    const position = { timerAt: from ?? this.#engine.env.now(), topic: '' };
+    const never = Number.NEGATIVE_INFINITY;
+    const timers = { position, firedUpTo: never, isBehind: true, hasProgress: false, storedAt: never };
+    this.#shards.set(shard, { ...timers, fired: new Set() });
+  }
+
+  leave(shard: number): void {
+    this.#shards.delete(shard);
+    this.#steps.clear(shard);
+  }
+
+  stop(): void {
+    this.#steps.stop();
+  }
+
+  /** How long the oldest due timer has waited to be read, in milliseconds. */
+  get lagMs(): number {
+    const behind = [...this.#shards.values()].filter(({ isBehind }) => isBehind);
+    return Math.max(0, ...behind.map(({ position }) => this.#engine.env.now() - position.timerAt));
+  }
+
+  /** Whether the reader has passed a time of a shard, and so has loaded all topics with such a timer. */
+  hasPassed(shard: number, timerAt: number): boolean {
+    return timerAt < (this.#shards.get(shard)?.position.timerAt ?? 0);
+  }
+
+  hasFired(topic: Topic): boolean {
+    return this.#timersOf(topic.shard)?.fired.has(topic) ?? false;
+  }
+
+  /** Notes the timers of a topic after a load, a commit or a rollback. */
+  track(topic: Topic): void {
+    const timers = this.#timersOf(topic.shard);
+    if (timers === undefined) return;
+    const timerAt = topic.damage === null ? timerOf(topic) : Number.POSITIVE_INFINITY;
+    const hasFired = timerAt <= timers.firedUpTo;
+    if (hasFired) timers.fired.add(topic);
+    else timers.fired.delete(topic);
+    this.#steps.set(topic.shard, hasFired ? timerAt + KNOBS.timerRenewalMs : timerAt);
+  }
+
+  /** Loads the topics of one page of due timers. @returns whether more timers are due */
+  async step(shard: number): Promise<boolean> {
+    const { store, env } = this.#engine;
+    const timers = this.#timersOf(shard);
+    if (timers === undefined) return false;
+    const { position } = timers;
+    const now = env.now();
+    timers.firedUpTo = now;
+    const limit = timers.isBehind ? KNOBS.indexPageTopics : Math.min(SHORT_PAGE, KNOBS.indexPageTopics);
+    const { entries, next } = await store.readTimers(shard, position, limit);
+    const due = entries.filter(({ timerAt }) => timerAt <= now);
+    const names = [...new Set(due.map(({ topic }) => topic))];
+    await withTopics(this.#engine, names, (topics) => {
+      for (const topic of topics) this.track(topic);
+    });
+    // The shard has moved, or the clock was set back.
+    if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
+    const unread = entries[due.length] ?? next;
+    timers.isBehind = unread !== null && unread.timerAt <= now;
+    timers.position = timers.isBehind ? unread! : { timerAt: now + 1, topic: '' };
+    timers.hasProgress ||= due.length > 0 || timers.fired.size > 0;
+    if (unread !== null && !timers.isBehind) this.#steps.set(shard, unread.timerAt);
+    await this.#storePosition(shard, timers);
+    return timers.isBehind;
+  }
+
+  /** Stores the position up to the oldest fired timer, and has old fired timers replaced. */
+  async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
+    const { state, env, indexEntries } = this.#engine;
+    const root = state.prefixes.rootOf(shard);
+    if (root?.timersFrom == null) return;
+    if (!timers.hasProgress && timers.position.timerAt < root.timersFrom + KNOBS.timerPeriodMs) return;
+    const waitMs = timers.storedAt + STORE_EVERY_MS - env.monotonic();
+    if (waitMs > 0) return this.#steps.set(shard, env.now() + Math.ceil(waitMs));
+    timers.storedAt = env.monotonic();
+    let from = timers.position.timerAt;
+    for (const topic of timers.fired) {
+      const timerAt = timerOf(topic);
+      from = Math.min(from, timerAt);
+      if (timerAt + KNOBS.timerRenewalMs <= env.now()) indexEntries.correct(topic);
+    }
+    timers.hasProgress = timers.fired.size > 0;
+    if (timers.hasProgress) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
+    if (from <= root.timersFrom) return;
+    await this.#engine.execute(() => {
+      state.editRoot(root).timersFrom = from;
+    });
+  }
+
+  /** Returns the state of a shard. If the clock was set back, the reader goes back too, because new timers lie behind it. */
+  #timersOf(shard: number): ShardTimers | undefined {
+    const timers = this.#shards.get(shard);
+    if (timers === undefined) return undefined;
+    const now = this.#engine.env.now();
+    if (now >= timers.firedUpTo && now + 1 >= timers.position.timerAt) return timers;
+    timers.firedUpTo = now;
+    timers.position = timers.position.timerAt < now ? { ...timers.position } : { timerAt: now, topic: '' };
+    for (const topic of timers.fired) if (timerOf(topic) > now) timers.fired.delete(topic);
+    this.#steps.set(shard, now);
+    return timers;
+  }
+}

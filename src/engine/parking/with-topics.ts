@@ -1,0 +1,34 @@
+/** Loads the topics that an index names. One unreadable topic must not hold up the others. */
+import { StoreDamagedError } from '../../storage/store.ts';
+import type { Engine } from '../engine.ts';
+import { forAll } from '../state/cache-miss.ts';
+import type { Topic } from '../state/topic.ts';
+
+/** Runs a decision on resident topics. It skips the topics of other servers, and those whose rows are damaged. */
+export async function withTopics<A>(
+  engine: Engine,
+  names: readonly string[],
+  decide: (topics: readonly Topic[]) => A,
+): Promise<A> {
+  const { state } = engine;
+  const run = <R>(some: readonly string[], use: (topics: readonly Topic[]) => R): Promise<R> => {
+    const owned = () => some.filter((topic) => engine.owns('topic', { topic }));
+    return engine.execute(
+      () => use(forAll(owned(), (name) => state.topic(name))),
+      () => false,
+    );
+  };
+  try {
+    return await run(names, decide);
+  } catch (error) {
+    if (!(error instanceof StoreDamagedError)) throw error;
+    const readable: string[] = [];
+    for (const name of names) await run([name], () => readable.push(name)).catch(ignoreDamage);
+    if (readable.length === 0 && names.length > 1) throw error;
+    return run(readable, decide);
+  }
+}
+
+function ignoreDamage(error: unknown): void {
+  if (!(error instanceof StoreDamagedError)) throw error;
+}

@@ -1,0 +1,39 @@
+/** The rescuer's checks of the two indexes. They need only checkpoints, so they load no topic that is sound. */
+import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { entryFault } from '../parking/index-entries.ts';
+import { withTopics } from '../parking/with-topics.ts';
+import { areMarksAhead } from '../state/trim-marks.ts';
+import { isOverdue, type Suspect, type Symptom } from '../suspect.ts';
+
+/** Finds logs whose work the store alone could not find. @param suspects logs of shards that this server serves */
+export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]): Promise<Symptom[]> {
+  const { state, store, shards, timerReader, env } = engine;
+  const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
+  const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
+  const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
+  // Pins the cache, so that a topic that is loaded and changed during the read is not evicted.
+  const stored = absent.length === 0 ? [] : await store.read('checkpoint', absent).finally(state.residents.cache.pin());
+  const isLost = (row: CheckpointRow): boolean => {
+    const shard = shardOfRow('checkpoint', row, store.shards);
+    const isTimerLost = isOverdue(row.timerAt, env.now()) && timerReader.hasPassed(shard, row.timerAt!);
+    return isActive(row) && (shards.loaded.has(shard) || isTimerLost || entryFault(row) !== null);
+  };
+  const rows = stored.filter((row) => row !== null);
+  // A clock that was ahead has set these timers too late. That is no fault of the server, so it does not count as a repair.
+  const ahead = rows.filter(({ trimMarks }) => areMarksAhead(trimMarks, env.now())).map(({ topic }) => topic);
+  await withTopics(engine, ahead, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
+  const lost = rows.filter((row) => !state.topics.has(row.topic) && isLost(row));
+  return [...lost, ...unindexed].map((log) => ({
+    ...{ kind: 'indexEntries', topic: log.topic, what: `the index entries of tier ${log.tier}` },
+    evidence: ['version' in log ? log.version : null],
+    repair: async () => {
+      for (const missing of await store.checkpoints.unindexed([log])) await store.checkpoints.reindex(missing);
+      await withTopics(engine, [log.topic], ([topic]) => {
+        if (topic === undefined) return;
+        engine.indexEntries.correct(topic);
+        state.undo.afterDecision(() => engine.scheduler.admit(topic));
+      });
+    },
+  }));
+}

@@ -1,0 +1,29 @@
+/** A prefix index finds the values that are registered for the beginnings of a name. */
+import { addTo, deleteFrom } from './set-index.ts';
+
+export class PrefixIndex<T> {
+  readonly #byPrefix = new Map<string, Set<T>>();
+  /** Counts the prefixes by their length. A lookup cuts a name only at these lengths. */
+  readonly #lengths = new Map<number, number>();
+
+  add(prefix: string, value: T): void {
+    if (addTo(this.#byPrefix, prefix, value)) this.#countLength(prefix, 1);
+  }
+
+  delete(prefix: string, value: T): void {
+    if (deleteFrom(this.#byPrefix, prefix, value)) this.#countLength(prefix, -1);
+  }
+
+  /** Yields the values of all prefixes with which a name begins. */
+  *of(name: string): Generator<T> {
+    for (const length of this.#lengths.keys()) {
+      if (length <= name.length) yield* this.#byPrefix.get(name.slice(0, length)) ?? [];
+    }
+  }
+
+  #countLength({ length }: string, by: 1 | -1): void {
+    const count = (this.#lengths.get(length) ?? 0) + by;
+    if (count > 0) this.#lengths.set(length, count);
+    else this.#lengths.delete(length);
+  }
+}

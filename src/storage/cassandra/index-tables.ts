@@ -1,0 +1,133 @@
+/**
+ * The index tables hold the active index and the timer index (`../indexes.ts`) on Cassandra. Their rows are written from the
+ * journal record that holds the checkpoint, with the same timestamp.
+ *
+ * The table `wake` is read like a queue, so single deletions would pile up at its front. Its rows are never deleted one by one.
+ * A partition holds one hour of a shard, and is dropped when the shard's `timersFrom` has passed it.
+ */
+import { KNOBS } from '../../core/knobs.ts';
+import { shardOf } from '../../core/message-keys.ts';
+import {
+  type ActiveEntry,
+  type ActivePage,
+  activePage,
+  type TimerEntry,
+  type TimerPage,
+  timerPage,
+} from '../indexes.ts';
+import type { CheckpointRow, PrefixCountRow } from '../tables.ts';
+import { batched } from './batching.ts';
+import type { IndexWrite } from './record.ts';
+import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
+import { ACTIVE, WAKE } from './wide-tables.ts';
+
+const periodOf = (at: number): number => Math.floor(at / KNOBS.timerPeriodMs);
+
+/** The index writes for a change of a checkpoint. @param before null: the indexes have no entry for it */
+export function entryWrites(before: CheckpointRow | null, after: CheckpointRow | null, time: number): IndexWrite[] {
+  const writes: IndexWrite[] = [];
+  const add = (kind: IndexWrite['kind'], cells: Cells): void => {
+    const { topic, tier } = (after ?? before)!;
+    writes.push({ kind, table: 'checkpoint', cells: { topic, tier, ...cells }, time });
+  };
+  if (before?.lane != null && before.lane !== after?.lane) add('unlisted', { lane: before.lane });
+  if (after === null) return writes;
+  const { lane, listedAt, timerAt } = after;
+  if (lane !== null && (lane !== before?.lane || listedAt !== before.listedAt)) add('listed', { lane, listedAt });
+  if (timerAt !== null && timerAt !== before?.timerAt) add('timer', { timerAt });
+  return writes;
+}
+
+/** The deletions of the partitions of `wake` that a shard's `timersFrom` has passed. */
+export function passedWrites(before: PrefixCountRow | null, after: PrefixCountRow | null, time: number): IndexWrite[] {
+  if (before?.timersFrom == null || after?.timersFrom == null) return [];
+  const first = periodOf(before.timersFrom);
+  return Array.from({ length: periodOf(after.timersFrom) - first }, (_, index) => {
+    const cells = { prefix: after.prefix, shard: after.shard, period: first + index };
+    return { kind: 'passed', table: 'prefixCount', cells, time };
+  });
+}
+
+export class IndexTables {
+  readonly #database: WideColumnDatabase;
+  readonly #shards: number;
+  /** One writer for each shard. Simultaneous writes to one partition share a batch. */
+  readonly #writers: readonly ((mutation: Mutation) => Promise<unknown>)[];
+
+  constructor({ database, runtime }: Connection, shards: number) {
+    this.#database = database;
+    this.#shards = shards;
+    const writeAll = (mutations: readonly Mutation[]) =>
+      Promise.all(groupBy(mutations, partitionOf).map((batch) => database.write(batch)));
+    this.#writers = Array.from({ length: shards }, () => batched(runtime, KNOBS.batchRows, writeAll));
+  }
+
+  async active(shard: number, lane: number, from: string, limit: number): Promise<ActivePage> {
+    const query = { table: ACTIVE, key: { shard, lane }, from: [from], isInclusive: true, limit };
+    const rows = await this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] });
+    return activePage(rows as unknown as readonly ActiveEntry[], limit);
+  }
+
+  /** Reads timers of one partition. The last page of a partition leads to the next partition. */
+  async timers(shard: number, { timerAt, topic }: TimerEntry, limit: number): Promise<TimerPage> {
+    const period = periodOf(timerAt);
+    const query = { table: WAKE, key: { shard, period }, from: [timerAt, topic], isInclusive: true, limit };
+    const rows = await this.#database.readRange({ ...query, columns: ['timerAt', 'topic'] });
+    const { entries, next } = timerPage(rows as unknown as readonly TimerEntry[], limit);
+    return { entries, next: next ?? { timerAt: (period + 1) * KNOBS.timerPeriodMs, topic: '' } };
+  }
+
+  /** Returns the checkpoints of which an entry is missing. It reads one partition of `active` after the other. */
+  async missing(logs: readonly CheckpointRow[]): Promise<readonly CheckpointRow[]> {
+    const missing: CheckpointRow[] = [];
+    const listed = logs.filter(({ lane }) => lane !== null);
+    for (const group of groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
+      const shard = shardOf(group[0]!.topic, this.#shards);
+      const key = { shard, lane: group[0]!.lane, topic: [...new Set(group.map(({ topic }) => topic))] };
+      const rows = await this.#database.read({ table: ACTIVE, key });
+      const isListed = (log: CheckpointRow) => rows.some(({ topic, tier }) => topic === log.topic && tier === log.tier);
+      const isWhole = await Promise.all(group.map((log) => isListed(log) && this.#hasTimer(shard, log)));
+      missing.push(...group.filter((_, index) => !isWhole[index]));
+    }
+    return missing;
+  }
+
+  async #hasTimer(shard: number, { topic, timerAt }: CheckpointRow): Promise<boolean> {
+    if (timerAt === null) return true;
+    const key = { shard, period: periodOf(timerAt), timerAt, topic };
+    return (await this.#database.read({ table: WAKE, key })).length > 0;
+  }
+
+  write({ kind, cells, time }: IndexWrite): Promise<unknown> {
+    const shard = kind === 'passed' ? (cells.shard as number) : shardOf(cells.topic as string, this.#shards);
+    return this.#writers[shard]!(mutationOf(kind, { ...cells, shard }, time));
+  }
+}
+
+function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutation {
+  const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
+  switch (kind) {
+    case 'listed':
+      return { kind: 'put', table: ACTIVE, cells, time };
+    case 'unlisted':
+      return { kind: 'delete', table: ACTIVE, key: cells, time };
+    case 'timer':
+      return { kind: 'put', table: WAKE, cells: { shard, period: periodOf(timerAt), timerAt, topic: topic! }, time };
+    case 'passed':
+      return { kind: 'delete', table: WAKE, key: { shard, period }, time };
+  }
+}
+
+function partitionOf(mutation: Mutation): string {
+  const cells = mutation.kind === 'put' ? mutation.cells : mutation.key;
+  return `${mutation.table.name}/${cells.lane ?? cells.period}`;
+}
+
+function groupBy<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
+  const groups = new Map<string, T[]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
+  }
+  return [...groups.values()];
+}
