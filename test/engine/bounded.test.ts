@@ -40,8 +40,8 @@ test('a completed task leaves no timer for its lease or its time to live', async
     await ackAll(queue, await queue.lease({ leaseMs: index * MINUTE }));
   }
   const timerQueues = new Set(set.mock.contexts as TimerQueue<string>[]);
-  // Only the timer that trims the settled tasks remains.
-  expect([...timerQueues].reduce((sum, { size }) => sum + size, 0)).toBe(1);
+  // Only the timer that trims the settled tasks remains, and that of the shard's timer reader.
+  expect([...timerQueues].reduce((sum, { size }) => sum + size, 0)).toBe(2);
 });
 
 test('waiting tasks expire in any order, and later expiries read only their block', async () => {
@@ -132,7 +132,7 @@ test('forged lease ids load nothing, and a deep name has few prefixes', async ()
   expect(ack).toMatchObject([{ code: 'lease-lost' }]);
   expect(read).not.toHaveBeenCalled();
   await queue.enqueue(deep, { payload: 1 });
-  expect(read.mock.calls.filter(([table]) => table === 'prefixCount')).toHaveLength(9);
+  expect(read.mock.calls.filter(([table]) => table === 'prefixCount')).toHaveLength(8);
   await expect(queue.topic(`${deep}*`)).rejects.toThrow('at most 8 slashes');
 });
 

@@ -1,6 +1,7 @@
 /** Regression tests from the simulator: the store refuses commits, answers late, or returns unexpected rows. */
 import { expect, test, vi } from 'vitest';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
+import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
@@ -104,8 +105,9 @@ test('counts exclude the tasks of an interrupted purge, also after a restart', a
     for (const { counts } of infos) expect(counts).toEqual({ ready: 1, delayed: 0, leased: 0, dead: 0 });
   };
   await expectCounts();
-  // Blocking `soon` prevents the restarted server's purge finisher from running.
-  await server.start({ soon: () => {} });
+  // Keeps the restarted server's purge finisher from running.
+  const start = vi.spyOn(KeyedJob.prototype, 'start').mockReturnValue();
+  await server.start().finally(() => start.mockRestore());
   expect(server.queue.status()).toMatchObject({ ready: 1, delayed: 0, leased: 0, dead: 0 });
   await server.start();
   await server.pass(1_000);

@@ -21,7 +21,7 @@ test('a handover hides all topics at once, evicts them in steps, and can be reve
   heldTurns = evictionSteps;
   queue.releaseShards(() => (isOwner = false));
   heldTurns = null;
-  expect(queue.status()).toMatchObject({ ready: 0, activeTopics: TOPICS - 1_000 });
+  expect(queue.status()).toMatchObject({ ready: 0, residentTopics: TOPICS - 1_000 });
   expect(await queue.lease({ max: 10 })).toEqual([]);
   await expect(queue.enqueue(`p/${TOPICS - 1}`, { payload: 0 })).rejects.toMatchObject({ code: 'not-owner' });
 

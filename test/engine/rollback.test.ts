@@ -18,6 +18,7 @@ import { reapLeases } from '../../src/engine/services/lease-reaper.ts';
 import { trimLogs } from '../../src/engine/services/log-trimmer.ts';
 import { expireTasks } from '../../src/engine/services/task-expirer.ts';
 import { CacheMiss } from '../../src/engine/state/cache-miss.ts';
+import type { Prefix } from '../../src/engine/state/prefixes.ts';
 import type { Topic } from '../../src/engine/state/topic.ts';
 import { MemoryTables } from '../../src/storage/memory.ts';
 import { COLUMNS } from '../../src/storage/row-accessors.ts';
@@ -39,10 +40,11 @@ function fieldsOf(topic: Topic) {
       expiries: expiries && [...expiries].map((block) => [block, expiries.timeOf(block)]),
     }));
   const prefixes = [];
-  for (let prefix = topic.prefix; prefix.parent !== null; prefix = prefix.parent)
+  for (let prefix: Prefix | null = topic.prefix; prefix !== null; prefix = prefix.parent)
     prefixes.push({ ...prefix, parent: null, row: prefix.toRow(), settings: prefix.settings });
-  // A rollback of a commit need not restore the topic's position in the round robin.
-  return { ...topic, rank: null, prefix: null, logs, prefixes };
+  // A rollback of a commit need not restore the topic's position in the round robin, or in the order of eviction.
+  const positions = { rank: null, older: null, newer: null, lastCommit: null, commits: null };
+  return { ...topic, ...positions, prefix: null, logs, prefixes };
 }
 
 class AbortingEngine extends Engine {

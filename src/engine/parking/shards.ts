@@ -45,7 +45,8 @@ export class Shards {
       if (topics <= FEW_TOPICS) await warmUp;
     }
     scheduler.waiters.wakeAll();
-    const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard)));
+    // The service repeats a step that fails, and logs the error. A full disk must not prevent a start.
+    const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard).catch(() => true)));
     return entered.filter((_, index) => areBehind[index]);
   }
 

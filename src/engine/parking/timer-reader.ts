@@ -14,7 +14,7 @@ import type { Topic } from '../state/topic.ts';
 import { withTopics } from './with-topics.ts';
 
 /** The minimum time between two writes of a shard's position. */
-const STORE_EVERY_MS = 1_000;
+const STORE_EVERY_MS = 5_000;
 /** The size of a page after a page that was not used up. Most reads find only a few due timers. */
 const SHORT_PAGE = 16;
 
@@ -54,9 +54,8 @@ export class TimerReader {
   /** Begins to serve a shard. The caller must run the first `step`. @param from the shard's `timersFrom` */
   enter(shard: number, from: number | null): void {
     const position = { timerAt: from ?? this.#engine.env.now(), topic: '' };
-    const never = Number.NEGATIVE_INFINITY;
-    const timers = { position, firedUpTo: never, isBehind: true, hasProgress: false, storedAt: never };
-    this.#shards.set(shard, { ...timers, fired: new Set() });
+    const timers = { position, firedUpTo: Number.NEGATIVE_INFINITY, isBehind: true, hasProgress: false };
+    this.#shards.set(shard, { ...timers, fired: new Set(), storedAt: this.#engine.env.monotonic() });
   }
 
   leave(shard: number): void {
@@ -96,7 +95,7 @@ export class TimerReader {
 
   /** Loads the topics of one page of due timers. @returns whether more timers are due */
   async step(shard: number): Promise<boolean> {
-    const { store, env } = this.#engine;
+    const { state, store, env } = this.#engine;
     const timers = this.#timersOf(shard);
     if (timers === undefined) return false;
     const { position } = timers;
@@ -105,10 +104,13 @@ export class TimerReader {
     const limit = timers.isBehind ? KNOBS.indexPageTopics : Math.min(SHORT_PAGE, KNOBS.indexPageTopics);
     const { entries, next } = await store.readTimers(shard, position, limit);
     const due = entries.filter(({ timerAt }) => timerAt <= now);
-    const names = [...new Set(due.map(({ topic }) => topic))];
-    await withTopics(this.#engine, names, (topics) => {
-      for (const topic of topics) this.track(topic);
-    });
+    const absent = new Set<string>();
+    for (const { topic: name } of due) {
+      const topic = state.topics.get(name);
+      if (topic === undefined) absent.add(name);
+      else this.track(topic);
+    }
+    if (absent.size > 0) await withTopics(this.#engine, [...absent], () => {});
     // The shard has moved, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
     const unread = entries[due.length] ?? next;

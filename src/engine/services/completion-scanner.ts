@@ -14,6 +14,7 @@ import type { ScannerOptions } from '../../api/environment.ts';
 import type { ScannerStatus } from '../../api/types.ts';
 import { SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { StoreDamagedError } from '../../storage/store.ts';
 import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
@@ -133,7 +134,11 @@ export class CompletionScanner implements Service {
   async *#openTasksOf(log: CheckpointRow): AsyncGenerator<TaskRow> {
     const { engine } = this.#context;
     for (const { from, to } of rangesToRead(log, engine.env.random)) {
-      const { rows } = await engine.loader.readTasks(log, from, to - from);
+      const { rows } = await engine.loader.readTasks(log, from, to - from).catch((error: unknown) => {
+        // The owner may delete large content during the read. Only the owner can tell that from damage.
+        if (error instanceof StoreDamagedError && !engine.owns('checkpoint', log)) return { rows: [] };
+        throw error;
+      });
       yield* rows.filter(isOpen);
       await this.#spend(Math.ceil((to - from) * Math.max(1, largeBytesAt(log, from) / LARGE_ROW_BYTES)));
     }

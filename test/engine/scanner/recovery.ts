@@ -28,8 +28,8 @@ const expectRepairs = (queue: Queue, topic: string, repairs: Partial<Repairs>) =
 /** Makes a method do nothing for the topics below a prefix. @returns undoes the mutation */
 function skipFor<T extends object>(prefix: string, prototype: T, method: keyof T): () => void {
   const original = prototype[method] as (...args: unknown[]) => void;
-  prototype[method] = function (this: T, topic: string | { readonly name: string }, ...rest: unknown[]) {
-    if (!(typeof topic === 'string' ? topic : topic.name).startsWith(prefix)) original.call(this, topic, ...rest);
+  prototype[method] = function (this: T, key: string | number | { readonly name: string }, ...rest: unknown[]) {
+    if (!(typeof key === 'object' ? key.name : String(key)).startsWith(prefix)) original.call(this, key, ...rest);
   } as T[keyof T];
   const restore = (): void => {
     prototype[method] = original as T[keyof T];

@@ -51,7 +51,7 @@ test('a store that fails delays the pass, and causes no repair', async () => {
 test('the scanner loads an active topic that a start has skipped', async () => {
   const server = await serverWith(1);
   await server.queue.stop();
-  const page = vi.spyOn(server.tables, 'page').mockReturnValue([]);
+  const page = vi.spyOn(server.tables, 'active').mockReturnValue({ entries: [], next: null });
   const queue = await server.start({ scanner: SCANNER });
   page.mockRestore();
   expect(await queue.lease()).toEqual([]);

@@ -88,9 +88,9 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
         {
           find: 'unindexed(logs: readonly Key[]): Promise<readonly Key[]> {',
           replace: `async tidy(shard, isResident) {
-            const { activeLogs, clock } = this.#keyspace;
-            for (const log of await activeLogs.page(shard, null, 100)) {
-              if (!isResident(log.topic)) await activeLogs.write({ cells: { ...log, isActive: 0 }, time: clock.now() * 1000 });
+            const { indexes, clock } = this.#keyspace;
+            for (const { topic } of (await indexes.active(shard, 5, '', 100)).entries) {
+              if (!isResident(topic)) await indexes.write({ kind: 'unlisted', cells: { topic, tier: 5, lane: 5 }, time: clock.now() * 1000 });
             }
           }
           unindexed(logs: readonly Key[]): Promise<readonly Key[]> {`,
@@ -104,12 +104,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     CLEAN_UP,
     `${CLEAN_UP}
     for (const shard of [...this.#owned.keys()]) {
-      const { activeLogs } = this.#keyspace;
+      const { indexes } = this.#keyspace;
       const deletedAt = clock.now() * 1000;
-      const logs = await activeLogs.page(shard, null, 100);
-      const write = (isActive, time) => Promise.all(logs.map((log) => activeLogs.write({ cells: { ...log, isActive }, time })));
-      await write(1, clock.now() * 1000);
-      await write(0, deletedAt);
+      const { entries } = await indexes.active(shard, 5, '', 100);
+      const write = (kind, time) => Promise.all(entries.map(({ topic }) => indexes.write({ kind, cells: { topic, tier: 5, lane: 5 }, time })));
+      await write('listed', clock.now() * 1000);
+      await write('unlisted', deletedAt);
     }`,
   ),
   // ── several servers ───────────────────────────────────────────────────────────────────────────────────────────

@@ -316,7 +316,7 @@ export const MUTANTS: readonly Mutant[] = [
     {
       seeds: 1_000,
       edits: [
-        { find: 'if (topic.readyTrees !== 0) this.offer(topic);', replace: '' },
+        { find: 'if (topic.group !== null && (topic.readyTrees !== 0 || topic.isParked)) this.offer(topic);', replace: '' },
         {
           find: 'if (this.#postponed !== null) { this.#postponed.add(topic); return; }',
           replace: 'if (this.#postponed !== null) return;',
