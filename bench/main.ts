@@ -9,8 +9,8 @@ import { hostile } from './scenarios/hostile.ts';
 import { http } from './scenarios/http.ts';
 import { largePayloads } from './scenarios/large-payloads.ts';
 import { manyTopics } from './scenarios/many-topics.ts';
+import { scale } from './scenarios/scale.ts';
 import { soak } from './scenarios/soak.ts';
-import { startup } from './scenarios/startup.ts';
 import { type CassandraStores, cassandraStores } from './support/cassandra.ts';
 import { asTable, type Row } from './support/report.ts';
 import { type Stores, sqliteStores } from './support/stores.ts';
@@ -21,7 +21,7 @@ const ON_SQLITE: Record<ScenarioOn<'sqlite'>, Scenario<Stores>> = {
   cpu,
   http,
   'large-payloads': largePayloads,
-  startup,
+  scale,
   dashboard,
   hostile,
   soak,

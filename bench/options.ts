@@ -9,7 +9,7 @@ const SCENARIOS = {
   cpu: { on: ['sqlite'], about: 'processor time of a task from enqueue to ack' },
   http: { on: ['sqlite', 'cassandra'], about: 'throughput and latency, beside a route that only validates' },
   'large-payloads': { on: ['sqlite', 'cassandra'], about: 'how long a large payload delays small enqueues' },
-  startup: { on: ['sqlite'], about: 'processor time and heap of a start with 1,000,000 topics' },
+  scale: { on: ['sqlite'], about: 'start, memory and turns with 30,000,000 topics; needs 20 GB of disk' },
   dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
   hostile: { on: ['sqlite'], about: "a tenant's latency while another API key attacks the server" },
   soak: { on: ['sqlite'], about: 'a steady load through the client, for any length of time' },
@@ -29,7 +29,7 @@ const DEFAULT_ROUNDS = { sqlite: 7, cassandra: 5 } as const;
 
 /** Options that only some scenarios accept. */
 const ONLY_FOR = {
-  topics: ['startup', 'dashboard', 'many-topics', 'failover'],
+  topics: ['scale', 'dashboard', 'many-topics', 'failover'],
   slower: ['dashboard'],
   seconds: ['soak', 'hostile'],
   window: ['soak'],

@@ -131,14 +131,14 @@ groups:
           description: "{{ $value | humanize }} calls a second fail. The store is out of reach, full, or damaged."
           runbook_url: docs/monitoring.md#ebbmarkstoreerrors
 
-      - alert: EbbmarkTopicMemoryNearFull
-        expr: ebbmark_topic_memory_ratio > 0.7
+      - alert: EbbmarkTimersLate
+        expr: ebbmark_timer_lag_seconds > 60
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "topics use {{ $value | humanizePercentage }} of their memory on {{ $labels.instance }}"
-          description: "At 75 %, the server refuses new topics of large tenants. At 100 %, it refuses all new topics. It still hands out tasks."
-          runbook_url: docs/monitoring.md#ebbmarktopicmemorynearfull
+          summary: "timers are {{ $value | humanizeDuration }} late on {{ $labels.instance }}"
+          description: "More topics fall due than the server can load. Their delayed tasks, retries and deletions are late."
+          runbook_url: docs/monitoring.md#ebbmarktimerslate
 
       - alert: EbbmarkStoreNearFull
         expr: (ebbmark_store_bytes - ebbmark_store_free_bytes) / ebbmark_store_limit_bytes > 0.9

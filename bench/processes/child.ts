@@ -7,10 +7,13 @@ type Answer<Report> = { readonly result: Report } | { readonly error: string };
 export class Child<Request extends object, Report> {
   readonly #process: ChildProcess;
 
-  /** @param file the script, relative to this directory; for example `./server.ts` */
-  constructor(file: string) {
+  /** @param file the script, relative to this directory; for example `./server.ts` @param flags more options for Node */
+  constructor(file: string, flags: readonly string[] = []) {
     // Redirect the child's output to stderr, so that stdout contains only results.
-    this.#process = fork(new URL(file, import.meta.url), { stdio: ['ignore', 2, 2, 'ipc'] });
+    this.#process = fork(new URL(file, import.meta.url), {
+      execArgv: [...process.execArgv, ...flags],
+      stdio: ['ignore', 2, 2, 'ipc'],
+    });
   }
 
   async ask(request: Request): Promise<Report> {

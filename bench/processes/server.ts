@@ -1,5 +1,6 @@
 /** A child process that runs a server. It adds the empty route, the baseline of the scenario `http`. */
-import type { Queue } from '../../src/api/queue.ts';
+import { monitorEventLoopDelay } from 'node:perf_hooks';
+import type { Queue, QueueStatus } from '../../src/api/queue.ts';
 import { built } from '../support/build.ts';
 import { PAYLOAD, tasksOf } from '../support/payload.ts';
 import { fillTopics } from '../support/rates.ts';
@@ -12,14 +13,20 @@ export type ServerRequest =
   | { readonly kind: 'fill'; readonly topic: string; readonly tasks: number }
   /** Enqueues one task into each of `topics` topics, without HTTP. */
   | { readonly kind: 'fill-topics'; readonly topics: number }
-  | { readonly kind: 'stop' };
+  | { readonly kind: 'report' | 'stop' };
 
 export interface ServerReport {
   /** For example `http://127.0.0.1:43210`. */
   readonly origin: string;
   readonly residentMb: number;
+  /** The processor time since the start of the process, in microseconds. */
+  readonly cpuUs: number;
+  /** The longest time for which the event loop has not turned, since the server began to listen. */
+  readonly longestStallMs: number;
+  readonly status: QueueStatus;
 }
 
+const delays = monitorEventLoopDelay({ resolution: 10 });
 let origin = '';
 let queue: Queue;
 let stopServer: () => Promise<void>;
@@ -56,6 +63,7 @@ async function open(store: string, port: number): Promise<void> {
   stopServer = () => server.stop();
   origin = await server.listen('127.0.0.1', port);
   if ('peers' in opened) await opened.reachableAt(origin);
+  delays.enable();
 }
 
 async function fill(topic: string, tasks: number): Promise<void> {
@@ -68,6 +76,9 @@ answerRequests<ServerRequest, ServerReport>(async (request) => {
   else if (request.kind === 'fill') await fill(request.topic, request.tasks);
   else if (request.kind === 'fill-topics')
     await fillTopics(queue, request.topics, (i) => `crawl/host-${i}.example`, PAYLOAD);
-  else await stopServer().then(() => queue.stop());
-  return { origin, residentMb: Math.round(process.memoryUsage.rss() / 1024 ** 2) };
+  const status = queue.status();
+  if (request.kind === 'stop') await stopServer().then(() => queue.stop());
+  const { user, system } = process.cpuUsage();
+  const residentMb = Math.round(process.memoryUsage.rss() / 1024 ** 2);
+  return { origin, residentMb, cpuUs: user + system, longestStallMs: delays.max / 1e6, status };
 });

@@ -56,12 +56,27 @@ test.each([
     { 'missing-checkpoint': [1, 1], 'wrong-count': [2, 2], 'late-timer': [1, 1] },
     {},
   ],
+  ['a lane', 'UPDATE checkpoint SET lane = 12 WHERE tier = 5', { 'unlisted-log': [1, 1] }, {}],
+  ['a timer', 'UPDATE checkpoint SET timer_at = NULL WHERE tier = 11', { 'unlisted-log': [1, 1] }, {}],
+  ['the sums of a prefix', 'UPDATE prefix_count SET ready = 0', { 'wrong-sum': [1, 1] }, {}],
+  ['the row of a prefix', 'DELETE FROM prefix_count', { 'wrong-sum': [1, 1] }, {}],
+  [
+    'the place of the timer reader',
+    'UPDATE prefix_count SET timers_from = timers_from * 2',
+    { 'wrong-sum': [1, 1] },
+    {},
+  ],
   ['a message id', "DELETE FROM message WHERE key = 'mlater'", { 'unfound-task': [1, 1] }, {}],
-  ['an id of a task that is gone', 'DELETE FROM delayed', { 'taken-id': [1, 1], 'wrong-count': [2, 2] }, {}],
+  [
+    'an id of a task that is gone',
+    'DELETE FROM delayed',
+    { 'taken-id': [1, 1], 'wrong-count': [2, 2], 'wrong-sum': [1, 1] },
+    {},
+  ],
   [
     'a task',
     'DELETE FROM task WHERE id = 3 AND tier = 5',
-    { 'missing-tasks': [1, 0], 'wrong-count': [2, 2] },
+    { 'missing-tasks': [1, 0], 'wrong-count': [2, 2], 'wrong-sum': [1, 1] },
     { 'missing-tasks': [1, 0] },
   ],
   [
@@ -85,9 +100,9 @@ test('a log that the index of active logs lacks', async () => {
   const run = (sql: string) => new Database(path).unsafeMode().exec(`PRAGMA writable_schema = ON; ${sql}`).close();
   const define = (from: string, to: string) =>
     run(`UPDATE sqlite_schema SET sql = replace(sql, '${from}', '${to}') WHERE name = 'checkpoint_active'`);
-  define('delayed > 0', 'delayed > 9');
+  define('lane IS NOT NULL', 'lane < 11');
   run('REINDEX checkpoint_active');
-  define('delayed > 9', 'delayed > 0');
+  define('lane < 11', 'lane IS NOT NULL');
   expect(await found(path, true)).toEqual({ 'unlisted-log': [1, 1] });
   expect(await found(path)).toEqual({});
 });

@@ -55,7 +55,7 @@ test('a soak keeps to --rate', async () => {
 });
 
 // Scenarios import the build by file name, which the compiler cannot check.
-test.each(['cpu', 'http', 'large-payloads', 'startup'])('the scenario %s runs', async (scenario) => {
+test.each(['cpu', 'http', 'large-payloads', 'scale'])('the scenario %s runs', async (scenario) => {
   const { stdout } = await bench(`--scenario ${scenario} --json --quick --rounds 1`);
   const { rows } = JSON.parse(stdout) as { rows: readonly { scenario: string; value: number }[] };
   expect(rows.length).toBeGreaterThan(0);

@@ -34,6 +34,7 @@ function Own() {
             'Limit of the store': space && (space.limitBytes === null ? 'none' : size(space.limitBytes)),
             Shards: `${count(shards.owned)} of ${count(shards.total)}`,
             'Active topics': count(queue.activeTopics),
+            'Topics in memory': count(queue.residentTopics),
             'Idle workers': count(queue.waiting),
             'Repairs by the completion scanner': count(queue.repairs),
           }}
@@ -61,12 +62,6 @@ function Own() {
             <Budget name="Tasks in progress" {...budgets.tasks} />
             <Budget name="Memory for incoming tasks" {...budgets.memory.input} show={size} />
             <Budget name="Memory for other requests" {...budgets.memory.rest} show={size} />
-            <Budget
-              name="Memory for topics"
-              now={queue.topicMemory}
-              limit={1}
-              text={`${Math.round(queue.topicMemory * 100)} %`}
-            />
             {refused.length > 0 && (
               <p class="error">
                 Refused requests: {refused.map(([reason, times]) => `${reason} ${count(times)}`).join(', ')}

@@ -17,7 +17,7 @@ import { nextTick } from '../scheduling/scheduler.ts';
 import { ORDERED_TIER } from '../state/ordered-topics.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { HELD } from '../state/transitions.ts';
-import { formatMarks } from '../state/trim-marks.ts';
+import { areMarksAhead, formatMarks } from '../state/trim-marks.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -107,11 +107,20 @@ export class IndexEntries {
   #updateTopic(topic: Topic, now: number, isExact: boolean): void {
     const wasActive = topic.logs.some(isListed);
     for (const log of topic.logs) {
+      if (isExact) this.#clampTimes(log, now);
       this.#updateLane(log, now, isExact);
       this.#updateTimer(log, now, isExact);
     }
     if (topic.logs.some(isListed) !== wasActive)
       this.#engine.state.editPrefixes(topic).add('topics', wasActive ? -1 : 1);
+  }
+
+  /** Replaces times of a clock that was ahead. Each load would count them as now, so a limit or a retention would never end. */
+  #clampTimes(log: Log, now: number): void {
+    const { state } = this.#engine;
+    if (log.leasedAt !== null && log.leasedAt > now) state.edit(log).leasedAt = now;
+    if (log.settledAt !== null && log.settledAt > now) state.edit(log).settledAt = now;
+    if (areMarksAhead(log.trimMarks, now)) state.edit(log).trimMarks = formatMarks(log.marks);
   }
 
   #updateLane(log: Log, now: number, isExact: boolean): void {
@@ -129,12 +138,7 @@ export class IndexEntries {
     if (stored <= now && !isExact && log.isActive) return;
     const timerAt = nextTick(Math.max(now, this.#dueAt(log, now, isExact)));
     if (timerAt === stored || (timerAt > stored && !isExact && log.isActive)) return;
-    const draft = state.edit(log);
-    draft.timerAt = timerAt === NEVER ? null : timerAt;
-    // A clock that was ahead has stored these times. Each load would count them as now, so a limit or a retention would never end.
-    if (log.leasedAt !== null && log.leasedAt > now) draft.leasedAt = now;
-    if (log.settledAt !== null && log.settledAt > now) draft.settledAt = now;
-    draft.trimMarks = formatMarks(log.marks);
+    state.edit(log).timerAt = timerAt === NEVER ? null : timerAt;
     const { root } = log.topic.prefix;
     if (timerAt < (root.timersFrom ?? NEVER)) state.editRoot(root).timersFrom = now;
   }

@@ -4,11 +4,12 @@
  */
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
-import { mayUse, minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
+import { mayUse } from '../../core/api-key.ts';
 import { ANSWER_BYTES } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
+import { rangesOf } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { checkState, mayHave, readCursor, readPage } from './list-tasks.ts';
@@ -111,7 +112,10 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
     isComplete &&= open.length === unfinished.length;
   }
   const searchedTopics = topics.length - unread.size;
-  isComplete &&= largest.count === largest.topics.length && largest.topics.every((topic) => topics.includes(topic));
+  isComplete &&=
+    largest.isWhole &&
+    largest.count === largest.topics.length &&
+    largest.topics.every((topic) => topics.includes(topic));
   const matchingTopics = Math.max(largest.count, searchedTopics);
   const tasks = [...found.tasks.values()];
   return mergeFoundTasks([{ tasks, matchingTopics, searchedTopics, searchedTasks: found.rows, isComplete }], found);
@@ -123,7 +127,7 @@ export async function scanTasks(engine: Engine, request: ScanTasksRequest, only:
   if (typeof after !== 'string' || !after.includes('~')) throw invalidCursor(after);
   const start = splitScanCursor(after);
   const limit = TOPICS.scan;
-  const begins = only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix));
+  const begins = rangesOf(prefix, only);
   const pages = await Promise.all(begins.map((prefix) => listTopics(engine, { prefix, after: start.topic, limit })));
   const next = mergeTopicPages(pages, { limit });
   const isResumed =

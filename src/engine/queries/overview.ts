@@ -1,7 +1,6 @@
 /** An overview has the rankings of all orders in one answer, so that the numbers on a page agree with each other. */
 import { type Overview, type OverviewRequest, TOPIC_SORTS, type TopicSort, type TopTopics } from '../../api/queue.ts';
 import type { Engine } from '../engine.ts';
-import { backlogs } from './history.ts';
 import { mergeTopTopics } from './merge-answers.ts';
 import { topTopics } from './top-topics.ts';
 
@@ -14,7 +13,8 @@ export async function overview(
   const rankings = await Promise.all(TOPIC_SORTS.map((sort) => topTopics(engine, { ...request, sort }, only)));
   const all = joinOrders((sort) => rankings[TOPIC_SORTS.indexOf(sort)]!);
   // The sums of a cached ranking are older than the counts of its topics.
-  return only === null && !request.prefix ? { ...all, counts: backlogs(engine, { scopes: ['*'] }).counts[0]! } : all;
+  const { topics: _, ...counts } = engine.state.prefixes.sums;
+  return only === null && !request.prefix ? { ...all, counts } : all;
 }
 
 export const mergeOverviews = (answers: readonly Overview[], request: OverviewRequest): Overview =>

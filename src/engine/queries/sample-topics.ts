@@ -14,13 +14,15 @@ const LOADED_TOPICS = 200;
 /**
  * Visits the sample of a prefix, in the order of names.
  * @param only the prefixes of the caller's API key. Null: all topics
+ * @returns whether the sample had all topics
  */
 export async function sampleTopics(
   engine: Engine,
   prefix: string,
   only: readonly string[] | null,
   visit: (topic: Topic) => void,
-): Promise<void> {
+): Promise<boolean> {
+  let isWhole = true;
   for (const begin of rangesOf(prefix, only)) {
     const loaded: Topic[] = [];
     if (!engine.shards.areAllLoaded) {
@@ -28,6 +30,7 @@ export async function sampleTopics(
         ...(await firstNames(engine, begin, -1)),
         ...(await firstNames(engine, begin, 1 << DEAD_TIER)),
       ]);
+      isWhole &&= names.size < LOADED_TOPICS;
       loaded.push(...(await withTopics(engine, [...names], (topics) => topics.filter(({ isIdle }) => !isIdle))));
     }
     // The scan may not meet a loaded topic, because it can be evicted meanwhile.
@@ -41,6 +44,7 @@ export async function sampleTopics(
     }, begin);
     for (const topic of loaded.reverse()) visit(topic);
   }
+  return isWhole;
 }
 
 async function firstNames(engine: Engine, begin: string, lanes: number): Promise<readonly string[]> {

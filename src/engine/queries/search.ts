@@ -44,13 +44,13 @@ export const largestTopics = (engine: Engine, prefix: string, only: Only, state:
   shared(engine, ['largest', prefix, state], only, async () => {
     const best = new TopK<Topic>(state === undefined ? TOPICS.lookUp : TOPICS.filter);
     let count = 0;
-    await sampleTopics(engine, prefix, only, (topic) => {
+    const isWhole = await sampleTopics(engine, prefix, only, (topic) => {
       const weight = weightOf(topic, state);
       if (weight <= 0) return;
       count++;
       best.add(topic, weight);
     });
-    return { count, topics: best.take() };
+    return { count, isWhole, topics: best.take() };
   });
 
 export async function search(

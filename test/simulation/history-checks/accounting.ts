@@ -74,8 +74,9 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
 const mayBeRepeated = ({ history }: Facts, before: Delivery | undefined, next: Delivery): boolean =>
   !history.calm &&
   history.servers > 1 &&
-  before !== undefined &&
-  before.settlements.some(({ kind, call }) => kind === 'release' && (call.ended?.at ?? 0) > next.call.began.at);
+  (before?.settlements ?? []).some(
+    ({ kind, call }) => kind === 'release' && (call.ended?.at ?? 0) > next.call.began.at,
+  );
 
 /** Each delivery raises the attempt number by one, unless the previous lease was released. */
 export function attemptsCount(facts: Facts): readonly string[] {
@@ -94,7 +95,8 @@ export function attemptsCount(facts: Facts): readonly string[] {
       const before = deliveries[index - 1];
       if (before !== undefined && isOrderUnknown(facts, before, delivery)) continue;
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
-      const uncounted = released || mayBeRepeated(facts, before, delivery) || (before !== undefined && mayBeRecalled(facts, before));
+      const uncounted =
+        released || mayBeRepeated(facts, before, delivery) || (before !== undefined && mayBeRecalled(facts, before));
       const least = before === undefined ? 1 : before.task.attempt + (uncounted ? 0 : 1);
       if (attempt < least) report(`after attempt ${before?.task.attempt ?? 0}`);
       const nacked = before?.settlements.some(({ kind, ok }) => kind === 'nack' && ok !== false) ?? false;

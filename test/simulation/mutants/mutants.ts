@@ -1,6 +1,8 @@
 /** The list of all mutants. README.md explains how to write one, and how to update one after the code has changed. */
+
 import { KEYSPACE_MUTANTS } from './keyspace-mutants.ts';
 import { type Mutant, one } from './mutant.ts';
+import { PARKING_MUTANTS } from './parking-mutants.ts';
 
 export const MUTANTS: readonly Mutant[] = [
   // ── answers and commits ───────────────────────────────────────────────────────────────────────────────────────
@@ -73,14 +75,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'topics-never-forgotten',
     'an idle topic is never evicted',
-    'if (topic.isIdle) this.#idle.set(topic, this.cache.commits + 1);',
+    'this.#evictFrom(spare, upTo, () => this.isOverBudget);',
     '',
-  ),
-  one(
-    'trimmed-topic-stays',
-    'a topic is not evicted after its last tasks are deleted',
-    'this.#observer.onTopicChanged(topic); this.residents.update(topic);',
-    'this.#observer.onTopicChanged(topic); if (decision.rows.length > 0) this.residents.update(topic);',
   ),
   // ── leases ────────────────────────────────────────────────────────────────────────────────────────────────────
   one(
@@ -204,8 +200,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'delayed-asleep',
     'a restart sets no timer for delayed tasks',
-    '} scheduler.restore(topic);',
-    '} scheduler.update(topic);',
+    'scheduler.restore(topic); timerReader',
+    'scheduler.update(topic); timerReader',
   ),
   one(
     'leases-asleep',
@@ -316,7 +312,10 @@ export const MUTANTS: readonly Mutant[] = [
     {
       seeds: 1_000,
       edits: [
-        { find: 'if (topic.group !== null && (topic.readyTrees !== 0 || topic.isParked)) this.offer(topic);', replace: '' },
+        {
+          find: 'if (topic.group !== null && (topic.readyTrees !== 0 || topic.isParked)) this.offer(topic);',
+          replace: '',
+        },
         {
           find: 'if (this.#postponed !== null) { this.#postponed.add(topic); return; }',
           replace: 'if (this.#postponed !== null) return;',
@@ -416,5 +415,6 @@ export const MUTANTS: readonly Mutant[] = [
     '',
     { test: 'test/cassandra/row-buffer.test.ts' },
   ),
+  ...PARKING_MUTANTS,
   ...KEYSPACE_MUTANTS,
 ];

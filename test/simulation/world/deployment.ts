@@ -38,8 +38,9 @@ export const drawBudgets = (random: Random, { timeScale, topicBytes }: Scenario)
 /** Lists the tasks and topics that remain in the servers' memory or in the tables. */
 export function leftovers(queues: readonly Queue[], tables: MemoryTables): readonly string[] {
   const counts = queues.flatMap((queue) => {
-    const { activeTopics, ready, delayed, leased, dead, waiting } = queue.status();
-    return Object.entries({ activeTopics, ready, delayed, leased, dead, waiting });
+    const { activeTopics, ready, delayed, leased, dead, waiting, topicMemory } = queue.status();
+    const overBudget = Math.max(0, topicMemory - 1);
+    return Object.entries({ activeTopics, ready, delayed, leased, dead, waiting, overBudget });
   });
   for (const table of ['task', 'delayed'] as const) {
     counts.push([`the number of ${table} rows`, tables.page(table, null, Number.POSITIVE_INFINITY).length]);

@@ -622,8 +622,12 @@ class QueueStatus(Model):
     """The disk space of a SQLite store. None for Cassandra, and before the store was reached."""
     active_topics: int
     """This server's topics that have tasks, or had some recently."""
+    resident_topics: int
+    """The topics in memory. The server loads the others when it needs them."""
     topic_memory: float
-    """The share of the memory for topics that is in use. From 1 on, the server refuses new topics with `store-full`."""
+    """The share of the cache of topics that is in use. At 1, the server evicts topics."""
+    timer_lag: timedelta
+    """How long the oldest due timer in the store has waited to be read."""
     shards: QueueStatusShards
     """How many of the shards this server owns. Each topic belongs to one shard."""
     servers: int
@@ -652,6 +656,12 @@ class QueueStatus(Model):
     """Tasks enqueued by schedules."""
     firings_missed: int
     """Runs of schedules that were skipped after downtime."""
+    loads: int
+    """Topics that the server has loaded into memory."""
+    evictions: int
+    """Topics that the server has evicted from memory."""
+    rounds: int
+    """Rounds that the feeder has finished over the topics of one shard and selection."""
     scanned_rows: int
     """Rows that the completion scanner has read."""
     repairs: int

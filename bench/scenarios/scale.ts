@@ -1,0 +1,191 @@
+/** Measures a server with a heap of 512 MB on stores of growing size. Nothing should depend on the number of topics. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { LeaseRequest } from '../../src/api/queue.ts';
+import type { HttpQueue } from '../../src/client/http-queue.ts';
+import type { BenchOptions } from '../options.ts';
+import { Child } from '../processes/child.ts';
+import type { ServerReport, ServerRequest } from '../processes/server.ts';
+import { built } from '../support/build.ts';
+import { cloneTopics } from '../support/cloned-store.ts';
+import { type Row, ratioRow, valueRow } from '../support/report.ts';
+import { median } from '../support/rounds.ts';
+import type { Stores } from '../support/stores.ts';
+
+const HEAP = '--max-old-space-size=512';
+/** The number of topics that a server with this heap keeps in memory, rounded down. */
+const RESIDENT_TOPICS = 80_000;
+
+/** The selections whose leases are timed. Each call of a series gets its number. */
+const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
+  'by priority': () => ({ order: 'priority' }),
+  'by a new prefix': (call) => ({ topics: [`crawl/www.00000${String(9_000 + call)}*`] }),
+  'by three overlapping prefixes': (call) => ({ topics: [['crawl/*', 'crawl/w*', 'crawl/www.*'][call % 3]!] }),
+};
+
+class Server {
+  readonly child = new Child<ServerRequest, ServerReport>('./server.ts', [HEAP]);
+  queue!: HttpQueue;
+
+  async open(store: string): Promise<this> {
+    const { HttpQueue } = await built<typeof import('../../src/client/http-queue.ts')>('client/http-queue.js');
+    this.queue = new HttpQueue((await this.child.ask({ kind: 'open', store })).origin);
+    return this;
+  }
+
+  report = (): Promise<ServerReport> => this.child.ask({ kind: 'report' });
+  kill = (): Promise<void> => this.child.stop('SIGKILL');
+
+  /** Leases and completes tasks. @returns their topics */
+  async work(request: LeaseRequest): Promise<readonly string[]> {
+    const tasks = await this.queue.lease({ waitMs: 10_000, ...request });
+    if (tasks.length === 0) throw new Error(`failed to lease a task for ${JSON.stringify(request)}`);
+    await this.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    return tasks.map(({ topic }) => topic);
+  }
+}
+
+async function withServer<T>(store: string, use: (server: Server) => Promise<T>): Promise<T> {
+  const server = new Server();
+  try {
+    return await use(await server.open(store));
+  } finally {
+    await server.kill();
+  }
+}
+
+async function timed(work: () => Promise<unknown>): Promise<number> {
+  const startedAt = performance.now();
+  await work();
+  return performance.now() - startedAt;
+}
+
+/** The time from the start of the process to the answer of its first lease. Each process ends by `kill -9`. */
+const startMs = (store: string): Promise<number> =>
+  timed(() => withServer(store, ({ queue }) => queue.lease({ max: 100 })));
+
+/** The server's processor time for one turn of a topic, with leases of 100, after as many turns of warm-up. */
+async function turnUs(server: Server, turns: number): Promise<number> {
+  const run = async (): Promise<number> => {
+    const before = await server.report();
+    let done = 0;
+    while (done < turns) done += (await server.work({ max: 100 })).length;
+    return ((await server.report()).cpuUs - before.cpuUs) / done;
+  };
+  await run();
+  return run();
+}
+
+/** The 99th percentile of the time from the enqueue of a small tenant until a busy worker has its task. */
+async function smallTenantMs(server: Server, tasks: number): Promise<number> {
+  const times: number[] = [];
+  for (let index = 0; index < tasks; index++) {
+    const topic = `tenant/${index}`;
+    const startedAt = performance.now();
+    await server.queue.enqueue(topic, [{ payload: 1 }]);
+    while (!(await server.work({ max: 100 })).includes(topic));
+    times.push(performance.now() - startedAt);
+  }
+  return times.sort((a, b) => a - b)[Math.floor(0.99 * (tasks - 1))]!;
+}
+
+async function leaseMs(server: Server, calls: number): Promise<readonly number[]> {
+  const medians: number[] = [];
+  for (const requestOf of Object.values(LEASES)) {
+    const times: number[] = [];
+    for (let call = 0; call < calls; call++) times.push(await timed(() => server.work(requestOf(call))));
+    medians.push(median(times));
+  }
+  return medians;
+}
+
+async function until(server: Server, isDone: (report: ServerReport) => boolean): Promise<ServerReport> {
+  for (; ; await sleep(200)) {
+    const report = await server.report();
+    if (isDone(report)) return report;
+  }
+}
+
+/** The share of a core, in percent, that a server uses while a limit holds back all topics, and a worker waits. */
+async function heldBackPercent(server: Server, seconds: number): Promise<number> {
+  await server.queue.configure('*', { blockedUntil: Date.now() + 86_400_000 });
+  const { status } = await server.report();
+  const ending = new AbortController();
+  const waiting = (async () => {
+    while (!ending.signal.aborted) await server.queue.lease({ waitMs: 20_000, signal: ending.signal });
+  })().catch(() => {});
+  const before = await until(server, (now) => now.status.rounds > status.rounds || status.ready <= RESIDENT_TOPICS);
+  await sleep(seconds * 1000);
+  const after = await server.report();
+  ending.abort();
+  await waiting;
+  return (after.cpuUs - before.cpuUs) / seconds / 10_000;
+}
+
+export async function scale(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
+  const { quick, rounds, progress } = options;
+  const topics = Math.max(10_000, options.topics ?? 30_000_000);
+  const [million, turns, calls] = quick ? [10_000, 500, 10] : [Math.min(topics, 1_000_000), 35_000, 200];
+  const filled = async (count: number, task = {}) => {
+    const store = stores.fresh();
+    return { store, bytes: await cloneTopics(store, count, task, progress) };
+  };
+  const [empty, large] = [await filled(0), await filled(topics)];
+  progress('starts');
+  const starts = { empty: [] as number[], large: [] as number[] };
+  for (let round = 0; round < rounds; round++) {
+    starts.empty.push(await startMs(empty.store));
+    starts.large.push(await startMs(large.store));
+  }
+  const underLoad = async (server: Server) => {
+    const leases = await leaseMs(server, calls);
+    const turn = await turnUs(server, turns);
+    const tenant = await smallTenantMs(server, calls);
+    return { leases, turn, tenant, residentMb: (await server.report()).residentMb };
+  };
+  progress('turns');
+  const small = await withServer((await filled(10_000)).store, (server) => leaseMs(server, calls));
+  const resident = await withServer((await filled(quick ? 10_000 : RESIDENT_TOPICS)).store, (server) =>
+    turnUs(server, turns),
+  );
+  const medium = await withServer((await filled(million)).store, underLoad);
+  const full = await withServer(large.store, underLoad);
+  const held = await filled(million);
+  progress('topics that a limit holds back');
+  const idle = await withServer(held.store, (server) => heldBackPercent(server, quick ? 1 : 20));
+  const due = await filled(million, { delayMs: 1_000 });
+  progress('topics that are due together');
+  const herd = await withServer(due.store, (server) => until(server, ({ status }) => status.delayed === 0));
+
+  const [many, fewer] = [topics, million].map((count) => `${count.toLocaleString('en')} topics`) as [string, string];
+  const ratio = (metric: string, unit: string, value: number, name: string, baseline: number, bound: number): Row =>
+    ratioRow(
+      'scale',
+      metric,
+      { unit, values: [value] },
+      { name, values: [baseline] },
+      { of: 'ratio', is: 'at most', bound },
+    );
+  const value = (metric: string, unit: string, value: number, bound: number): Row =>
+    valueRow('scale', metric, value, unit, { of: 'value', is: 'at most', bound });
+  return [
+    valueRow('scale', `disk for a topic with one task, ${many}`, large.bytes / topics, 'bytes'),
+    ratio(
+      'start after kill -9, to the first lease',
+      'ms',
+      median(starts.large),
+      'empty store',
+      median(starts.empty),
+      2,
+    ),
+    value('memory of the process', 'MB', full.residentMb, 700),
+    ratio('memory of the process', 'MB', full.residentMb, fewer, medium.residentMb, 1.2),
+    ratio('processor time of a turn', 'µs', full.turn, fewer, medium.turn, 1.5),
+    ratio('processor time of a turn', 'µs', full.turn, 'resident', resident, 4),
+    value('new task of a small tenant, p99', 'ms', full.tenant, 100),
+    ...Object.keys(LEASES).map((how, at) =>
+      ratio(`lease ${how}, and ack`, 'ms', full.leases[at]!, '10,000 topics', small[at]!, 3),
+    ),
+    value(`longest stall, ${fewer} due together`, 'ms', herd.longestStallMs, 100),
+    value(`${fewer} held back, a worker waits`, '% of a core', idle, 2),
+  ];
+}

@@ -1,0 +1,264 @@
+/** Memory is a cache: topics that are not resident keep all promises. Most servers here have no room for any topic. */
+import { expect, test, vi } from 'vitest';
+import type { LeasedTask, LeaseRequest, Queue } from '../../src/api/queue.ts';
+import type { EngineOptions } from '../../src/engine/engine.ts';
+import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { auditStore } from './support/audit.ts';
+import { type Server, started } from './support/server.ts';
+
+const MINUTE = 60_000;
+const NO_ROOM: Partial<EngineOptions> = { topicBytes: 0, spareTopics: 0 };
+
+const namesOf = (prefix: string, count: number): string[] =>
+  Array.from({ length: count }, (_, index) => `${prefix}${String(index).padStart(4, '0')}`);
+
+async function fill(queue: Queue, topics: readonly string[], tasks = 1, more: object = {}): Promise<void> {
+  const input = Array.from({ length: tasks }, (_, payload) => ({ payload, ...more }));
+  await Promise.all(topics.map((topic) => queue.enqueue(topic, input)));
+}
+
+/** Leases and completes tasks. @returns their topics */
+async function work(queue: Queue, calls: number, request: LeaseRequest = {}): Promise<readonly string[]> {
+  const topics: string[] = [];
+  for (let call = 0; call < calls; call++) {
+    const tasks = await queue.lease(request);
+    if (tasks.length > 0) await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    topics.push(...tasks.map(({ topic }) => topic));
+  }
+  return topics;
+}
+
+async function restart(server: Server, options = NO_ROOM): Promise<Queue> {
+  await server.queue.stop();
+  return server.start(options);
+}
+
+test('a start loads no waiting topic, and knows the exact counts', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('a/', 300), 2);
+  await fill(server.queue, namesOf('b/', 100), 1, { delayMs: MINUTE });
+  const queue = await restart(server);
+  expect(queue.status()).toMatchObject({ loads: 0, activeTopics: 400, ready: 600, delayed: 100 });
+  expect((await queue.topic('b/*')).counts).toEqual({ ready: 0, delayed: 100, leased: 0, dead: 0 });
+  expect(await queue.topTopics({})).toMatchObject({ count: 400, prefixes: [{ prefix: 'a/', topics: 300 }] });
+});
+
+test('topics stay within their budget, and all their tasks are delivered and deleted', async () => {
+  const server = await started({ topicBytes: 50_000 });
+  const { queue } = server;
+  await fill(queue, namesOf('now/', 300));
+  await fill(queue, namesOf('later/', 300), 1, { delayMs: MINUTE });
+  await server.pass(2 * MINUTE);
+  expect(queue.status()).toMatchObject({ ready: 600, delayed: 0 });
+  expect(queue.status().topicMemory).toBeLessThanOrEqual(1);
+  expect(new Set(await work(queue, 20, { max: 50 })).size).toBe(600);
+  await server.pass(120 * MINUTE);
+  expect(queue.status()).toMatchObject({ activeTopics: 0, repairs: 0 });
+  expect(await auditStore(server.store)).toEqual([]);
+});
+
+test.each([
+  ['none', NO_ROOM],
+  ['all', {}],
+])('each topic gets its turn within a round, with restarts, if %s fit into memory (Q8)', async (_how, options) => {
+  const server = await started();
+  await fill(server.queue, namesOf('t/', 120), 5);
+  const served: string[] = [];
+  for (let run = 0; run < 12; run++) {
+    await server.pass(1);
+    served.push(...(await work(await restart(server, options), 10)));
+  }
+  expect(new Set(served).size).toBe(120);
+});
+
+test('a new task of a small tenant is served at once beside parked topics, which get every second turn', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('crawl/', 1_000), 3);
+  const queue = await restart(server, { topicBytes: 100_000 });
+  await work(queue, 5, { max: 50 });
+  await queue.enqueue('small', [{ payload: 1 }]);
+  expect(await work(queue, 5, { max: 50 })).toContain('small');
+  await fill(queue, ['busy'], 1_000);
+  const parked = (await work(queue, 100)).filter((topic) => topic !== 'busy');
+  expect(parked.length).toBeGreaterThanOrEqual(50);
+});
+
+test('a round ends although topics with rising names arrive faster than they are served', async () => {
+  const server = await started(NO_ROOM);
+  const { queue } = server;
+  await fill(queue, ['a'], 2);
+  await fill(queue, namesOf('orders/0/', 300));
+  const served: string[] = [];
+  for (let minute = 1; minute < 9; minute++) {
+    served.push(...(await work(queue, 1, { max: 100, maxPerTopic: 1 })));
+    await server.pass(MINUTE);
+    await fill(queue, namesOf(`orders/${minute}/`, 150));
+  }
+  expect(served.filter((topic) => topic === 'a')).toHaveLength(2);
+});
+
+test('named topics take turns, although each is evicted after its turn (Q8)', async () => {
+  const server = await started(NO_ROOM);
+  const topics = ['a', 'b', 'c'];
+  await fill(server.queue, topics, 3);
+  const served: string[] = [];
+  for (let call = 0; call < 6; call++) {
+    await server.pass(1);
+    served.push(...(await work(server.queue, 1, { topics })));
+  }
+  expect(served).toEqual([...topics, ...topics]);
+});
+
+test('a lease by priority finds the highest priority among parked topics', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('low/', 300), 1, { priority: 1 });
+  await fill(server.queue, ['z'], 1, { priority: 8 });
+  const queue = await restart(server);
+  await queue.enqueue('fresh', { payload: 1, priority: 3 });
+  expect(await work(queue, 3, { order: 'priority' })).toEqual(['z', 'fresh', 'low/0000']);
+});
+
+test.each([[{ tierShare: 50 }], [{ buckets: 3 }], [{ weight: 3 }]])(
+  'eviction changes no decision of %j',
+  async (settings) => {
+    const payloadsWith = async (options: Partial<EngineOptions>) => {
+      const { queue } = await started(options);
+      await queue.configure('a', settings);
+      await queue.enqueue(
+        'a',
+        Array.from({ length: 12 }, (_, payload) => ({
+          payload,
+          ...(!('buckets' in settings) && { priority: payload % 3 }),
+        })),
+      );
+      const payloads: unknown[] = [];
+      for (let call = 0; call < 12; call++) {
+        const [task] = await queue.lease();
+        await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+        await queue.topic('*');
+        payloads.push(task!.payload);
+      }
+      return payloads;
+    };
+    expect(await payloadsWith(NO_ROOM)).toEqual(await payloadsWith({}));
+  },
+);
+
+test('topics that a limit holds back are read once, and wake a waiting worker when it ends (Q9)', async () => {
+  const server = await started();
+  await server.queue.configure('*', { cooldownMs: 10 * MINUTE });
+  await fill(server.queue, namesOf('t/', 250), 2);
+  await work(server.queue, 1, { max: 250, maxPerTopic: 1 });
+  const queue = await restart(server);
+  expect(await queue.lease()).toEqual([]);
+  await server.pass(MINUTE);
+  const reads = vi.spyOn(server.store, 'readActive');
+  await server.pass(8.5 * MINUTE);
+  const waiting = queue.lease({ waitMs: MINUTE });
+  await server.settle();
+  expect(reads).not.toHaveBeenCalled();
+  expect(queue.status().residentTopics).toBe(0);
+  await server.pass(MINUTE);
+  expect(await waiting).toHaveLength(1);
+});
+
+test('a paused prefix is skipped unread, and its resume wakes waiting workers', async () => {
+  const server = await started();
+  await fill(server.queue, [...namesOf('a/', 500), 'b']);
+  await server.queue.pause('a/*');
+  const queue = await restart(server);
+  expect(await work(queue, 2)).toEqual(['b']);
+  expect(queue.status().loads).toBeLessThan(5);
+  const waiting = [queue.lease({ waitMs: MINUTE }), queue.lease({ topics: ['a/0499'], waitMs: MINUTE })];
+  await server.settle();
+  await queue.resume('a/*');
+  expect((await Promise.all(waiting)).flat()).toHaveLength(2);
+});
+
+test('a prefix that becomes ordered moves its parked topics to the priority by which leases select them', async () => {
+  const server = await started(NO_ROOM);
+  await fill(server.queue, namesOf('a/', 3), 1, { priority: 9 });
+  await server.queue.configure('a/*', { ordered: true });
+  await server.pass(1);
+  expect(await work(server.queue, 3, { priorities: [5] })).toHaveLength(3);
+});
+
+test('a shorter retention reaches parked topics', async () => {
+  const server = await started(NO_ROOM);
+  await fill(server.queue, namesOf('a/', 3));
+  await work(server.queue, 3);
+  await server.queue.configure('a/*', { retentionMs: 5 * MINUTE });
+  await server.pass(6 * MINUTE);
+  expect(server.queue.status().activeTopics).toBe(0);
+});
+
+test('a start loads the topics with leases, so that it can end those of a worker', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('t/', 30), 2);
+  await server.queue.lease({ max: 3, maxPerTopic: 1, leaseMs: 600 * MINUTE, worker: 'w' });
+  await server.pass(5 * MINUTE);
+  const queue = await restart(server);
+  expect(queue.status().residentTopics).toBe(3);
+  await queue.endLeases('w');
+  await server.pass(1_000);
+  expect(queue.status()).toMatchObject({ leased: 0, ready: 60 });
+});
+
+test('a crash at any commit loses no timer', async () => {
+  for (let commit = 1; commit <= 6; commit++) {
+    const server = await started(NO_ROOM);
+    await fill(server.queue, namesOf('t/', 3), 1, { delayMs: 10_000 });
+    await fill(server.queue, namesOf('t/', 3), 1, { delayMs: 20_000, ttlMs: 30_000 });
+    server.store.failCommit(commit, 'died after');
+    await server.pass(25_000);
+    server.store.failCommit(0);
+    const queue = await server.start(NO_ROOM);
+    await server.pass(MINUTE);
+    expect(queue.status()).toMatchObject({ ready: 3, delayed: 0 });
+    expect(await auditStore(server.store)).toEqual([]);
+  }
+});
+
+test('lists, redrives and purges of a prefix reach parked topics', async () => {
+  const server = await started(NO_ROOM);
+  const { queue } = server;
+  await fill(queue, [...namesOf('a/', 250), 'b']);
+  const leased = await queue.lease({ topics: ['a/0100', 'a/0249'], max: 2 });
+  await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  const first = await queue.topics({ prefix: 'a/', limit: 210 });
+  const second = await queue.topics({ prefix: 'a/', after: first.after! });
+  expect([...first.topics, ...second.topics].map(({ topic }) => topic)).toEqual(namesOf('a/', 250));
+  expect(await queue.deadLetterSummary({ prefix: 'a/' })).toMatchObject({ dead: 2, read: 2 });
+  expect(await queue.findTasks({ prefix: 'a/', contains: 'nothing' })).toMatchObject({ isComplete: false });
+  expect(await queue.redrive('a/*', {})).toMatchObject({ redriven: 2 });
+  await queue.purge('a/*');
+  expect(await work(queue, 2)).toEqual(['b']);
+  expect(await auditStore(server.store)).toEqual([]);
+});
+
+test('leases are refused when their topics fill the memory, and settlements free it (Q10)', async () => {
+  const { queue } = await started(NO_ROOM);
+  await fill(queue, namesOf('t/', 400));
+  const leased: LeasedTask[] = [];
+  const leaseAll = async (): Promise<void> => {
+    for (let call = 0; call < 8; call++) leased.push(...(await queue.lease({ max: 50 })));
+  };
+  await expect(leaseAll()).rejects.toMatchObject({ code: 'busy', detail: expect.stringContaining('for more leases') });
+  await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+  expect(await queue.lease()).toHaveLength(1);
+});
+
+test('the completion scanner restores the entries of a parked topic', async () => {
+  const server = await started();
+  await fill(server.queue, ['lane']);
+  await fill(server.queue, ['timer'], 1, { delayMs: 1_000 });
+  await server.queue.stop();
+  for (const before of server.tables.page('checkpoint', null, 10) as CheckpointRow[]) {
+    const lost = before.topic === 'lane' ? { lane: 12 } : { timerAt: null };
+    server.tables.apply([{ table: 'checkpoint', before, after: { ...before, ...lost } }]);
+  }
+  const queue = await server.start({ ...NO_ROOM, scanner: { intervalMs: 10_000 } });
+  await server.pass(MINUTE);
+  expect(await work(queue, 2)).toEqual(['lane', 'timer']);
+  expect(queue.status().repairs).toBe(2);
+});
