@@ -1,6 +1,8 @@
 /** The scope of a crawl: which links the crawler follows. */
+
+import type { Answer } from './fetch.ts';
+import type { PageLinks } from './links.ts';
 import { isTrap } from './url.ts';
-import type { Page } from './visit.ts';
 
 /** The payload of a task. */
 export type Link = {
@@ -36,7 +38,7 @@ export class Scope {
   }
 
   /** The links of a page that belong to the crawl. A redirect is a link, so that robots.txt and the pause apply to it. */
-  linksOf(from: Link, { links, location, isSitemap }: Page): Link[] {
+  linksOf(from: Link, { links, location, isSitemap }: Answer & PageLinks): Link[] {
     const { depth, site } = from;
     const via = [...from.via, from.url];
     const step = isSitemap ? { depth: Math.max(1, depth), via } : { depth: depth + 1, via: [] };
