@@ -128,6 +128,20 @@ it('tells of the last run of a schedule after its retention', async () => {
   await page.getByText('Last run: ended, not dead').waitFor();
 });
 
+it('long names push no button out of the window', async () => {
+  const long = 'w'.repeat(100);
+  await queue.enqueue(long, { payload: 1, messageId: long });
+  await queue.lease({ topics: [long], worker: long });
+  await queue.setSchedule(long, { topic: long, pattern: '0 0,1,2,3,4,5,6,7,8,9,10,11,12 1 1 *', payload: 1 });
+  const page = await open('#/workers');
+  for (const name of ['Workers', 'Schedules', 'Tasks']) {
+    await page.getByRole('link', { name, exact: true }).click();
+    await page.getByRole('heading', { name, exact: true }).waitFor();
+    await page.getByText(long).first().waitFor();
+    expect(await page.evaluate('document.documentElement.scrollWidth'), name).toBe(1280);
+  }
+});
+
 it('a chart cuts off a past burst, but not a rise that still lasts', () => {
   const usual = Array.from({ length: 100 }, () => 10);
   expect([cutAt([[500, ...usual]]), cutAt([[...usual, 500]])]).toEqual([16, null]);

@@ -202,8 +202,10 @@ it('the server dies: the page says from when its numbers are', async () => {
   const page = await open(`${server.url}/ui/`);
   await page.getByText('All is quiet').waitFor();
   // The page repeats a call only after it has read the answer, so two calls prove one answer.
-  for (const _ of [1, 2]) await page.waitForRequest('**/readyz');
+  const poll = () => page.evaluate("dispatchEvent(new Event('refresh'))");
+  for (const _ of [1, 2]) await Promise.all([page.waitForRequest('**/readyz'), poll()]);
   await server.close();
+  await poll();
   await page.getByText('This server does not answer. All numbers are from').waitFor();
   await expectAccessible(page);
 });

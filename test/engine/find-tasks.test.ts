@@ -1,8 +1,10 @@
 /** Lists of tasks across topics, and the overview. */
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
 import type { Queue, ScannedTasks, ScanTasksRequest } from '../../src/api/queue.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { mergeScans } from '../../src/engine/queries/merge-answers.ts';
+import { openLocalQueue } from '../../src/open.ts';
 import { tasksOf } from '../support/queue.ts';
 import { started } from './support/server.ts';
 
@@ -71,11 +73,22 @@ test('a forged cursor opens no topic outside of the prefixes of a key', async ()
   await expect(queue.scanTasks({ after: 'b/mine' })).rejects.toMatchObject({ code: 'invalid-input' });
 });
 
-test('the sums of an overview agree with its topics while tasks arrive', async () => {
-  const { queue } = await started();
-  await queue.enqueue('mail', { payload: 0 });
-  for (let round = 0; round < 5; round++) {
-    const [{ counts, topics }] = await Promise.all([queue.overview(), queue.enqueue('mail', { payload: 1 })]);
-    expect([topics.ready[0]!.counts, topics.oldest[0]!.counts]).toEqual([counts, counts]);
+test('the sums of an overview agree with its topics, also if its ranking is cached', async () => {
+  // The clock runs only during the first ranking, so that ranking stays cached.
+  let [ms, step] = [0, 0];
+  const monotonic = (): number => {
+    ms += step;
+    return ms;
+  };
+  const environment = { ...systemEnvironment(), monotonic };
+  const queue = await openLocalQueue({ store: 'sqlite::memory:', environment });
+  onTestFinished(() => queue.stop());
+  for (let round = 1; round <= 5; round++) {
+    await queue.enqueue('mail/a', { payload: round });
+    step = round === 1 ? 100 : 0;
+    const { counts, topics } = await queue.overview();
+    step = 0;
+    const all = [counts, topics.ready[0]!.counts, topics.oldest[0]!.counts];
+    expect(all.map(({ ready }) => ready)).toEqual([round, round, round]);
   }
 });

@@ -30,13 +30,13 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
             {schedules.map((one) => (
               <tr key={one.name}>
                 <th scope="row" class="task">
-                  {one.name}
+                  <span title={one.name}>{one.name}</span>
                   <small>
                     <TopicLink topic={one.topic} />
                   </small>
                 </th>
                 <td>
-                  <code>{one.pattern}</code>
+                  <code class="name">{one.pattern}</code>
                   <small class="below">{one.timeZone}</small>
                 </td>
                 <td data-label="Next run">

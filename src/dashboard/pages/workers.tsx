@@ -33,7 +33,9 @@ export function Workers() {
               .toSorted((a, b) => String(a.name).localeCompare(String(b.name)))
               .map(({ name, leases, waiting, completed, failed, recentTopics }) => (
                 <tr key={name}>
-                  <th scope="row">{name ?? <span class="quiet">Without a name</span>}</th>
+                  <th scope="row" class="task">
+                    {name === null ? <span class="quiet">Without a name</span> : <span title={name}>{name}</span>}
+                  </th>
                   <td>
                     {leases > 0 ? (
                       <Badge tone="leased">Working</Badge>
@@ -79,10 +81,12 @@ const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
                 {taskName(lease)}
               </a>
             </th>
-            <td>
+            <td class="task">
               <TopicLink topic={topic} />
             </td>
-            <td>{worker ?? '–'}</td>
+            <td class="task">
+              <span title={worker ?? undefined}>{worker ?? '–'}</span>
+            </td>
             <NumberCell label="Attempt" of={attempt} />
             <NumberCell label="Running for" of={brief(runMs)} />
             <td class="actions">{runMs > SLOW_MS && <EndAttempt topic={topic} id={id} />}</td>

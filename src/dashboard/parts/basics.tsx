@@ -203,7 +203,7 @@ export function Ago({ at }: { readonly at: number }) {
 
 /** A link to a topic, or to a prefix such as `crawl/*`. */
 export const TopicLink = ({ topic }: { readonly topic: string }) => (
-  <a class="name" href={toScope(topic)}>
+  <a class="name" href={toScope(topic)} title={topic}>
     {topic}
   </a>
 );

@@ -71,13 +71,15 @@ export function TaskTable({
                 </td>
               )}
               <th scope="row" class="task">
-                <a class="id" href={toTask(topic, id)}>
+                <a class="id" href={toTask(topic, id)} title={taskName(task)}>
                   {taskName(task)}
                 </a>
               </th>
               {showsTopics && (
                 <td class="task">
-                  <a href={toTopic(topic)}>{topic}</a>
+                  <a href={toTopic(topic)} title={topic}>
+                    {topic}
+                  </a>
                 </td>
               )}
               <td>
