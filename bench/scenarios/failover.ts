@@ -6,7 +6,8 @@ import { type Row, valueRow } from '../support/report.ts';
 import { percentile, together } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
-const CALLERS = 64;
+const CALLERS = 6;
+const TOPICS_PER_CALL = 200;
 /** The number of topics that get an enqueue and a lease after the kill. */
 const PROBES = 200;
 const RETRY_MS = 20;
@@ -22,8 +23,13 @@ export async function failover(stores: Stores, options: BenchOptions): Promise<r
     options.progress(`failover: filling ${topics} topics`);
     let next = 0;
     await together(CALLERS, async () => {
-      for (let index = next++; index < topics; index = next++)
-        await servers[index % 3]!.queue.enqueue(`tenant/${index}`, [{ payload: index }]);
+      for (let call = next++; call * TOPICS_PER_CALL < topics; call = next++) {
+        const first = call * TOPICS_PER_CALL;
+        const length = Math.min(TOPICS_PER_CALL, topics - first);
+        const tasks = Array.from({ length }, (_, index) => ({ topic: `tenant/${first + index}`, payload: index }));
+        const results = await servers[call % 3]!.queue.enqueueMany(tasks);
+        if (results.some(({ id }) => id === null)) throw new Error('a server has refused a task');
+      }
     });
     options.progress('failover: kill -9');
     await kill(servers[0]!);
@@ -53,14 +59,16 @@ async function probe(survivors: readonly ServerProcess[], topics: number): Promi
   });
   const times = await Promise.all(probes);
   const [enqueues, leases] = [times.map(([enqueue]) => enqueue), times.map(([, lease]) => lease)];
-  // The count of a prefix is complete only after each server has loaded its topics.
-  const loaded = await until(async () => (await survivors[0]!.queue.topic('tenant/*')).counts.ready >= topics - PROBES);
+  // The count of a prefix is complete only after each shard has an owner.
+  const counted = await until(
+    async () => (await survivors[0]!.queue.topic('tenant/*')).counts.ready >= topics - PROBES,
+  );
   const row = (metric: string, ms: number): Row => valueRow('failover', metric, ms / 1_000, 's after the kill');
   return [
     row('a server detects the death', await detected),
     row('an enqueue succeeds, p99', percentile(enqueues, 0.99)),
     row(`all ${PROBES} probed topics are leased`, Math.max(...leases)),
-    row(`all ${topics} topics are loaded`, loaded),
+    row(`all ${topics} topics are counted`, counted),
     valueRow('failover', 'failed calls', failedCalls, 'calls'),
   ];
 }

@@ -52,6 +52,8 @@ export const KNOBS = {
   segmentSize: SEGMENT_SIZE,
   /** The time that one partition of the timer index covers. */
   timerPeriodMs: 3_600_000,
+  /** One in this many deletions from the active index leaves a marker. A prime, so that all shards get some. */
+  deletionsPerMarker: 127,
   /** The number of record slots in a journal. Kept low, so that a failover can read them all quickly. */
   journalRecords: 64,
   /** The page size for reading a journal. Eight records have a few megabytes. */

@@ -6,6 +6,7 @@
 import type { Environment } from '../../api/environment.ts';
 import type { TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
+import { parseLeaseToken } from '../../core/lease-token.ts';
 import { type Store, StoreDamagedError } from '../../storage/store.ts';
 import {
   type Content,
@@ -16,6 +17,7 @@ import {
   type KeyOf,
   type Task,
 } from '../../storage/tables.ts';
+import type { LeaseIndex } from '../scheduling/lease-index.ts';
 import type { SizedContentKey } from './cache-miss.ts';
 import { type ReadBudget, withReserved } from './read-budget.ts';
 import type { State } from './state.ts';
@@ -95,15 +97,20 @@ export const decode = (content: Content | null): TaskPayload =>
 export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string, string> =>
   metadata === null ? {} : JSON.parse(metadata);
 
-type Answer = { readonly payload: unknown };
+type Answer = { readonly payload: unknown; readonly leaseId: string };
 
 interface Reader {
+  readonly state: State;
+  readonly leases: Pick<LeaseIndex, 'has'>;
   readonly store: Pick<Store, 'read'>;
   readonly loader: { readonly budget: ReadBudget };
   readonly env: Pick<Environment, 'yieldToEventLoop'>;
 }
 
-/** Replaces the placeholders in answers with their payloads. It reads one at a time, so that other calls run in between. */
+/**
+ * Replaces the placeholders in leased tasks with their payloads. It reads one at a time, so that other calls run in between. It
+ * omits a task whose lease has ended meanwhile, and whose payload is gone.
+ */
 export function readLarge<A extends Answer>(
   engine: Reader,
   answers: readonly A[],
@@ -113,15 +120,21 @@ export function readLarge<A extends Answer>(
   return bytes === 0 ? answers : withReserved(engine.loader.budget.rows, bytes, () => fillIn(engine, answers));
 }
 
-async function fillIn<A extends Answer>({ store, env }: Reader, answers: readonly A[]): Promise<readonly A[]> {
+function isHeld({ state, leases }: Reader, answer: Answer): boolean {
+  const { leaseId, place } = parseLeaseToken(answer.leaseId)!;
+  return leases.has(state.topics.get(place.topic)?.find(place.tier), place.id, leaseId);
+}
+
+async function fillIn<A extends Answer>(engine: Reader, answers: readonly A[]): Promise<readonly A[]> {
+  const { store, env } = engine;
   const complete: A[] = [];
   for (const answer of answers) {
     const value = answer.payload;
     if (value instanceof Unread) {
       await env.yieldToEventLoop?.();
       const [row] = await store.read('content', [value.key]);
-      if (row == null) throw missing('payload', value.key.topic);
-      complete.push({ ...answer, payload: decode(row.value) });
+      if (row != null) complete.push({ ...answer, payload: decode(row.value) });
+      else if (isHeld(engine, answer)) throw missing('payload', value.key.topic);
     } else complete.push(answer);
   }
   return complete;

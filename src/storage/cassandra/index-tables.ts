@@ -4,9 +4,12 @@
  *
  * The table `wake` is read like a queue, so single deletions would pile up at its front. Its rows are never deleted one by one.
  * A partition holds one hour of a shard, and is dropped when the shard's `timersFrom` has passed it.
+ *
+ * The table `active` does have single deletions. A read passes their tombstones until a compaction removes them, and its limit
+ * counts only live rows. So some deleted entries leave a *marker*, a live row that expires. It bounds the work of one read.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import { shardOf } from '../../core/message-keys.ts';
+import { bucketOf, shardOf } from '../../core/message-keys.ts';
 import {
   type ActiveEntry,
   type ActivePage,
@@ -19,7 +22,10 @@ import type { CheckpointRow, PrefixCountRow } from '../tables.ts';
 import { batched } from './batching.ts';
 import type { IndexWrite } from './record.ts';
 import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
-import { ACTIVE, WAKE } from './wide-tables.ts';
+import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';
+
+/** The value of `listedAt` in a marker. */
+const MARKER = -1;
 
 const periodOf = (at: number): number => Math.floor(at / KNOBS.timerPeriodMs);
 
@@ -65,7 +71,10 @@ export class IndexTables {
   async active(shard: number, lane: number, from: string, limit: number): Promise<ActivePage> {
     const query = { table: ACTIVE, key: { shard, lane }, from: [from], isInclusive: true, limit };
     const rows = await this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] });
-    return activePage(rows as unknown as readonly ActiveEntry[], limit);
+    const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
+    // A marker may have cut off the live entry of another log of its topic.
+    const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
+    return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
 
   /** Reads timers of one partition. The last page of a partition leads to the next partition. */
@@ -84,7 +93,7 @@ export class IndexTables {
     for (const group of groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
       const shard = shardOf(group[0]!.topic, this.#shards);
       const key = { shard, lane: group[0]!.lane, topic: [...new Set(group.map(({ topic }) => topic))] };
-      const rows = await this.#database.read({ table: ACTIVE, key });
+      const rows = (await this.#database.read({ table: ACTIVE, key })).filter(({ listedAt }) => listedAt !== MARKER);
       const isListed = (log: CheckpointRow) => rows.some(({ topic, tier }) => topic === log.topic && tier === log.tier);
       const isWhole = await Promise.all(group.map((log) => isListed(log) && this.#hasTimer(shard, log)));
       missing.push(...group.filter((_, index) => !isWhole[index]));
@@ -110,7 +119,9 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
     case 'listed':
       return { kind: 'put', table: ACTIVE, cells, time };
     case 'unlisted':
-      return { kind: 'delete', table: ACTIVE, key: cells, time };
+      if (bucketOf(topic as string, KNOBS.deletionsPerMarker) > 0)
+        return { kind: 'delete', table: ACTIVE, key: cells, time };
+      return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };
     case 'timer':
       return { kind: 'put', table: WAKE, cells: { shard, period: periodOf(timerAt), timerAt, topic: topic! }, time };
     case 'passed':

@@ -56,7 +56,7 @@ export const ACTIVE: WideTable = {
     ['lane', 'bigint', 'See checkpoint.lane.'],
     ['topic', 'text', 'The topic of the log.'],
     ['tier', 'bigint', 'The tier of the log.'],
-    ['listedAt', 'bigint', 'When the log entered the lane.'],
+    ['listedAt', 'bigint', 'When the log entered the lane. -1: it has left, and the row only bounds reads.'],
   ],
   partition: ['shard', 'lane'],
   clustering: ['topic', 'tier'],

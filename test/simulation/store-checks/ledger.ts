@@ -105,7 +105,12 @@ export class Ledger {
         if (!stored.delete(name)) faults.push(`the content ${name} is missing`);
       for (const name of stored) if (this.#committedChunks.has(name)) faults.push(`the former content ${name} remains`);
     }
-    const listed = new Set(database.rowsOf(ACTIVE).map(({ topic, tier, lane }) => `${topic}/${tier}/${lane}`));
+    const listed = new Set(
+      database
+        .rowsOf(ACTIVE)
+        .filter(({ listedAt }) => listedAt !== -1)
+        .map(({ topic, tier, lane }) => `${topic}/${tier}/${lane}`),
+    );
     const timers = new Set(database.rowsOf(WAKE).map(({ topic, timerAt }) => `${topic}/${timerAt}`));
     for (const { topic, tier, lane, timerAt } of this.tables.page(
       'checkpoint',

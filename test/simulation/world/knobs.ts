@@ -23,6 +23,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   sharedPageRows: [1, 3],
   segmentSize: [4, 8, 16, 48],
   timerPeriodMs: [60_000, 600_000],
+  deletionsPerMarker: [1, 2],
   journalRecords: [2, 4, 16],
   journalPageRecords: [1, 3],
   recordBytes: [2_000, 20_000],
