@@ -162,18 +162,22 @@ test('topics that a limit holds back are read once, and wake a waiting worker wh
   expect(await waiting).toHaveLength(1);
 });
 
-test('a paused prefix is skipped unread, and its resume wakes waiting workers', async () => {
-  const server = await started();
-  await fill(server.queue, [...namesOf('a/', 500), 'b']);
-  await server.queue.pause('a/*');
-  const queue = await restart(server);
-  expect(await work(queue, 2)).toEqual(['b']);
-  expect(queue.status().loads).toBeLessThan(5);
-  const waiting = [queue.lease({ waitMs: MINUTE }), queue.lease({ topics: ['a/0499'], waitMs: MINUTE })];
-  await server.settle();
-  await queue.resume('a/*');
-  expect((await Promise.all(waiting)).flat()).toHaveLength(2);
-});
+test.each(['a/*', 'a/0499'])(
+  'a paused prefix is skipped unread, and its resume wakes a worker of %s',
+  async (topic) => {
+    const server = await started();
+    await fill(server.queue, [...namesOf('a/', 500), 'b']);
+    await server.queue.pause('a/*');
+    const queue = await restart(server);
+    expect(await work(queue, 2)).toEqual(['b']);
+    expect(queue.status().loads).toBeLessThan(5);
+    const waiting = queue.lease({ topics: [topic], waitMs: MINUTE });
+    await server.pass(1_000);
+    await queue.resume('a/*');
+    await server.pass(MINUTE);
+    expect(await waiting).toHaveLength(1);
+  },
+);
 
 test('a prefix that becomes ordered moves its parked topics to the priority by which leases select them', async () => {
   const server = await started(NO_ROOM);
@@ -202,6 +206,14 @@ test('a start loads the topics with leases, so that it can end those of a worker
   await queue.endLeases('w');
   await server.pass(1_000);
   expect(queue.status()).toMatchObject({ leased: 0, ready: 60 });
+});
+
+test('a busy topic stores an earlier timer with the task that needs it', async () => {
+  const server = await started();
+  for (const minutes of [60, 50, 40, 30, 20, 10, 1]) await fill(server.queue, ['a'], 1, { delayMs: minutes * MINUTE });
+  const queue = await restart(server);
+  await server.pass(2 * MINUTE);
+  expect(queue.status()).toMatchObject({ ready: 1, delayed: 6 });
 });
 
 test('a crash at any commit loses no timer', async () => {

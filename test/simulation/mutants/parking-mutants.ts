@@ -29,6 +29,7 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     'a busy log keeps its timer, although it has earlier work',
     '(timerAt > stored && !isExact && log.isActive)',
     '(!isExact && log.isActive && stored !== NEVER)',
+    BY_TEST,
   ),
   one('retry-without-timer', 'the back-off of a parked retry has no timer', 'log.open?.earliest() ?? NEVER,', ''),
   one(
