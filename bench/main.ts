@@ -4,6 +4,7 @@ import { type BenchOptions, readOptions, type ScenarioOn } from './options.ts';
 import { cpu } from './scenarios/cpu.ts';
 import { dashboard } from './scenarios/dashboard.ts';
 import { failover } from './scenarios/failover.ts';
+import { fanOut } from './scenarios/fan-out.ts';
 import { handOver } from './scenarios/hand-over.ts';
 import { hostile } from './scenarios/hostile.ts';
 import { http } from './scenarios/http.ts';
@@ -31,6 +32,7 @@ const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> =
   'large-payloads': largePayloads,
   'many-topics': manyTopics,
   'hand-over': handOver,
+  'fan-out': fanOut,
   failover,
 };
 

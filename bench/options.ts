@@ -15,6 +15,7 @@ const SCENARIOS = {
   soak: { on: ['sqlite'], about: 'a steady load through the client, for any length of time' },
   'many-topics': { on: ['cassandra'], about: 'throughput of 16 and of 10,000 topics, beside plain INSERTs' },
   'hand-over': { on: ['cassandra'], about: 'latency from enqueue to a waiting worker, beside a conditional write' },
+  'fan-out': { on: ['cassandra'], about: 'calls between eight servers for one task' },
   failover: { on: ['cassandra'], about: 'recovery of 100,000 topics after one of three servers is killed' },
 } as const satisfies Record<string, { on: readonly StoreKind[]; about: string }>;
 type ScenarioName = keyof typeof SCENARIOS;

@@ -80,7 +80,7 @@ export class HttpTransport implements PeerTransport {
       bodyTimeout: 0,
     };
     // In a bounded pool, the long polls of one key would block those of all other keys. Long polls need no bound here:
-    // each ends with a client's request, and this server limits those requests.
+    // each ends with a client's request, and this server limits those requests. Only `IDLE_SELECTIONS` watches last longer.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll
       ? new LongPollPool(origin, options)

@@ -1,29 +1,24 @@
 /**
- * The lease fan-out collects tasks from all owners of the requested topics. Each call begins at the next owner, so
- * workers drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports
- * a ready task.
+ * The lease fan-out collects tasks from the owners of the requested topics. Each call begins at the next owner, so workers
+ * drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports a ready task.
+ * A call that may wait skips the owners that report no task (`peer-watch.ts`).
  *
  * If an owner fails or hangs, the call returns the tasks that it already has. Otherwise those tasks would lose an
  * attempt.
  */
 
-import { type Environment, pause, whenOver, within } from '../api/environment.ts';
+import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
-import { ANSWER_BYTES, LEASE_TASKS, TIERS } from '../core/bounds.ts';
-import { KNOBS } from '../core/knobs.ts';
+import { ANSWER_BYTES, TIERS } from '../core/bounds.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
-import { retryMs } from './triggered-job.ts';
+import { type Selection, Selections, type Watch, type WatchedPeer } from './peer-watch.ts';
 
 /** A server that may have tasks for a lease call. */
-export interface Source {
-  /** Unique among the sources. */
-  readonly name: string;
+export interface Source extends WatchedPeer {
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** The number of ready tasks in each tier. An empty list: the server did not answer in time. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
-  /** Waits for ready tasks, and returns their number in each tier. An empty list: the wait timed out. */
-  ready(request: LeaseRequest): Promise<readonly number[]>;
 }
 
 /** The servers that own the requested topics: this server if `isHere`, and the peers in `others`. */
@@ -40,8 +35,8 @@ export interface LeaseHere {
   release(leaseIds: readonly string[]): void;
 }
 
-/** The minimum pause between two long polls of one watch. */
-const REPOLL_MS = 250;
+/** A peer's report can be some hundred milliseconds late. So a call with a shorter wait asks all peers before it returns empty. */
+const TRUSTED_WAIT_MS = 1_000;
 /** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
 const FAN_OUT_SHARE = 0.25;
 /** The `Source.name` of the local server. */
@@ -60,17 +55,11 @@ interface Round {
   bytes: number;
 }
 
-/** A long poll at one peer. All waiting calls for the same topics and priorities share it. */
-interface Watch {
-  readonly wakes: Set<() => void>;
-  readonly ending: AbortController;
-}
-
 export class Leasing {
   readonly #env: Env;
   readonly #here: LeaseHere;
   readonly #sourcesOf: (topics: readonly string[] | undefined) => Sources;
-  readonly #watches = new Map<string, Watch>();
+  readonly #selections: Selections;
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
   #rotation = 0;
@@ -80,6 +69,7 @@ export class Leasing {
     this.#env = env;
     this.#here = here;
     this.#sourcesOf = sourcesOf;
+    this.#selections = new Selections(env);
   }
 
   get waiting(): number {
@@ -88,27 +78,44 @@ export class Leasing {
 
   async lease(request: LeaseRequest, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
     checkLease(request);
+    const selection = this.#selections.enter(request);
+    try {
+      return await this.#lease(request, selection, isStopped);
+    } finally {
+      // With a single owner, a watch saves little. It could delay other workers, by taking the owner's first report of a task.
+      const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request.topics)) > 1;
+      this.#selections.leave(selection, hasManyOwners);
+    }
+  }
+
+  async #lease(request: LeaseRequest, selection: Selection, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
     const { signal, waitMs = 0, ...immediate } = request;
     const deadline = this.#env.monotonic() + waitMs;
     for (;;) {
       const { isHere, others } = this.#sourcesOf(request.topics);
+      const asksAll = waitMs < TRUSTED_WAIT_MS && this.#env.monotonic() >= deadline;
+      const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
       const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
-      if (others.length > 0) await this.#take(round, { isHere, others }, immediate);
+      if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate);
       const { tasks: found, errors } = round;
       if (found.length > 0 || signal?.aborted || isStopped()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
       if (errors.size > 0 && !healthy.isHere && healthy.others.length === 0) throw [...errors.values()][0];
       const leftMs = Math.max(0, Math.ceil(deadline - this.#env.monotonic()));
-      if (leftMs === 0 && others.length > 0) return [];
+      if (leftMs === 0 && others.length > 0) {
+        if (asksAll || waitMs >= TRUSTED_WAIT_MS) return [];
+        continue;
+      }
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
-      const tasks = await this.#wait(healthy, { ...immediate, waitMs: ms }, signal);
+      const tasks = await this.#wait(healthy, selection, { ...immediate, waitMs: ms }, signal);
       if (tasks.length > 0 || leftMs === 0) return tasks;
     }
   }
 
   /** Wakes all waiting calls after shards have moved, so that they ask the new owners. */
   changed(): void {
+    this.#selections.closeWatches();
     for (const wake of [...this.#waiting]) wake();
   }
 
@@ -182,13 +189,14 @@ export class Leasing {
   /** Long-polls the local engine, if it is a source. Ends early when a peer reports ready tasks. */
   async #wait(
     { isHere, others }: Sources,
+    selection: Selection,
     request: LeaseRequest,
     signal: AbortSignal | undefined,
   ): Promise<readonly LeasedTask[]> {
     const ending = new AbortController();
     const wake = (): void => ending.abort();
     this.#waiting.add(wake);
-    const cancels = others.map((source) => this.#watch(source, request, wake));
+    const cancels = others.map((source) => selection.watchAt(source).subscribe(wake));
     cancels.push(whenOver(this.#env, null, signal, wake));
     try {
       if (isHere) return await this.#here.lease(request, ending.signal);
@@ -199,57 +207,24 @@ export class Leasing {
       for (const cancel of cancels) cancel();
     }
   }
+}
 
-  /** Subscribes a waiting call to the shared long poll at a peer. @returns a function that unsubscribes it */
-  #watch(source: Source, { topics, priorities }: LeaseRequest, wake: () => void): () => void {
-    const key = JSON.stringify([source.name, topics ?? null, priorities ?? null]);
-    let watch = this.#watches.get(key);
-    if (watch === undefined) {
-      watch = { wakes: new Set(), ending: new AbortController() };
-      this.#watches.set(key, watch);
-      void this.#poll(key, watch, source, {
-        ...(topics === undefined ? {} : { topics }),
-        ...(priorities === undefined ? {} : { priorities }),
-      });
-    }
-    const { wakes, ending } = watch;
-    wakes.add(wake);
-    return () => {
-      wakes.delete(wake);
-      if (wakes.size === 0 && this.#watches.get(key)?.ending === ending) {
-        this.#watches.delete(key);
-        ending.abort();
-      }
-    };
-  }
+const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
-  /** Polls the peer while the watch has waiting calls. It wakes one call for each ready task. */
-  async #poll(key: string, watch: Watch, source: Source, request: LeaseRequest): Promise<void> {
-    const { wakes, ending } = watch;
-    for (let failures = 0; this.#watches.get(key) === watch; ) {
-      const askedAt = this.#env.monotonic();
-      try {
-        const counts = await source.ready({
-          ...request,
-          max: LEASE_TASKS,
-          waitMs: KNOBS.peerPollMs,
-          signal: ending.signal,
-        });
-        failures = 0;
-        const ready = counts.reduce((sum, count) => sum + count, 0);
-        for (const wake of [...wakes].slice(0, ready)) {
-          wakes.delete(wake);
-          wake();
-        }
-        if (this.#watches.get(key) !== watch) return;
-        if (wakes.size === 0) this.#watches.delete(key);
-        else if (ready > 0 || this.#env.monotonic() - askedAt < REPOLL_MS) await pause(this.#env, REPOLL_MS);
-      } catch {
-        // No log line is needed here: the link monitor reports a peer that stays unreachable.
-        if (!ending.signal.aborted) await pause(this.#env, retryMs(this.#env, ++failures));
-      }
-    }
-  }
+/** Returns no source if the peer reports no task. Otherwise it returns a source whose answers also reach the watch. */
+function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
+  if (watch.isQuiet) return [];
+  const lease: Source['lease'] = async (request) => {
+    const tasks = await source.lease(request);
+    watch.noteLeased(tasks.length);
+    return tasks;
+  };
+  const readyNow: Source['readyNow'] = async (request) => {
+    const counts = await source.readyNow(request);
+    if (counts.length === 0) watch.noteLeased(0);
+    return counts;
+  };
+  return [{ ...source, lease, readyNow }];
 }
 
 /** The size of a task in an answer. Bytes count without their encoding, as they do in the engine. */

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { Leasing, type Source } from '../../src/cluster/lease-fan-out.ts';
+import { IDLE_SELECTIONS } from '../../src/cluster/peer-watch.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
@@ -15,16 +16,21 @@ async function twoServers(arrival?: Promise<void>) {
   const [leased, released] = [deferred<void>(), deferred<unknown>()];
   const release = (leaseIds: readonly string[]): void =>
     released.resolve(peer.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }));
+  const calls = { leases: 0, watches: [] as AbortSignal[] };
   const source: Source = {
     name: 'peer',
     lease: async (request) => {
+      calls.leases++;
       const tasks = await peer.lease(request);
       leased.resolve();
       await arrival;
       return tasks;
     },
     readyNow: (request) => peer.ready(request),
-    ready: (request) => peer.ready(request),
+    ready: (request) => {
+      calls.watches.push(request.signal!);
+      return peer.ready(request);
+    },
   };
   const leasing = new Leasing(
     env,
@@ -36,7 +42,7 @@ async function twoServers(arrival?: Promise<void>) {
     () => ({ isHere: true, others: [source] }),
   );
   const lease = (request: LeaseRequest) => leasing.lease(request, () => false);
-  return { env, here, peer, lease, release, leased: leased.promise, released: released.promise };
+  return { env, here, peer, leasing, calls, lease, release, leased: leased.promise, released: released.promise };
 }
 
 test('a server that fails costs no task of another one, whichever is asked first', async () => {
@@ -109,4 +115,26 @@ test('an answer from several servers stays within ANSWER_BYTES, and the other ta
   expect(JSON.stringify(tasks).length).toBeLessThanOrEqual(ANSWER_BYTES);
   await released;
   expect(await lease({ max: 10 })).toMatchObject([{ topic: 'b', attempt: 1 }]);
+});
+
+test('calls that may wait skip a peer that had no task, until shards move; other calls ask it', async () => {
+  const { here, leasing, calls, lease } = await twoServers();
+  const askedBy = async (waitMs: number): Promise<number> => {
+    calls.leases = 0;
+    await here.enqueue('t', { payload: 1 });
+    await lease({ max: 100, waitMs });
+    return calls.leases;
+  };
+  expect([await askedBy(5_000), await askedBy(5_000), await askedBy(0)]).toEqual([1, 0, 1]);
+  leasing.changed();
+  expect([await askedBy(5_000), await askedBy(5_000)]).toEqual([1, 0]);
+});
+
+test('only the watches of the latest selections outlive their calls', async () => {
+  const { here, calls, lease } = await twoServers();
+  for (let index = 0; index < IDLE_SELECTIONS + 2; index++) {
+    await here.enqueue(`${index}/t`, { payload: 1 });
+    await lease({ topics: [`${index}/*`], max: 10, waitMs: 5_000 });
+  }
+  expect(calls.watches.map(({ aborted }) => aborted)).toEqual([true, true, ...Array(IDLE_SELECTIONS).fill(false)]);
 });

@@ -13,7 +13,7 @@ import { settle } from './settle.ts';
 /** How long a call may keep ending purged and expired tasks, or searching parked topics, even with `waitMs: 0`. */
 const CLEANUP_MS = 500;
 /** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
-const PEER_OFFER_MS = 200;
+const PEER_OFFER_MS = 50;
 
 /**
  * The states of a lease call. Only `LongPoll.#enter` changes the state.
@@ -209,7 +209,9 @@ export async function untilReady(
     counts = readyByTier(engine, request);
     if (counts.length === 0) return false;
     env.timer(PEER_OFFER_MS, () => {
-      for (const topic of scheduler.readyTopics.first(request, request.max)) scheduler.offer(topic);
+      const topics = [...scheduler.readyTopics.first(request, request.max)];
+      // Each offer tells one more peer. Two offers double their number each time, so 64 peers know after six times.
+      for (const topic of [...topics, ...topics]) scheduler.offer(topic);
     });
     return true;
   };

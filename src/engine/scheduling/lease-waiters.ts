@@ -81,18 +81,21 @@ export class LeaseWaiters {
     for (const waiter of this.#byPrefix.of(topic)) if (!named?.has(waiter)) yield waiter;
   }
 
-  /** Wakes as many waiters of a topic as `ready` tasks can satisfy. */
+  /** Wakes as many waiters of a topic as `ready` tasks can satisfy. Peers come last, because their workers may be busy. */
   offer(topic: Topic, ready: number): void {
     if (this.#postponed !== null) {
       this.#postponed.add(topic);
       return;
     }
     let left = ready;
-    for (const waiter of this.of(topic.name)) {
-      if (left <= 0) break;
-      if (this.#woken.has(waiter) || this.#tried.has(waiter) || !topic.hasReady(waiter.request.tiers)) continue;
-      left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);
-      this.#wake(waiter, topic);
+    for (const isPeer of [false, true]) {
+      for (const waiter of this.of(topic.name)) {
+        if (left <= 0) return;
+        if (waiter.isPeer !== isPeer || this.#woken.has(waiter) || this.#tried.has(waiter)) continue;
+        if (!topic.hasReady(waiter.request.tiers)) continue;
+        left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);
+        this.#wake(waiter, topic);
+      }
     }
   }
 

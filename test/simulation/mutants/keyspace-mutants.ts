@@ -137,6 +137,20 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { edits: [{ find: 'await (round.answerBy === null', replace: 'await (true' }] },
   ),
   onKeyspace(
+    'quiet-after-report',
+    'lease calls still skip a peer after it has reported ready tasks',
+    'return this.#askedAt !== null &&',
+    'return this.#reported < Infinity || this.#askedAt !== null &&',
+    { profile: 'calm', seeds: 40 },
+  ),
+  onKeyspace(
+    'lease-asks-all',
+    'each lease call asks every peer, also those that report no task',
+    'if (watch.isQuiet) return [];',
+    '',
+    { test: 'test/simulation/fan-out.test.ts' },
+  ),
+  onKeyspace(
     'payload-changed',
     'a call to a peer loses a byte order mark, and half a surrogate pair',
     'const strip = (value: unknown): unknown => {',

@@ -109,7 +109,8 @@ export class Network {
       signal.addEventListener('abort', exchange.reset);
       this.#carry(exchange, to, async () => {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
-        const response = await to.serve(() => respond(answers, call));
+        // A watch changes nothing, and outlives the lease call that began it. So it does not keep a server from being idle.
+        const response = await (method === 'ready' ? respond(answers, call) : to.serve(() => respond(answers, call)));
         if (closed.signal.aborted) return response.unsent();
         if (to.alive) this.#carry(exchange, from, () => this.#exchanges.delete(exchange) && resolve(response));
       });

@@ -1,0 +1,63 @@
+/** Counts the calls between eight servers while a worker waits at each of them, and tasks come one by one. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { kill, type ServerProcess, startServer, untilEven } from '../../test/support/server-process.ts';
+import type { BenchOptions } from '../options.ts';
+import { type Row, valueRow } from '../support/report.ts';
+import type { Stores } from '../support/stores.ts';
+
+const SERVERS = 8;
+const PACE_MS = 300;
+/** The time for all servers to learn of the last moves of shards, and to begin their watches. */
+const WARM_UP_MS = 4_000;
+/** The calls that a task can cause. Pings and the completion scanner run with or without tasks. */
+const CALLS = /^ebbmark_peer_call_duration_seconds_count\{.*"(?:enqueue|ready|lease|settle)".*\} (\d+)$/gm;
+
+export async function fanOut(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
+  const store = stores.fresh();
+  const servers: ServerProcess[] = [];
+  try {
+    while (servers.length < SERVERS) {
+      options.progress(`fan-out: starting server ${servers.length + 1}`);
+      servers.push(await startServer(store));
+    }
+    await untilEven(servers);
+    // The run lasts as long as one long poll, so the count includes one renewal of each watch.
+    const tasks = options.quick ? 10 : Math.ceil(KNOBS.peerPollMs / PACE_MS);
+    const calls = await countCalls(servers, tasks);
+    const target = { of: 'value', is: 'at most', bound: 3 } as const;
+    return [valueRow('fan-out', `calls between ${SERVERS} servers`, calls / tasks, 'for a task', target)];
+  } finally {
+    await Promise.all(servers.map(kill));
+  }
+}
+
+async function countCalls(servers: readonly ServerProcess[], tasks: number): Promise<number> {
+  const ending = new AbortController();
+  const { signal } = ending;
+  const workers = Promise.all(
+    servers.map(async ({ queue }) => {
+      while (!signal.aborted) {
+        const leased = await queue.lease({ topics: ['mail/*'], max: 10, waitMs: 20_000, signal });
+        if (leased.length > 0) await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+      }
+    }),
+  );
+  const produce = async (): Promise<number> => {
+    const { queue } = servers[0]!;
+    await sleep(WARM_UP_MS);
+    const before = await peerCallsOf(servers);
+    for (let index = 0; index < tasks; index++) {
+      await Promise.all([queue.enqueue(`mail/${index}`, [{ payload: index }]), sleep(PACE_MS)]);
+    }
+    if (!(await queue.drained('mail/*', { timeoutMs: 10_000 }))) throw new Error('fan-out: tasks were left over');
+    return (await peerCallsOf(servers)) - before;
+  };
+  // The workers end only with an error, or after the abort.
+  return Promise.race([produce(), workers.then(() => Number.NaN)]).finally(() => ending.abort());
+}
+
+async function peerCallsOf(servers: readonly ServerProcess[]): Promise<number> {
+  const texts = await Promise.all(servers.map(async ({ url }) => (await fetch(`${url}/metrics`)).text()));
+  return [...texts.join('\n').matchAll(CALLS)].reduce((sum, [, count]) => sum + Number(count), 0);
+}

@@ -1,0 +1,186 @@
+/**
+ * A watch is a long poll at one peer for one selection of topics and priorities. The peer answers when it has ready tasks. So a
+ * pending watch is the peer's report that it has none, and lease calls need not ask it.
+ *
+ *     idle ──a call waits, or the peer has given all that it had──▶ pending ──the peer answers, or fails──▶ idle
+ *
+ * All calls with the same selection share the watch. See docs/adr/0019-a-lease-asks-few-servers.md.
+ */
+import type { Environment } from '../api/environment.ts';
+import type { LeaseRequest } from '../api/queue.ts';
+import { LEASE_TASKS } from '../core/bounds.ts';
+import { KNOBS } from '../core/knobs.ts';
+import { PEER_TIMEOUT_MS } from './peer-client.ts';
+import { retryMs } from './triggered-job.ts';
+
+/** The pause before the next long poll, if calls still wait after an early answer. */
+const REPOLL_MS = 250;
+/** The maximum number of selections that no call uses. Each keeps a connection to each peer. */
+export const IDLE_SELECTIONS = 16;
+
+type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
+type Filter = Pick<LeaseRequest, 'topics' | 'priorities'>;
+
+export interface WatchedPeer {
+  /** Unique among the peers. */
+  readonly name: string;
+  /** Waits for ready tasks, and returns their number in each tier. An empty list: the wait timed out. */
+  ready(request: LeaseRequest): Promise<readonly number[]>;
+}
+
+export class Watch {
+  peer: WatchedPeer;
+  readonly #env: Env;
+  readonly #selection: Selection;
+  /** Each function wakes one waiting call. */
+  readonly #wakes = new Set<() => void>();
+  readonly #closing = new AbortController();
+  /** When the pending long poll began, by the monotonic clock. Null: the watch is idle. */
+  #askedAt: number | null = null;
+  /** The tasks that the peer has reported, and that no call of this server has leased. */
+  #reported = Number.POSITIVE_INFINITY;
+  #failures = 0;
+  #cancelRepoll = (): void => {};
+
+  constructor(env: Env, selection: Selection, peer: WatchedPeer) {
+    this.#env = env;
+    this.#selection = selection;
+    this.peer = peer;
+  }
+
+  /** Whether the peer reports no ready task. An overdue long poll reports nothing, because its connection may be dead. */
+  get isQuiet(): boolean {
+    return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < KNOBS.peerPollMs + PEER_TIMEOUT_MS;
+  }
+
+  /** Wakes a call once, when the peer has a task for it. @returns a function that unsubscribes the call */
+  subscribe(wake: () => void): () => void {
+    this.#wakes.add(wake);
+    void this.#poll();
+    return () => this.#wakes.delete(wake);
+  }
+
+  /** Notes the number of tasks that the peer has given to a call. If it has probably none left, the next long poll begins. */
+  noteLeased(tasks: number): void {
+    this.#reported -= tasks;
+    if (tasks === 0 || this.#reported <= 0) void this.#poll();
+  }
+
+  close(): void {
+    this.#cancelRepoll();
+    this.#closing.abort();
+  }
+
+  async #poll(): Promise<void> {
+    const { signal } = this.#closing;
+    if (this.#askedAt !== null || signal.aborted) return;
+    this.#cancelRepoll();
+    const askedAt = this.#env.monotonic();
+    this.#askedAt = askedAt;
+    const request = { ...this.#selection.filter, max: LEASE_TASKS, waitMs: KNOBS.peerPollMs, signal };
+    // No log line is needed here: the link monitor reports a peer that stays unreachable.
+    const counts = await this.peer.ready(request).catch(() => null);
+    this.#askedAt = null;
+    if (signal.aborted) return;
+    this.#failures = counts === null ? this.#failures + 1 : 0;
+    const ready = counts?.reduce((sum, count) => sum + count, 0) ?? 0;
+    this.#reported = ready > 0 ? ready : Number.POSITIVE_INFINITY;
+    for (const wake of [...this.#wakes].slice(0, ready)) {
+      this.#wakes.delete(wake);
+      wake();
+    }
+    const hasTimedOut = counts?.length === 0 && this.#env.monotonic() - askedAt >= REPOLL_MS;
+    if (hasTimedOut && this.#selection.isInUse) void this.#poll();
+    else if (this.#wakes.size > 0) this.#repollAfter(counts === null ? retryMs(this.#env, this.#failures) : REPOLL_MS);
+  }
+
+  #repollAfter(ms: number): void {
+    this.#cancelRepoll = this.#env.timer(ms, () => {
+      if (this.#wakes.size > 0) void this.#poll();
+    });
+  }
+}
+
+/** The watches for one selection, at all peers. */
+export class Selection {
+  readonly key: string;
+  readonly filter: Filter;
+  /** The number of running calls. */
+  calls = 0;
+  /** When the last call ended, by the monotonic clock. */
+  usedAt = Number.NEGATIVE_INFINITY;
+  readonly #env: Env;
+  readonly #watches = new Map<string, Watch>();
+
+  constructor(env: Env, key: string, filter: Filter) {
+    this.#env = env;
+    this.key = key;
+    this.filter = filter;
+  }
+
+  /** Whether a call runs, or has ended within the time of one long poll. */
+  get isInUse(): boolean {
+    return this.calls > 0 || this.#env.monotonic() - this.usedAt < KNOBS.peerPollMs;
+  }
+
+  get isWatched(): boolean {
+    return this.#watches.size > 0;
+  }
+
+  watchAt(peer: WatchedPeer): Watch {
+    const watch = this.#watches.get(peer.name) ?? new Watch(this.#env, this, peer);
+    this.#watches.set(peer.name, watch);
+    // The peer may have announced its address since the last call.
+    watch.peer = peer;
+    return watch;
+  }
+
+  closeWatches(): void {
+    for (const watch of this.#watches.values()) watch.close();
+    this.#watches.clear();
+  }
+}
+
+/** The selections of running calls, and those of the latest calls that have ended. */
+export class Selections {
+  readonly #env: Env;
+  readonly #all = new Map<string, Selection>();
+  /** The selections without calls, least recently used first. */
+  readonly #idle = new Set<Selection>();
+
+  constructor(env: Env) {
+    this.#env = env;
+  }
+
+  /** Registers a call. It must `leave` when it ends. */
+  enter({ topics, priorities }: Filter): Selection {
+    const filter = { ...(topics && { topics: [...topics] }), ...(priorities && { priorities: [...priorities] }) };
+    const key = JSON.stringify(filter);
+    const selection = this.#all.get(key) ?? new Selection(this.#env, key, filter);
+    this.#all.set(key, selection);
+    this.#idle.delete(selection);
+    selection.calls++;
+    return selection;
+  }
+
+  /** @param isKept whether the watches go on after the last call, for the worker's next one */
+  leave(selection: Selection, isKept: boolean): void {
+    selection.usedAt = this.#env.monotonic();
+    if (--selection.calls > 0) return;
+    if (isKept) this.#idle.add(selection);
+    else this.#remove(selection);
+    const [oldest] = this.#idle;
+    if (this.#idle.size > IDLE_SELECTIONS) this.#remove(oldest!);
+  }
+
+  /** Ends all watches, so that calls ask each peer again. */
+  closeWatches(): void {
+    for (const selection of this.#all.values()) selection.closeWatches();
+  }
+
+  #remove(selection: Selection): void {
+    selection.closeWatches();
+    this.#all.delete(selection.key);
+    this.#idle.delete(selection);
+  }
+}

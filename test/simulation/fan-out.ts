@@ -1,0 +1,95 @@
+/** Measures what one task costs in calls between servers, in a simulated world without faults. */
+import { KNOBS } from '../../src/core/knobs.ts';
+import { Random } from './random.ts';
+import { drawScenario } from './scenario.ts';
+import { EventLoop } from './world/event-loop.ts';
+import { Faults, NO_FAULTS } from './world/faults.ts';
+import { KeyspaceDeployment } from './world/keyspace/deployment.ts';
+import { type Running, Servers } from './world/servers.ts';
+
+const SEED = 1;
+const TASKS = 40;
+/** The time in which a worker handles a task, and begins to wait for the next one. */
+const PACE_MS = 25;
+const MAX_STEPS = 5_000_000;
+/** The calls that a task can cause. Pings and the completion scanner run with or without tasks. */
+const CALLS = ['enqueue', 'ready', 'lease', 'settle'];
+
+export interface FanOut {
+  /** The mean number of calls for a task, if one worker waits at each server. */
+  readonly everywhere: number;
+  /** The same, if workers wait at only two servers. Most tasks then go to another server's worker. */
+  readonly atTwo: number;
+  /** The time from an enqueue to the only waiting worker, while all other servers keep a watch for a busy worker. */
+  readonly pastBusyMs: number;
+}
+
+export async function measureFanOut(count: number): Promise<FanOut> {
+  const [loop, random] = [new EventLoop(), new Random(SEED)];
+  const drawn = drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' });
+  // The time scale keeps the completion scanner out of the measurement.
+  const scenario = { ...drawn, shards: Math.max(32, count), timeScale: 1_000 };
+  const context = { loop, faults: new Faults(loop, random.fork(), NO_FAULTS), scenario, trace() {} };
+  const servers = new Servers(context, new KeyspaceDeployment(context), random.fork());
+  let isOver = false;
+  const measuring = measure(loop, servers, count).finally(() => {
+    isOver = true;
+  });
+  measuring.catch(() => {});
+  await loop.run(() => isOver, MAX_STEPS);
+  if (!isOver || servers.violations.length > 0) throw new Error(servers.violations[0] ?? 'the run did not finish');
+  return measuring;
+}
+
+async function measure(loop: EventLoop, servers: Servers, count: number): Promise<FanOut> {
+  await servers.start(count);
+  // Lets each server learn of the last moves of shards.
+  await loop.sleep(1_500);
+  const { running } = servers;
+  const producer = running[0]!.queue;
+  const lease = ({ queue }: Running, prefix: string, waitMs = KNOBS.peerPollMs) =>
+    queue.lease({ topics: [`${prefix}/*`], max: 10, waitMs });
+  const peerCalls = (): number =>
+    running
+      .flatMap(({ queue }) => CALLS.map((name) => queue.measures().peerCalls.get(name)?.seconds.count ?? 0))
+      .reduce((sum, calls) => sum + calls);
+
+  /** The tasks come within one long poll, so no watch times out meanwhile. */
+  const callsForTask = async (prefix: string, withWorkers: readonly Running[]): Promise<number> => {
+    let onAcked = (): void => {};
+    const work = async (server: Running): Promise<void> => {
+      for (;;) {
+        const tasks = await lease(server, prefix);
+        if (tasks.length === 0) return;
+        await server.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+        onAcked();
+      }
+    };
+    for (const server of withWorkers) void work(server);
+    await loop.sleep(500);
+    const before = peerCalls();
+    for (let index = 0; index < TASKS; index++) {
+      const acked = new Promise<void>((resolve) => {
+        onAcked = resolve;
+      });
+      await Promise.all([producer.enqueue(`${prefix}/${index}`, { payload: index }), acked]);
+      await loop.sleep(PACE_MS);
+    }
+    return (peerCalls() - before) / TASKS;
+  };
+
+  const pastBusyMs = async (): Promise<number> => {
+    await Promise.all(running.slice(0, -1).map((server) => lease(server, 'busy', 500)));
+    const leasing = lease(running.at(-1)!, 'busy');
+    await loop.sleep(500);
+    const startedAt = loop.now;
+    await Promise.all([producer.enqueue('busy/t', { payload: 1 }), leasing]);
+    return loop.now - startedAt;
+  };
+
+  return {
+    everywhere: await callsForTask('all', running),
+    atTwo: await callsForTask('two', running.slice(-2)),
+    pastBusyMs: await pastBusyMs(),
+  };
+}
