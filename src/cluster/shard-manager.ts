@@ -56,6 +56,8 @@ export class ShardManager {
   readonly #services: Readonly<Record<string, Service>>;
   readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], shards: [] };
+  /** The names of the owners in `#view`. Each lease call needs them. */
+  #ownerNames: ReadonlySet<string | null> = new Set();
   #address: string | null = null;
   #isAnnounced = false;
   #hasWithdrawn = false;
@@ -137,8 +139,7 @@ export class ShardManager {
 
   /** The live servers that own shards. */
   get owners(): readonly Server[] {
-    const names = new Set(this.#view.shards.map(({ owner }) => owner));
-    return this.servers.filter(({ name }) => names.has(name));
+    return this.servers.filter(({ name }) => this.#ownerNames.has(name));
   }
 
   get isLoading(): boolean {
@@ -212,6 +213,7 @@ export class ShardManager {
     const hasRecovered = await this.detector.observe(view.servers);
     if (this.#isStopped) return;
     this.#view = view;
+    this.#ownerNames = new Set(view.shards.map(({ owner }) => owner));
     this.links.watch(this.#announcedPeers);
     if (this.#isAllOwned) this.#allOwnedAt = env.monotonic();
     const received = store.shardTable.accept(view);

@@ -2,6 +2,11 @@
 
 /** The number of tasks in one segment of a log (one Cassandra partition). Changing it would break existing stores. */
 export const SEGMENT_SIZE = 10_000;
+/**
+ * The range and the default of the number of shards in a keyspace. 32 spread evenly over a dozen servers. With more, fewer index
+ * entries share a batch. A store with a single shard belongs to one process.
+ */
+export const KEYSPACE_SHARDS = { min: 2, default: 32, max: 1_024 } as const;
 /** The maximum number of items that the client sends in one call. */
 export const BATCH_ENTRIES = 200;
 /** The maximum bytes that the client sends in one call. It sends a larger task in a call of its own. */

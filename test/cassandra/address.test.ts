@@ -13,6 +13,7 @@ describe('the address of a keyspace', () => {
       dc: null,
       replication: null,
       consistency: 'local',
+      shards: null,
     });
   });
 
@@ -30,6 +31,7 @@ describe('the address of a keyspace', () => {
       replication: 3,
       consistency: 'global',
     });
+    expect(parseCassandraAddress('cassandra://a/q?shards=256').shards).toBe(256);
     expect(parseCassandraAddress('cassandra://a/q?replication=dc1:3,dc2:2').replication).toEqual({ dc1: 3, dc2: 2 });
   });
 
@@ -61,6 +63,9 @@ describe('the address of a keyspace', () => {
     ['cassandra://a/q?replication=three', /"three" is not a number of replicas/],
     ['cassandra://a/q?replication=dc1:3,dc1:2', /replication/],
     ['cassandra://a/q?consistency=one', /local or global/],
+    ['cassandra://a/q?shards=1', /"1" is not a number of shards from 2 to 1024/],
+    ['cassandra://a/q?shards=1025', /number of shards/],
+    ['cassandra://a/q?shards=2.5', /number of shards/],
   ])('refuses %s and says what would be right', (text, message) => {
     expect(() => parseCassandraAddress(text)).toThrow(message);
     expect(() => parseCassandraAddress(text)).toThrow(/for example: /);

@@ -1,4 +1,5 @@
 /** The table `meta` holds the values that all servers of a keyspace must agree on. They never change. */
+import { KEYSPACE_SHARDS } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import { StoreDamagedError } from '../store.ts';
 import { writeIf } from './conditional.ts';
@@ -9,8 +10,8 @@ import { META, SHARD } from './wide-tables.ts';
 export const SCHEMA = 1;
 
 export interface Format {
-  /** The number of shards, if the keyspace is new. */
-  readonly shards: number;
+  /** The number of shards. Null: the keyspace's own number, or the default for a new keyspace. */
+  readonly shards: number | null;
   /** `global`, or `local` and the name of a datacenter. */
   readonly consistency: string;
 }
@@ -19,11 +20,12 @@ export interface Format {
  * Stores the format in a new keyspace, unless another server was first. Then checks it against the stored one.
  * @returns the number of shards
  * @throws StoreDamagedError if a value is missing, or the schema is too new
- * @throws QueueError `invalid-input` if the keyspace has another consistency
+ * @throws QueueError `invalid-input` if the keyspace has another consistency, or another number of shards
  */
 export async function agreeOnFormat(connection: Connection, format: Format): Promise<number> {
   const { name } = connection.database;
-  const own = { consistency: format.consistency, schema: String(SCHEMA), shards: String(format.shards) };
+  const newShards = String(format.shards ?? KEYSPACE_SHARDS.default);
+  const own = { consistency: format.consistency, schema: String(SCHEMA), shards: newShards };
   const stored = await readOrCreate(connection, own);
   if (Number(stored.schema) > SCHEMA) {
     const versions = `schema ${stored.schema}; this version knows up to ${SCHEMA}`;
@@ -39,6 +41,10 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
   const shards = Number(stored.shards);
   if (!Number.isSafeInteger(shards) || shards < 1)
     throw new StoreDamagedError(`${name} is damaged: meta has no shards`);
+  if (format.shards !== null && format.shards !== shards) {
+    const rule = 'the number of shards that this keyspace was created with; it cannot change';
+    throw invalid('shards', format.shards, rule, `shards=${shards}`);
+  }
   return shards;
 }
 

@@ -1,12 +1,13 @@
 /**
  * Parses the address of a keyspace:
  *
- *     cassandra://host1,host2:9042/keyspace?dc=datacenter1&replication=3&consistency=local
+ *     cassandra://host1,host2:9042/keyspace?dc=datacenter1&replication=3&consistency=local&shards=32
  *
  * Addresses appear in logs, so they must not contain secrets. User, password and certificates have their own settings.
  */
 import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
+import { KEYSPACE_SHARDS } from '../../../core/bounds.ts';
 import { invalid } from '../../../core/errors.ts';
 
 export const DEFAULT_PORT = 9042;
@@ -29,6 +30,8 @@ export interface CassandraAddress {
    * datacenters, and servers in any. All servers of a keyspace must use the same value, so the keyspace stores it.
    */
   readonly consistency: 'local' | 'global';
+  /** The number of shards, which never changes. Null: the keyspace's own number, or the default for a new keyspace. */
+  readonly shards: number | null;
 }
 
 /** User, password and certificates for Cassandra. */
@@ -47,7 +50,7 @@ export interface CassandraCredentials {
 }
 
 const EXAMPLE = 'cassandra://10.0.0.1,10.0.0.2/ebbmark?dc=datacenter1&replication=3';
-const PARAMETERS = ['dc', 'replication', 'consistency'];
+const PARAMETERS = ['dc', 'replication', 'consistency', 'shards'];
 const KEYSPACE = /^[a-z][a-z0-9_]{0,47}$/;
 const HOST = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9](?:[a-z0-9._-]*[a-z0-9])?))(?::(\d{1,5}))?$/i;
 
@@ -90,7 +93,7 @@ function readHosts(authority: string): Pick<CassandraAddress, 'hosts' | 'port'> 
   return { hosts, port: [...ports][0] ?? DEFAULT_PORT };
 }
 
-function readParameters(query: string): Pick<CassandraAddress, 'dc' | 'replication' | 'consistency'> {
+function readParameters(query: string): Pick<CassandraAddress, 'dc' | 'replication' | 'consistency' | 'shards'> {
   const parameters = new URLSearchParams(query);
   for (const name of new Set(parameters.keys())) {
     if (!PARAMETERS.includes(name)) throw invalid('store', name, `one of ${PARAMETERS.join(', ')}`, EXAMPLE);
@@ -102,7 +105,15 @@ function readParameters(query: string): Pick<CassandraAddress, 'dc' | 'replicati
   if (consistency !== 'local' && consistency !== 'global') {
     throw invalid('store', consistency, 'a consistency: local or global', 'consistency=local');
   }
-  return { dc, replication: readReplication(parameters.get('replication')), consistency };
+  const replication = readReplication(parameters.get('replication'));
+  return { dc, replication, consistency, shards: readShards(parameters.get('shards')) };
+}
+
+function readShards(text: string | null): number | null {
+  if (text === null) return null;
+  const { min, max } = KEYSPACE_SHARDS;
+  if (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= max) return Number(text);
+  throw invalid('store', text, `a number of shards from ${min} to ${max}`, 'shards=256');
 }
 
 function readReplication(text: string | null): CassandraAddress['replication'] {

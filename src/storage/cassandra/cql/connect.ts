@@ -11,13 +11,8 @@ import { checkSettings, checkVersions } from './node-checks.ts';
 import { CQL_TABLES, hasAllTables } from './schema.ts';
 import { systemRuntime } from './system-runtime.ts';
 
-/**
- * The number of shards of a new keyspace. 32 spread evenly over a dozen servers. With more, fewer index entries share a batch.
- */
-const SHARDS = 32;
-
 export interface CassandraOptions extends CassandraCredentials {
-  /** `cassandra://host1,host2:9042/keyspace?dc=…&replication=…&consistency=local|global` */
+  /** `cassandra://host1,host2:9042/keyspace?dc=…&replication=…&consistency=local|global&shards=…` */
   readonly address: string;
   /** `false`: refuse a keyspace without tables. Default: create them. */
   readonly migrate?: boolean;
@@ -52,7 +47,8 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
     // `local` includes the datacenter, because servers elsewhere could miss the latest writes.
     const consistency = address.consistency === 'local' ? `local ${client.dc}` : 'global';
     const database = new CqlDatabase(client);
-    return await startKeyspace({ database, runtime: systemRuntime, log }, { shards: SHARDS, consistency, isNew });
+    const format = { shards: address.shards, consistency, isNew };
+    return await startKeyspace({ database, runtime: systemRuntime, log }, format);
   } catch (error) {
     await client.close();
     throw error;
