@@ -162,7 +162,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
--- Settings for all topics below a prefix. Each server reads all rows.
+-- Settings for all topics below a prefix. Each server reads all rows when the version of the row "" has changed.
 CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   shard bigint,                        -- Always 0: the table is one partition.
   prefix text,                         -- For example "crawl/*", or "*" for all topics.
@@ -303,7 +303,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.wake (
 -- The owner of each shard. A server takes or gives a shard by a conditional update of owner and since.
 CREATE TABLE IF NOT EXISTS ebbmark.shard (
   part text,                           -- Always "all": the table is one partition.
-  shard int,                           -- A hash of a topic's name selects its shard.
+  shard int,                           -- A hash of a topic's name selects its shard. The row -1 names the last change.
   owner text,                          -- The name of the server.
   since bigint,                        -- When the owner got the shard, in microseconds. Each change raises it.
   PRIMARY KEY ((part), shard)

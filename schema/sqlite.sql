@@ -161,7 +161,7 @@ CREATE TABLE topic (
   PRIMARY KEY (topic)
 ) STRICT, WITHOUT ROWID;
 
--- Settings for all topics below a prefix. Each server reads all rows.
+-- Settings for all topics below a prefix. Each server reads all rows when the version of the row "" has changed.
 CREATE TABLE prefix (
   prefix TEXT NOT NULL,                -- For example "crawl/*", or "*" for all topics.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.

@@ -156,7 +156,8 @@ const DEFINITIONS = {
     },
   },
   prefix: {
-    about: 'Settings for all topics below a prefix. Each server reads all rows.',
+    about:
+      'Settings for all topics below a prefix. Each server reads all rows when the version of the row "" has changed.',
     key: ['prefix'],
     within: 0,
     columns: {

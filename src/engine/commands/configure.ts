@@ -9,6 +9,7 @@ import type { Engine } from '../engine.ts';
 import { activeNames } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { infoOf, prefix } from '../queries/topic-info.ts';
+import { PREFIXES_VERSION } from '../state/prefixes.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 
@@ -25,7 +26,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   }
   const before = state.prefixes.ownOf(name);
   const changing = engine.execute(() => {
-    state.need('prefix', [{ prefix: name }]);
+    state.need('prefix', [{ prefix: name }, PREFIXES_VERSION]);
     const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
     changePrefix(engine, name, { settings: JSON.stringify(own) }, patch.paused === true);
   });
@@ -71,6 +72,13 @@ export function changePrefix(
   if (row === null) memory.checkRoom('the settings of more prefixes', isUrgent);
   const { version, settings, generation } = row ?? { version: 0, settings: '{}', generation: 0 };
   state.put('prefix', row, { prefix, version: version + 1, settings, generation, ...patch });
+  const marker = state.get('prefix', PREFIXES_VERSION);
+  state.put('prefix', marker, {
+    ...PREFIXES_VERSION,
+    version: (marker?.version ?? 0) + 1,
+    settings: '{}',
+    generation: 0,
+  });
 }
 
 export function changeTopic(

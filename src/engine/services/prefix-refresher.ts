@@ -8,11 +8,24 @@ import { pagesOf } from '../../storage/store.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
 import { reschedulePrefix } from '../commands/configure.ts';
 import type { Engine } from '../engine.ts';
+import { PREFIXES_VERSION } from '../state/prefixes.ts';
 
+/** Reads the settings of all prefixes, unless none has changed since the last read. */
 export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
+  const { prefixes } = engine.state;
+  if (prefixes.refreshedVersion !== null) {
+    const [marker] = await engine.store.read('prefix', [PREFIXES_VERSION]);
+    if ((marker?.version ?? 0) === prefixes.refreshedVersion) return;
+  }
+  let [version, changes] = [0, 0];
   for await (const page of pagesOf(engine.store, 'prefix')) {
     for (const row of page) {
-      if (engine.state.prefixes.isNewer(row) && parseSettings(row.settings) === null)
+      if (row.prefix === PREFIXES_VERSION.prefix) {
+        version = row.version;
+        continue;
+      }
+      changes += row.version;
+      if (prefixes.isNewer(row) && parseSettings(row.settings) === null)
         log.error(
           { prefix: row.prefix },
           'paused a prefix whose settings are unreadable; set them again, and resume it',
@@ -20,6 +33,8 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
       await applyPrefix(engine, row);
     }
   }
+  // The marker can reach the tables before another row of its commit.
+  if (changes >= version) prefixes.refreshedVersion = version;
 }
 
 /** Applies the settings of a prefix to its topics, unless this server has the same or newer settings. */

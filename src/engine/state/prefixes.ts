@@ -12,6 +12,9 @@ import { shardOf } from '../../core/message-keys.ts';
 import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings } from '../../core/settings.ts';
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
+/** The key of a marker row. Each change of a prefix raises that row's version too, so it is the sum of all other versions. */
+export const PREFIXES_VERSION = { prefix: '' };
+
 /** The settings that were set on one topic or prefix. They override the inherited settings. */
 export class SettingsLayer {
   readonly own: Partial<TopicSettings>;
@@ -170,6 +173,8 @@ const BYTES = { prefix: 700, config: 1_500 };
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
+  /** The version of `PREFIXES_VERSION` at the last complete read of all settings. */
+  refreshedVersion: number | null = null;
   /** For each shard, its resident prefixes by name. */
   readonly #shards: Map<string, Prefix>[];
   readonly #roots = new Map<number, Prefix>();
@@ -303,6 +308,7 @@ export class Prefixes {
 
   /** Applies the row of a prefix in all shards. @param row null: the prefix has no row */
   configure(name: string, row: PrefixRow | null): void {
+    if (name === PREFIXES_VERSION.prefix) return;
     const config = row === null ? null : { ...row, layer: new SettingsLayer(row.settings) };
     if (config === null) this.#configs.delete(name);
     else this.#configs.set(name, config);

@@ -13,11 +13,12 @@
  * all former owners.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { writeIf } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite } from './record.ts';
-import type { ConditionalMutation } from './wide-column.ts';
+import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
 /** A row of the table `server`, with the state of the server's journal. */
@@ -46,6 +47,9 @@ export interface View {
 
 /** The only partition key of the tables `shard` and `server`. With one partition, a single batch can move several shards. */
 const PART = 'all';
+/** The key of a marker row, which names the last change of the table. It is the first row, so no other row of a read is older. */
+const MARKER = { part: PART, shard: -1 };
+const COLUMNS = ['shard', 'owner', 'since'];
 /**
  * How long a dead server's journal stays. A server that was only paused reads it to learn the outcome of its last
  * commit.
@@ -61,6 +65,8 @@ export class ShardTable {
   readonly #owned = new Map<number, number>();
   /** The latest `since` of each shard that this server has released. It detects stale reads that still name this server. */
   readonly #given = new Map<number, number>();
+  /** The last read of the whole table. */
+  #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
 
   constructor(keyspace: Keyspace, journal: Journal, commit: () => Promise<void>) {
     this.#keyspace = keyspace;
@@ -88,7 +94,7 @@ export class ShardTable {
 
   /** Reads all servers and all shards. */
   async view(): Promise<View> {
-    const [servers, shards] = await Promise.all([serversOf(this.#keyspace), this.#read()]);
+    const [servers, shards] = await Promise.all([serversOf(this.#keyspace), this.#readIfChanged()]);
     return { servers, shards };
   }
 
@@ -185,6 +191,7 @@ export class ShardTable {
         expect: { owner: shard.owner, since: shard.since },
       }),
     );
+    mutations.push({ kind: 'put', table: SHARD, cells: { ...MARKER, owner: this.name, since } });
     const wasApplied = async (): Promise<boolean> => {
       const found = (await this.#read(true))[shards[0]!.shard]!;
       return found.owner === owner && found.since === since;
@@ -192,16 +199,21 @@ export class ShardTable {
     return (await writeIf(this.#keyspace, mutations, wasApplied)) ? since : null;
   }
 
+  /** Each server polls the table, which grows with the shards. So it reads the marker first. */
+  async #readIfChanged(): Promise<readonly Shard[]> {
+    const known = this.#known;
+    if (known === null) return this.#read();
+    const [marker] = await this.#keyspace.database.read({ table: SHARD, key: MARKER, columns: COLUMNS });
+    return isDeepStrictEqual(marker, known.marker) ? known.shards : this.#read();
+  }
+
   async #read(serial = false): Promise<readonly Shard[]> {
-    const { database, shards } = this.#keyspace;
-    const rows = await database.read({
-      table: SHARD,
-      key: { part: PART },
-      columns: ['shard', 'owner', 'since'],
-      serial,
-    });
-    const known = new Map(rows.map((row) => [row.shard, row as unknown as Shard]));
-    return Array.from({ length: shards }, (_, shard) => known.get(shard) ?? { shard, owner: null, since: null });
+    const { database, shards: length } = this.#keyspace;
+    const rows = await database.read({ table: SHARD, key: { part: PART }, columns: COLUMNS, serial });
+    const stored = new Map(rows.map((row) => [row.shard, row as unknown as Shard]));
+    const shards = Array.from({ length }, (_, shard) => stored.get(shard) ?? { shard, owner: null, since: null });
+    if (rows[0]?.shard === MARKER.shard) this.#known = { marker: rows[0], shards };
+    return shards;
   }
 }
 

@@ -48,6 +48,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     ';',
   ),
   onKeyspace(
+    'record-never-waits',
+    'a commit fails at once if failed writes to the tables make its record too large',
+    'if (failures.size + draft.moved.size === 0)',
+    'if (true)',
+    { test: 'test/cassandra/record-batcher.test.ts' },
+  ),
+  onKeyspace(
     'old-journal',
     'a failover replays records that are older than the tombstones of their rows',
     'record !== null && Number(number) >= needed',
