@@ -5,6 +5,6 @@ import { measureFanOut } from './fan-out.ts';
 test('among 16 servers, a task causes few calls, and soon finds the only free worker', async () => {
   const { everywhere, atTwo, pastBusyMs } = await measureFanOut(16);
   expect(everywhere).toBeLessThanOrEqual(1);
-  expect(atTwo).toBeLessThanOrEqual(4);
+  expect(atTwo).toBeLessThanOrEqual(5);
   expect(pastBusyMs).toBeLessThan(300);
 });

@@ -1,7 +1,7 @@
 /** Measures what one task costs in calls between servers, in a simulated world without faults. */
 import { KNOBS } from '../../src/core/knobs.ts';
 import { Random } from './random.ts';
-import { drawScenario } from './scenario.ts';
+import { ALL_TOPICS_FIT, drawScenario } from './scenario.ts';
 import { EventLoop } from './world/event-loop.ts';
 import { Faults, NO_FAULTS } from './world/faults.ts';
 import { KeyspaceDeployment } from './world/keyspace/deployment.ts';
@@ -27,8 +27,8 @@ export interface FanOut {
 export async function measureFanOut(count: number): Promise<FanOut> {
   const [loop, random] = [new EventLoop(), new Random(SEED)];
   const drawn = drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' });
-  // The time scale keeps the completion scanner out of the measurement.
-  const scenario = { ...drawn, shards: Math.max(32, count), timeScale: 1_000 };
+  // The time scale keeps the completion scanner out of the measurement. All topics fit into memory.
+  const scenario = { ...drawn, shards: Math.max(32, count), timeScale: 1_000, topicBytes: ALL_TOPICS_FIT };
   const context = { loop, faults: new Faults(loop, random.fork(), NO_FAULTS), scenario, trace() {} };
   const servers = new Servers(context, new KeyspaceDeployment(context), random.fork());
   let isOver = false;

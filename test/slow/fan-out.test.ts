@@ -7,7 +7,7 @@ test.each([8, 32, 64])('among %i servers, a task causes few calls', async (serve
   console.log({ servers, ...figures });
   // Only the enqueue is passed on.
   expect(figures.everywhere).toBeLessThanOrEqual(1);
-  // The enqueue, the answer of a watch, the lease and the ack.
-  expect(figures.atTwo).toBeLessThanOrEqual(4);
+  // The enqueue, the answer of a watch, the lease and the ack. Some tasks cause a second report or an empty lease.
+  expect(figures.atTwo).toBeLessThanOrEqual(5);
   expect(figures.pastBusyMs).toBeLessThan(400);
 });

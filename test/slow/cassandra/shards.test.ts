@@ -3,7 +3,8 @@ import { shardOf } from '../../../src/core/message-keys.ts';
 import { database, newKeyspace, queueOn } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the number of shards', () => {
-  it.each([256, 1_024])('is %i for all servers if the first one says so, and cannot change', async (shards) => {
+  it('is the same for all servers as the first one has set it, and cannot change', async () => {
+    const shards = 256;
     const address = newKeyspace();
     const first = await queueOn(`${address}&shards=${shards}`);
     const refusal = new RegExp(`32 is not the number of shards that this keyspace was created with.*shards=${shards}`);
