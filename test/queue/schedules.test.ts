@@ -23,7 +23,8 @@ describe('a schedule', () => {
       ...{ paused: true, fired: 2, nextAt: null, next: [] },
     });
     await env.advance(10_000);
-    expect(await queue.setSchedule('s', EVERY_SECOND)).toMatchObject({
+    expect(await queue.setSchedule('s', { ...EVERY_SECOND, payload: 'new' })).toMatchObject({ paused: true });
+    expect(await queue.setSchedule('s', { ...EVERY_SECOND, paused: false })).toMatchObject({
       ...{ paused: false, fired: 2, missed: 0, nextAt: START + 13_000 },
     });
     await env.advance(1_000);

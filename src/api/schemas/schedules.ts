@@ -46,7 +46,7 @@ export const ScheduleInput = Strict(
         CATCH_UP_MS.default,
       ),
     ),
-    paused: Optional(Paused),
+    paused: Optional(Flag('A paused schedule enqueues nothing. Absent: a paused schedule stays paused.')),
   },
   undefined,
   {

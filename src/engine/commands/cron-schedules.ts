@@ -43,12 +43,14 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkScheduleTopic(input);
   const settings = await settingsOf(engine, topic);
-  const definition = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
+  const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
   // Enqueues due firings first, so that they still use the old definition.
   await fire(engine, name, log);
   const row = await engine.execute(() => {
     const before = state.get('schedule', { name });
     if (before === null) engine.memory.checkRoom('new schedules');
+    // A deployment that sets its schedules again must not undo an operator's pause.
+    const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);

@@ -734,7 +734,7 @@ class Operations(ABC):
             `max_attempts`.
         catch_up: After downtime, the schedule makes up for all runs that are late by at most this long, and for the
             latest older run. The other runs count as missed. Default: 60,000 ms.
-        paused: A paused schedule enqueues nothing, and does not make up for the skipped runs.
+        paused: A paused schedule enqueues nothing. Absent: a paused schedule stays paused.
         """
         call = Call(
             "PUT",
