@@ -74,7 +74,7 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
     const request: Request = { url, task: dataOf(task) };
     const workers = await pool;
     const reply: Reply = await workers.run(request, { signal: task.signal });
-    if ('result' in reply) return reply.result;
+    if ('result' in reply) return typeof reply.result === 'string' ? JSON.parse(reply.result) : reply.result;
     // Node caches a failed import, so that worker would fail all later tasks too.
     if (!reply.isLoaded) await workers.recycleWorkers();
     throw errorOf(reply.nack);

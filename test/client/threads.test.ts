@@ -1,4 +1,6 @@
 /** Handlers in real threads and processes. */
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { threadId } from 'node:worker_threads';
@@ -32,6 +34,9 @@ it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a ti
     },
   ]);
   expect((await run({ payload: 'spin', maxRunMs: 300 })).attempts).toMatchObject([{ outcome: 'timed-out' }]);
+  expect((await run({ payload: 'url' })).result).toEqual({ link: 'https://example.org/' });
+  expect(await run({ payload: 'map', maxAttempts: 9 })).toMatchObject({ state: 'dead', attempt: 1 });
+  expect(await run({ payload: 'stray' })).toMatchObject({ state: 'dead' });
   expect(await run({ payload: 'exit' })).toMatchObject({ state: 'dead' });
   if (runtime === 'process') {
     expect(await run({ payload: 'kill' })).toMatchObject({ state: 'dead' });
@@ -56,6 +61,23 @@ it('a module that failed to load once is loaded again for the next task', async 
   await queue.configure('t', { backoffMs: 0 });
   const { id } = await queue.enqueue('t', { payload: 1 });
   expect(await queue.task('t', id!, { waitMs: 60_000 })).toMatchObject({ attempt: 2, result: 'loaded' });
+});
+
+it('a child process that computes ends with a worker that is killed', async () => {
+  const program = join(tempDir(), 'worker.mjs');
+  const threads = new URL('../../dist/threads/index.js', import.meta.url);
+  writeFileSync(
+    program,
+    `import { isolated } from '${threads}';
+    await isolated('${HANDLER}', { runtime: 'process', size: 1 })({ payload: 'block' });`,
+  );
+  const worker = spawn(process.execPath, [program], { stdio: ['ignore', 'pipe', 'inherit'] });
+  onTestFinished(() => void worker.kill('SIGKILL'));
+  const [pid] = await once(worker.stdout, 'data');
+  worker.kill('SIGKILL');
+  // An orphan stays a zombie if the first process of a container does not reap it.
+  const state = () => spawnSync('ps', ['-o', 'stat=', '-p', String(Number(pid))], { encoding: 'utf8' }).stdout;
+  await vi.waitFor(() => expect(state()).toMatch(/^\s*(Z|$)/), { timeout: 20_000, interval: 200 });
 });
 
 it('refuses a relative path, which a thread could not resolve', () => {

@@ -1,8 +1,16 @@
+import { writeSync } from 'node:fs';
 import { threadId } from 'node:worker_threads';
 import { UnrecoverableError } from '../../../dist/client/errors.js';
 
 export default function handle({ payload, isLastAttempt }) {
   if (payload instanceof Uint8Array) return payload.reverse();
+  if (payload === 'url') return { link: new URL('https://example.org/') };
+  if (payload === 'map') return new Map();
+  if (payload === 'stray') return new Promise(() => void Promise.reject(new Error('stray')));
+  if (payload === 'block') {
+    writeSync(1, String(process.pid));
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 120_000);
+  }
   if (payload === 'spin') for (;;);
   if (payload === 'exit') process.exit(3);
   if (payload === 'kill') process.kill(process.pid, 'SIGKILL');
