@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events';
 import type { QueueMethods, TopicTask } from '../api/queue.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
@@ -9,12 +10,13 @@ import { type Backend, clientBackends } from './backend.ts';
 import { Connection } from './connection.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
 import { Drain, type DrainOptions } from './drain.ts';
-import type { Drainable, TwoPhase } from './drainable.ts';
+import type { Drainable, Parent, TwoPhase } from './drainable.ts';
 import { ClientClosedError } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 import { LongPollPool } from './long-poll-pool.ts';
 import { ClientBase, Operations } from './operations.ts';
+import { PublishBatcher } from './publish-batcher.ts';
 import { Publisher, type ResultOptions } from './publisher.ts';
 import { type Health, Subscriber } from './subscriber.ts';
 import type { SubscriberOptions } from './subscriber-options.ts';
@@ -42,7 +44,9 @@ export interface ClientOptions<T = AnyTopics> {
    *
    *     const client = new Client('http://127.0.0.1:8080', { retryMs: 2_000 });
    *
-   * This also applies to results and settlements, but not to leases: a subscriber retries those for ever.
+   * A server that accepts connections but does not answer fails each try only after `requestTimeoutMs`, so shorten that too.
+   *
+   * A subscriber retries lease calls for ever, and settlements for at least its `leaseMs`.
    */
   readonly retryMs?: number | Duration;
   /**
@@ -61,7 +65,7 @@ export interface ClientOptions<T = AnyTopics> {
 const DEFAULT_URL = 'http://127.0.0.1:8080';
 const LONGEST_MS = 2 ** 31 - 1;
 const RESULT_WAIT_MS = 20_000;
-/** The maximum number of connections for `result()` calls: a sixteenth of a server's default limit. */
+/** The maximum number of connections for calls that wait, such as `result()`: a sixteenth of a server's default limit. */
 const RESULT_CONNECTIONS = 64;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',
@@ -97,11 +101,11 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
   ) => Promise<TaskInfoOf<T, N>>;
 
   readonly #operations: Operations;
-  /** Waits for results on behalf of `result`. */
-  #results: Publisher<T> | null = null;
   readonly #context: ClientContext;
   readonly #disconnect: () => void;
   readonly #parts = new Set<Drainable>();
+  readonly #parent: Parent;
+  readonly #batcher: PublishBatcher;
   readonly #closing = new AbortController();
   readonly #drain: Drain;
   #isDraining = false;
@@ -132,11 +136,16 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
         remote?.enqueueJson(tasks, producer) ?? backend.enqueueMany(tasks.map(parseTask), { producer }),
       connection,
       topics: new SchemaRegistry((options.topics as TopicSchemas | undefined) ?? null),
-      resultPolls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
+      polls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,
       retryMs,
       report,
     };
+    const phase = () => (this.#closing.signal.aborted ? 'closed' : this.#isDraining ? 'draining' : 'open');
+    this.#parent = { report, phase, isPastDeadline: () => this.#drain.isPastDeadline, parts: this.#parts };
+    // Lifts Node's limit of listeners, because each call in flight adds some to this signal.
+    setMaxListeners(0, this.#closing.signal);
+    this.#batcher = new PublishBatcher(this.#context, this.#closing.signal);
     clientBackends.set(this, this.#context.backend);
     this.#operations = new Operations(this.#context);
     const parts = () => [...[...this.#parts].map(({ part }) => part), this.#operations.part];
@@ -148,9 +157,9 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     };
   }
 
-  /** Makes a publisher, which adds tasks. Make one, and keep it: each stays in memory until it is drained or closed. */
+  /** Makes a publisher, which adds tasks. All publishers of a client share its calls and connections. */
   publisher(): Publisher<T> {
-    return this.#add((onClosed) => new Publisher<T>(this.#context, onClosed));
+    return new Publisher<T>(this.#context, this.#parent, this.#batcher);
   }
 
   /**
@@ -166,13 +175,12 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
   ): Subscriber<TaskOf<T, N>> {
     const names = ([topics].flat() as readonly string[]).flatMap((name) => this.#context.topics.select(name));
     const plain = withoutUnits<SubscriberOptions>(options);
-    return this.#add((onClosed) => new Subscriber<TaskOf<T, N>>(this.#context, names, plain, onClosed));
+    return new Subscriber<TaskOf<T, N>>(this.#context, this.#parent, names, plain);
   }
 
   /** Waits for the result of a task, as `TaskHandle.result` does. Another process may have published the task. */
   result<const N extends TopicName<T>>(topic: N, id: string, options?: ResultOptions): Promise<ResultOf<T, N>> {
-    this.#results ??= this.publisher();
-    return this.#results.result(topic, id, options);
+    return this.publisher().result(topic, id, options);
   }
 
   get draining(): boolean {
@@ -190,7 +198,7 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     return over;
   }
 
-  /** Tells whether the handlers of any subscriber hang. Answer a liveness probe with it. */
+  /** Tells whether all subscribers can work. Answer a liveness probe with it. */
   health(): Health {
     const all = [...this.#parts].flatMap((part) => (part instanceof Subscriber ? [part.health()] : []));
     const total = (name: 'running' | 'hung'): number => all.reduce((sum, health) => sum + health[name], 0);
@@ -203,14 +211,6 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     this.#isDraining = true;
     for (const part of [...this.#parts]) part.close();
     this.#disconnect();
-  }
-
-  #add<P extends Drainable>(make: (onClosed: () => void) => P): P {
-    const part = make(() => this.#parts.delete(part));
-    this.#parts.add(part);
-    if (this.#closing.signal.aborted) part.close();
-    else if (this.#isDraining) part.startDraining();
-    return part;
   }
 }
 

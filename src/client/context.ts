@@ -26,7 +26,7 @@ export interface ClientContext {
   readonly enqueueJson: (tasks: readonly string[], producer: Producer) => Promise<readonly EnqueueResult[]>;
   readonly connection: Connection;
   readonly topics: SchemaRegistry;
-  readonly resultPolls: LongPollPool;
+  readonly polls: LongPollPool;
   readonly requestTimeoutMs: number;
   readonly retryMs: number;
   report(error: unknown, context: ErrorContext): void;

@@ -8,13 +8,15 @@
  * | cancel, purge, operator, lease runs out | the cause   | nothing: the queue has ended the attempt            |
  * | deadline of a drain                     | `drained`   | release, when the handler stops or its grace is over |
  * | `close()`                               | closed      | nothing: the lease runs out                         |
+ *
+ * A handler that goes on after it has settled its task still occupies a slot. So the time-out and a drain abort its signal too.
  */
 import type { LeasedTask, SettleItem, TaskChange, TaskPayload } from '../api/queue.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import type { Duration } from '../core/units.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
-import type { AttemptEndedError } from './attempt-errors.ts';
+import { AttemptEndedError } from './attempt-errors.ts';
 import type { ErrorContext } from './context.ts';
 import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
 import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';
@@ -26,6 +28,7 @@ import { withoutUnits } from './with-units.ts';
 
 /** How long a handler has to stop after its signal is aborted. */
 export const ABORT_GRACE_MS = 1_000;
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /** The parts of a subscriber that a delivery uses. */
 export interface DeliveryHost {
@@ -49,6 +52,8 @@ export class Delivery implements Task, LeaseListener {
   readonly isLastAttempt: boolean;
   readonly progress: TaskPayload;
   readonly enqueuedAt: number;
+  /** The time-out of the task or its topic. */
+  readonly maxRunMs: number | null;
   readonly #lease: ActiveLease;
   readonly #host: DeliveryHost;
   /** Set if the handler has returned while its own settlement was in flight. No other code would learn of a refusal. */
@@ -61,7 +66,10 @@ export class Delivery implements Task, LeaseListener {
   #abort: { readonly reason: unknown } | null = null;
   /** Created on first use, because an AbortController costs more than the rest of this object. */
   #controller: AbortController | null = null;
-  #onAbort: (() => void) | null = null;
+  /** Set while a handler has the task. Called when the signal aborts, and when the handler settles the task. */
+  #onClosed: (() => void) | null = null;
+  /** Set if the running handler has settled the task. */
+  #overrunTimer: NodeJS.Timeout | undefined;
   /** Set once a drain has interrupted the handler. */
   #graceTimer: NodeJS.Timeout | undefined;
 
@@ -77,6 +85,7 @@ export class Delivery implements Task, LeaseListener {
     this.isLastAttempt = leased.attempt >= leased.maxAttempts;
     this.progress = leased.progress;
     this.enqueuedAt = leased.enqueuedAt;
+    this.maxRunMs = leased.maxRunMs ?? null;
     this.#payload = leased.payload;
     this.#host = host;
     this.#lease = new ActiveLease(host.leases, this, leased);
@@ -118,11 +127,17 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /** Marks the task as handed to user code, and starts the subscriber's time-out. */
-  begin(onAbort: (() => void) | null): this {
+  begin(onClosed: (() => void) | null): this {
     this.#hasBegun = true;
-    this.#onAbort = onAbort;
+    this.#onClosed = onClosed;
     if (this.#host.maxRunMs !== null) this.#lease.limit(this.#host.maxRunMs);
     return this;
+  }
+
+  /** Marks the handler as returned. */
+  finish(): void {
+    this.#onClosed = null;
+    clearTimeout(this.#overrunTimer);
   }
 
   extensionFailed(error: unknown): void {
@@ -147,7 +162,10 @@ export class Delivery implements Task, LeaseListener {
 
   /** Aborts the signal at the deadline of a drain. The lease goes on for the grace, so the handler can still save its progress. */
   interrupt(reason: AttemptEndedError): void {
-    if (this.#isSettled) return;
+    if (this.#isSettled || this.#hasEnded) {
+      if (this.#onClosed !== null) this.#abortSignal(reason);
+      return;
+    }
     if (this.#hasBegun) this.#graceTimer = setTimeout(() => this.giveBack(), ABORT_GRACE_MS);
     else void this.giveBack();
     this.#abortSignal(reason);
@@ -195,7 +213,17 @@ export class Delivery implements Task, LeaseListener {
     if (this.#abort !== null) return;
     this.#abort = { reason };
     this.#controller?.abort(reason);
-    this.#onAbort?.();
+    this.#onClosed?.();
+  }
+
+  /** Keeps the time-out for a running handler that settles its task. */
+  #watchOverrun(): void {
+    if (this.#onClosed === null) return;
+    this.#onClosed();
+    const leftMs = this.#lease.timesOutAt - performance.now();
+    if (leftMs > LONGEST_TIMER_MS || this.isAborted) return;
+    const abort = () => this.#abortSignal(new AttemptEndedError('timed-out', 'timed out after the task was settled'));
+    this.#overrunTimer ??= setTimeout(abort, Math.max(0, leftMs)).unref();
   }
 
   #end(error?: unknown): void {
@@ -232,6 +260,7 @@ export class Delivery implements Task, LeaseListener {
     }
     this.#isSettled = true;
     this.#lease.drop();
+    this.#watchOverrun();
     let refusal: QueueError;
     try {
       const answer = await this.#traced(name, send);

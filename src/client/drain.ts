@@ -68,6 +68,10 @@ export class Drain {
     this.#host = host;
   }
 
+  get isPastDeadline(): boolean {
+    return this.#deadline === Number.NEGATIVE_INFINITY;
+  }
+
   /** Starts the drain, or brings its deadline forward. @throws QueueError `invalid-input` */
   start(options: DrainOptions): Promise<void> {
     checkFields(options, '', 'the options of drain()', OPTIONS, '{"timeoutMs": 25000}');

@@ -22,7 +22,7 @@ export interface TwoPhase {
    * In a handler, `await drain()` waits for all other work, and the drain ends after that handler.
    *
    * @throws DrainTimeoutError if the queue has not confirmed all publishes and settlements three seconds after `timeoutMs`
-   * @throws ConnectionError if a settlement could not reach the queue for `retryMs`
+   * @throws ConnectionError if a settlement could not reach the queue for `leaseMs` and `retryMs`
    * @throws ClientClosedError if `close()` is called first
    */
   drain(options?: DrainOptions): Promise<void>;
@@ -30,8 +30,21 @@ export interface TwoPhase {
   close(): void;
 }
 
+/** A client, as its publishers and subscribers see it. */
+export interface Parent {
+  readonly report: ClientContext['report'];
+  phase(): 'open' | 'draining' | 'closed';
+  /** Whether the client's drain has reached its deadline. */
+  isPastDeadline(): boolean;
+  /** The parts that a drain or a close of the client must reach. Each part adds and removes itself. */
+  readonly parts: Set<Drainable>;
+}
+
 /**
  * The common part of publishers and subscribers. It counts their work, for their own drain and for that of their client.
+ *
+ * The client refers to a publisher only while it has work, so a program can make one for each request. An idle publisher
+ * learns of the client's phase when it is used again.
  *
  *     open ──startDraining()──▶ draining ──drain()──▶ winding down ──(the drain ends)──▶ closed
  *       └──────────────────────────┴──────────────────────┴──────────close()───────────▶ closed
@@ -39,7 +52,7 @@ export interface TwoPhase {
 export abstract class Drainable implements TwoPhase {
   /** @internal The view that a drain has of this object. */
   readonly part: DrainPart;
-  readonly #onClosed: () => void;
+  readonly #parent: Parent;
   readonly #closing = new AbortController();
   readonly #interrupted = new AbortController();
   readonly #drain: Drain;
@@ -48,23 +61,25 @@ export abstract class Drainable implements TwoPhase {
   #inFlight = 0;
   #failure: ReturnType<DrainPart['failure']> = null;
 
-  constructor({ report }: ClientContext, onClosed: () => void, runsHandlers = false) {
+  constructor(parent: Parent, runsHandlers = false) {
     // Lifts Node's limit of listeners, because each running call adds one to these signals.
     setMaxListeners(0, this.#closing.signal, this.#interrupted.signal);
-    this.#onClosed = onClosed;
+    this.#parent = parent;
     this.part = {
       runsHandlers,
-      work: () => (this.isClosed ? 0 : this.#inFlight),
+      work: () => (this.#phase === 'closed' ? 0 : this.#inFlight),
       failure: () => this.#failure,
       idle: () => new Promise((resolve) => this.#onIdle.push(resolve)),
       windDown: () => this.#windDown(),
       isWindingDown: () => this.isDrainPending,
       interrupt: () => this.#interrupted.abort(new ClientClosedError()),
     };
+    const { report } = parent;
     this.#drain = new Drain({ report, parts: () => [this.part], closing: this.closing, close: () => this.close() });
   }
 
   get draining(): boolean {
+    this.followParent();
     return this.#phase !== 'open';
   }
 
@@ -75,6 +90,7 @@ export abstract class Drainable implements TwoPhase {
   }
 
   drain(options: DrainOptions = {}): Promise<void> {
+    this.followParent();
     return this.#drain.start(options);
   }
 
@@ -85,7 +101,14 @@ export abstract class Drainable implements TwoPhase {
     this.#closing.abort(new ClientClosedError());
     this.part.interrupt();
     this.#notifyIdle();
-    this.#onClosed();
+    this.#parent.parts.delete(this);
+  }
+
+  /** Starts draining, or closes, if the client has done so. */
+  protected followParent(): void {
+    const phase = this.#parent.phase();
+    if (phase === 'closed') this.close();
+    else if (phase === 'draining') this.startDraining();
   }
 
   /** Stops taking new work. Called once. */
@@ -104,7 +127,7 @@ export abstract class Drainable implements TwoPhase {
   }
 
   protected get isClosed(): boolean {
-    return this.#phase === 'closed';
+    return this.#phase === 'closed' || this.#parent.phase() === 'closed';
   }
 
   /** Whether a `drain()` is pending. */
@@ -114,18 +137,22 @@ export abstract class Drainable implements TwoPhase {
 
   /** Refuses new work once draining has begun. @throws ClientDrainingError, ClientClosedError */
   protected checkOpen(): void {
-    if (this.#phase === 'closed') throw new ClientClosedError();
+    if (this.isClosed) throw new ClientClosedError();
     // A refusal would fail the handler's attempt after its work is done.
     if (this.draining && (this.part.runsHandlers || runningHandler() === null)) throw new ClientDrainingError();
   }
 
   /** Counts a piece of work in flight. A drain waits for the matching `endWork`. */
   protected beginWork(): void {
-    this.#inFlight++;
+    if (this.#inFlight++ > 0 || this.isClosed) return;
+    this.#parent.parts.add(this);
+    if (this.#parent.isPastDeadline()) this.part.interrupt();
   }
 
   protected endWork(): void {
-    if (--this.#inFlight === 0) this.#notifyIdle();
+    if (--this.#inFlight > 0) return;
+    if (!this.part.runsHandlers) this.#parent.parts.delete(this);
+    this.#notifyIdle();
   }
 
   /** Makes a pending drain reject, once the other work is done. */

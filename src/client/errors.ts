@@ -1,8 +1,11 @@
 import type { TaskInfo, TaskState } from '../api/queue.ts';
+import type { AttemptError } from '../core/attempt-error.ts';
 import { DELAY_MS } from '../core/bounds.ts';
 import { type ErrorCode, isInstance, QueueError } from '../core/errors.ts';
 import { integer } from '../core/numbers.ts';
+import type { Duration } from '../core/units.ts';
 import { NACK, type Nack } from './nack.ts';
+import { withoutUnits } from './with-units.ts';
 
 /** The client accepts no new work, because `startDraining()` or `drain()` was called. */
 export class ClientDrainingError extends Error {
@@ -74,14 +77,17 @@ export class TaskFailedError extends Error {
   /** The reason for the failure or cancellation, as the worker or the cancelling caller gave it. */
   readonly reason: string | null;
   readonly attempt: number;
+  /** The class, code, causes and stack of the error that made the task a dead letter. */
+  readonly error: AttemptError | null;
 
-  constructor({ topic, id, state, reason, attempt }: TaskInfo) {
+  constructor({ topic, id, state, reason, attempt, attempts }: TaskInfo) {
     super(`Task ${id} of ${topic} is ${state}${reason === null ? '' : `: ${reason}`}`);
     this.topic = topic;
     this.id = id;
     this.state = state;
     this.reason = reason;
     this.attempt = attempt;
+    this.error = state === 'dead' ? (attempts.at(-1)?.error ?? null) : null;
   }
 }
 
@@ -102,10 +108,11 @@ export class RetryAfterError extends Error {
   override readonly name = 'RetryAfterError';
   readonly ms: number;
 
-  /** @param ms the delay before the retry, in milliseconds; at most 366 days */
-  constructor(ms: number, message = `will be tried again in ${ms} ms`) {
-    super(message);
-    this.ms = integer(ms, '/ms', 0, DELAY_MS.max);
+  /** @param ms the delay before the retry, in milliseconds or such as `'5m'`; at most 366 days */
+  constructor(ms: number | Duration, message?: string) {
+    const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
+    super(message ?? `will be tried again in ${delayMs} ms`);
+    this.ms = integer(delayMs, '/ms', 0, DELAY_MS.max);
   }
 
   get [NACK](): Nack {

@@ -25,6 +25,9 @@ const MIN_POLL_MS = 100;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
 
+/** A task's time-out runs from its lease on. The task waits for its batch to fill for at most this share of it. */
+const BATCH_WAIT_SHARE = 0.1;
+
 export interface Taker {
   readonly resolve: (delivery: Delivery | null) => void;
   readonly reject: (error: unknown) => void;
@@ -132,9 +135,15 @@ export class Fetcher {
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
     );
     const delivery = await first;
-    const timer = setTimeout(() => this.cancel(takers), waitMs);
-    const tasks = [delivery, ...(await Promise.all(others))];
-    clearTimeout(timer);
+    const endWaitIn = (ms: number) => setTimeout(() => this.cancel(takers), ms);
+    const timers = [endWaitIn(waitMs)];
+    const limitWait = (task: Delivery | null): Delivery | null => {
+      const ms = (task?.maxRunMs ?? Number.POSITIVE_INFINITY) * BATCH_WAIT_SHARE;
+      if (ms < waitMs) timers.push(endWaitIn(ms));
+      return task;
+    };
+    const tasks = await Promise.all([delivery, ...others].map(async (task) => limitWait(await task)));
+    for (const timer of timers) clearTimeout(timer);
     return tasks.filter((task) => task !== null);
   }
 
@@ -225,7 +234,6 @@ export class Fetcher {
     const target = prefetch ?? Math.min(this.estimator.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
-    if (prefetch !== null) return max > 0 ? { max } : null;
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
     // A call that only prefetches must not long-poll. It would block the next regular call, which can also lease from topics with
     // limits.

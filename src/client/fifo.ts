@@ -7,6 +7,10 @@ export class Fifo<T> {
     return this.#head?.item;
   }
 
+  *[Symbol.iterator](): Iterator<T> {
+    for (let link = this.#head; link !== null; link = link.next) yield link.item;
+  }
+
   push(item: T): void {
     const link = { item, next: null };
     if (this.#tail === null) this.#head = link;

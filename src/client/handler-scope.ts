@@ -11,19 +11,26 @@ export interface HandlerScope {
 const scopes = new AsyncLocalStorage<HandlerScope>();
 const resultWaits = new Set<{ readonly scope: HandlerScope; readonly topic: string }>();
 
-let subscribers = 0;
+/** Before Node 24, tracking scopes slows down every promise of the process. So it stops when no handler has run for this long. */
+const IDLE_MS = 200;
 
-/** Tracks scopes until the last subscriber has closed. Before Node 24, tracking slows down every promise of the process. */
-export function trackScopesUntil(closing: AbortSignal): void {
-  subscribers++;
-  closing.addEventListener('abort', () => {
-    if (--subscribers === 0) scopes.disable();
-  });
+let running = 0;
+let idleTimer: NodeJS.Timeout | null = null;
+
+/**
+ * Calls a handler. Its own AsyncResource keeps the stores that it enters from reaching the next task of the slot.
+ * Call `handlerEnded` afterwards.
+ */
+export function inHandlerScope<T>(scope: HandlerScope, call: () => T): T {
+  running++;
+  return new AsyncResource('ebbmark.handler').runInAsyncScope(() => scopes.run(scope, call));
 }
 
-/** Calls a handler. Its own AsyncResource keeps the stores that it enters from reaching the next task of the slot. */
-export const inHandlerScope = <T>(scope: HandlerScope, call: () => T): T =>
-  new AsyncResource('ebbmark.handler').runInAsyncScope(() => scopes.run(scope, call));
+export function handlerEnded(): void {
+  if (--running > 0) return;
+  idleTimer ??= setTimeout(() => running === 0 && scopes.disable(), IDLE_MS).unref();
+  idleTimer.refresh();
+}
 
 /** Returns the scope of the handler that the caller belongs to. Null: there is none, or it has returned. */
 export function runningHandler(): HandlerScope | null {

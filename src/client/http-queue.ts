@@ -67,6 +67,12 @@ const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
   431: 'headers-too-large',
 };
 
+/**
+ * A worker takes only a proxy's size limit for a refusal. Otherwise one 403 of a firewall would end the worker, or make dead
+ * letters of finished tasks.
+ */
+const WORKER_REFUSALS: typeof PROXY_REFUSALS = { 413: 'body-too-large' };
+
 type CallOptions = Pick<HttpCall, 'headers' | 'signal'> & { readonly waitMs?: number | undefined };
 
 export interface HttpQueueOptions {
@@ -99,7 +105,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     try {
       return (await this.#call('enqueue', [topic, { tasks }], { headers })).tasks as readonly EnqueueResult[];
     } catch (error) {
-      const results = error instanceof QueueError ? refusals(error.issues) : [];
+      const results = error instanceof QueueError ? refusedTasks(error.issues) : [];
       if (results.length !== tasks.length) throw error;
       return results;
     }
@@ -123,7 +129,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     const route = ROUTES.lease;
     const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
     const answer = await this.#transport.send({ ...route.encode([request]), timeoutMs, signal, onAbort: 'half-close' });
-    return answer === null ? [] : (route.decode(this.#read(answer)) as Output<'lease'>).tasks;
+    return answer === null ? [] : (route.decode(this.#read(answer, WORKER_REFUSALS)) as Output<'lease'>).tasks;
   }
 
   settle(request: SettleRequest): Promise<SettleResult> {
@@ -207,21 +213,21 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
       timeoutMs: this.#timeoutMs + waitMs,
       ...options,
     });
-    return route.decode(this.#read(answer)) as Output<N>;
+    return route.decode(this.#read(answer, route.proxyRefusals)) as Output<N>;
   }
 
   /** Parses a response. @throws QueueError from the server; ConnectionError if the response does not come from Ebbmark */
-  #read({ status, text }: HttpAnswer): unknown {
+  #read({ status, text }: HttpAnswer, refusals = PROXY_REFUSALS): unknown {
     if (status === 204) return undefined;
     const answer = parseJson(text);
     if (status >= 200 && status < 300 && answer !== undefined) return answer;
-    throw problemError(answer) ?? this.#foreign(status);
+    throw problemError(answer) ?? this.#foreign(status, refusals);
   }
 
   /** The error for an answer that does not come from Ebbmark. */
-  #foreign(status: number): Error {
+  #foreign(status: number, refusals = PROXY_REFUSALS): Error {
     const { url } = this.#transport;
-    const code = PROXY_REFUSALS[status];
+    const code = refusals[status];
     if (code !== undefined)
       return new QueueError(code, `A proxy in front of ${url} answered ${status} ${STATUS_CODES[status]}`);
     return new ConnectionError(url, `answered ${status}, but not like an Ebbmark server; check the address`);
@@ -254,6 +260,7 @@ function routeOf(name: HttpOperation) {
         ...(body && { body: JSON.stringify(encodeBytes(inBody)) }),
       };
     },
+    proxyRefusals: template.startsWith('/v1/leases') ? WORKER_REFUSALS : PROXY_REFUSALS,
     decode: bytesConverter(output, fromWire) ?? ((value: unknown) => value),
     waitOf(args: readonly unknown[]): CallOptions {
       if (operation.writes && operation.bulk) return { waitMs: BULK_MS };
@@ -293,7 +300,7 @@ function problemError(answer: unknown): QueueError | null {
 }
 
 /** The results of an enqueue whose tasks were all refused. The server lists them in the `errors` of its answer. */
-const refusals = (issues: readonly InputIssue[]): readonly EnqueueResult[] =>
+const refusedTasks = (issues: readonly InputIssue[]): readonly EnqueueResult[] =>
   (issues as readonly (InputIssue & { readonly code?: string })[]).flatMap(({ code, message }) =>
     code === undefined ? [] : [{ id: null, deduplicated: false, code, detail: message }],
   );

@@ -35,6 +35,11 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
+/**
+ * A reverse proxy takes a half-close for an abort, and drops an answer that is on its way. Behind a proxy, a long poll is
+ * half-closed only at this age. On a busy queue it is answered before.
+ */
+const PROXIED_POLL_MS = 1_000;
 
 /**
  * After a burst, a client keeps few connections, because all clients share the server's limit. It closes them before a load
@@ -52,6 +57,8 @@ export class HttpTransport {
   readonly #basePath: string;
   readonly #headers: Readonly<Record<string, string>>;
   readonly #secure: () => SecureOptions;
+  /** Whether an answer had a header that only a proxy adds. */
+  #isProxied = false;
 
   /**
    * Creates a transport. It connects at the first call.
@@ -111,6 +118,7 @@ export class HttpTransport {
         else reject(signal.reason);
         return;
       }
+      const sentAt = performance.now();
       let isHalfClosed = false;
       const sent: Record<string, string | number> = {
         accept: 'application/json',
@@ -136,16 +144,21 @@ export class HttpTransport {
         // A half-close is pointless if the request was not sent yet.
         if (!isHalfClosed || request.socket === null || !mayHaveArrived()) request.destroy();
         else {
-          request.socket.end();
           clearTimeout(timer);
-          timer = setTimeout(() => request.destroy(), HALF_CLOSE_MS);
+          if (this.#isProxied) timer = setTimeout(halfClose, Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()));
+          else halfClose();
         }
+      };
+      const halfClose = (): void => {
+        request.socket?.end();
+        timer = setTimeout(() => request.destroy(), HALF_CLOSE_MS);
       };
       let timer = setTimeout(() => request.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
       signal?.addEventListener('abort', abort, { once: true });
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);
       request.once('response', (response) => {
+        this.#isProxied ||= 'server' in response.headers || 'via' in response.headers;
         let text = '';
         response.setEncoding('utf8');
         response.on('data', (chunk: string) => {

@@ -93,7 +93,12 @@ export class ActiveLease {
 
   /** The time of the next extension, of the expiry or of the time-out, on the monotonic clock. */
   get dueAt(): number {
-    return Math.min(this.#extendAt, this.#endsAt, this.arrivedAt + this.#maxRunMs, this.#ownLimit?.at ?? NEVER);
+    return Math.min(this.#extendAt, this.#endsAt, this.timesOutAt);
+  }
+
+  /** The time of the earlier time-out, on the monotonic clock. Infinity: there is none. */
+  get timesOutAt(): number {
+    return Math.min(this.arrivedAt + this.#maxRunMs, this.#ownLimit?.at ?? NEVER);
   }
 
   /** Starts or resumes extending the lease. */

@@ -1,10 +1,11 @@
 import { Semaphore } from '../core/semaphore.ts';
+import type { Connection } from './connection.ts';
 
 const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
 
 /**
- * Shares a limited number of connections among the `result()` calls of a client. Each poll occupies one connection.
+ * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one connection.
  *
  * - Half of the connections serve long polls. Every call uses one of these while any is free.
  * - A quarter serves the first poll of further calls, which does not wait. So a finished task is found at once.
@@ -46,5 +47,35 @@ export class LongPollPool {
   #shortMs(): number {
     const turns = (this.#short.waiting + 1) / this.#shortLimit;
     return Math.round(Math.max(SHORTEST_MS, LONGEST_SHORT_MS / Math.max(1, turns)));
+  }
+}
+
+interface Wait<T> {
+  /** Makes one poll, which may last `ms` milliseconds. */
+  ask(ms: number): Promise<T>;
+  isOver(answer: T): boolean;
+  readonly forMs: number;
+  readonly signal: AbortSignal;
+}
+
+/** Polls until an answer ends the wait, or for `forMs`. @returns the last answer @throws the signal's reason */
+export async function pollUntil<T>(
+  {
+    connection,
+    polls,
+    retryMs,
+  }: { readonly connection: Connection; readonly polls: LongPollPool; readonly retryMs: number },
+  { ask, isOver, forMs, signal }: Wait<T>,
+): Promise<T> {
+  const deadline = performance.now() + forMs;
+  for (let isFirst = true; ; isFirst = false) {
+    const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
+      const askedAt = performance.now();
+      const ms = Math.min(longestMs, Math.max(0, Math.ceil(deadline - askedAt)));
+      const answer = await connection.call(() => ask(ms), { forMs: retryMs, signal });
+      return { answer, isEarly: performance.now() - askedAt < ms / 2 };
+    });
+    if (isOver(answer) || performance.now() >= deadline) return answer;
+    if (isEarly) await connection.pauseBriefly(signal);
   }
 }

@@ -1,4 +1,5 @@
 /** A nack reports a failed attempt. This file makes one from whatever a handler throws. */
+import { inspect, types } from 'node:util';
 import type { SettleRequest } from '../api/queue.ts';
 import { describeFailure, read } from '../core/attempt-error.ts';
 
@@ -11,4 +12,21 @@ export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
 export const NACK: unique symbol = Symbol.for('ebbmark.nack');
 
 /** Converts any thrown value into a nack. It never throws. */
-export const nackOf = (thrown: unknown): Nack => ({ ...describeFailure(thrown), ...(read(thrown, NACK) as Nack) });
+export const nackOf = (thrown: unknown): Nack => ({
+  ...describeFailure(printable(thrown)),
+  ...(read(thrown, NACK) as Nack),
+});
+
+/** Replaces a value that is no error and has no JSON text, such as an HTTP response with a cycle, by a short description. */
+function printable(thrown: unknown): unknown {
+  try {
+    if (read(thrown, 'message') === undefined && !types.isProxy(thrown)) JSON.stringify(thrown);
+    return thrown;
+  } catch {
+    try {
+      return inspect(thrown, { depth: 0, breakLength: Number.POSITIVE_INFINITY, customInspect: false });
+    } catch {
+      return thrown;
+    }
+  }
+}

@@ -13,13 +13,15 @@ import {
   OPERATIONS,
   type Output,
 } from '../api/operations/index.ts';
-import type { QueueMethods } from '../api/queue.ts';
+import type { QueueMethods, TaskInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { Semaphore } from '../core/semaphore.ts';
+import { abortedBy } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import type { DrainPart } from './drain.ts';
 import { ClientClosedError, ConnectionError } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
+import { pollUntil } from './long-poll-pool.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
 
 export type ClientOperation =
@@ -53,8 +55,8 @@ type Methods = {
 /** The base class of the client. */
 export const ClientBase = classWith<Methods, ClientOperation>(CLIENT_OPERATIONS);
 
-/** The maximum numbers of concurrent calls to a server. Further calls wait, so that a loop cannot take all its connections. */
-const CONNECTIONS = { short: 8, waiting: 32 } as const;
+/** The maximum number of concurrent calls to a server, without long polls. Further calls wait, so that a loop cannot take all its connections. */
+const CONNECTIONS = 8;
 
 /** Carries out the operations of one client. */
 export class Operations {
@@ -63,8 +65,9 @@ export class Operations {
   readonly #closing = new AbortController();
   /** The running calls that change the queue. */
   readonly #writes = new Set<Promise<unknown>>();
-  readonly #short = new Semaphore(CONNECTIONS.short);
-  readonly #waiting = new Semaphore(CONNECTIONS.waiting);
+  readonly #connections = new Semaphore(CONNECTIONS);
+  /** The error of the latest call that got no answer. */
+  #outage: ConnectionError | null = null;
 
   /** A drain waits for the changes that are under way. */
   readonly part: DrainPart = {
@@ -104,15 +107,48 @@ export class Operations {
     const args = given.map((arg) => withoutUnits(arg as object));
     const repeatable = !operation.writes || operation.repeatable;
     const isSafe = typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
-    const send = () =>
-      connection.call(() => invoke(backend as never, name, args), {
-        forMs: retryMs,
-        signal: closing,
-        isRepeatable: (error) => isSafe || !mayHaveSucceeded(error),
+    const isRepeatable = (error: unknown) => isSafe || !mayHaveSucceeded(error);
+    const retry = (send: () => Promise<unknown>) =>
+      connection.call(send, { forMs: retryMs, signal: closing, isRepeatable });
+    const send = () => invoke(backend as never, name, args);
+    if (!this.#isRemote) return retry(send);
+    return this.#wait(name, args) ?? retry(() => this.#inTurn(send));
+  }
+
+  /** Makes one try when a connection is free. If another call gets no answer meanwhile, this try fails without being sent. */
+  #inTurn(send: () => Promise<unknown>): Promise<unknown> {
+    const before = this.#outage;
+    return this.#connections.run(async () => {
+      const cause = this.#outage;
+      if (cause !== before)
+        throw new ConnectionError(cause!.url, 'gave an earlier call no answer', { mayHaveArrived: false, cause });
+      return send().catch((error: unknown) => {
+        if (error instanceof ConnectionError && !error.wasIdle) this.#outage = error;
+        throw error;
       });
-    if (!this.#isRemote) return send();
-    const waitMs = operation.waits === undefined ? 0 : (args.at(-1) as Record<string, unknown>)[operation.waits];
-    return (waitMs || name === 'drained' ? this.#waiting : this.#short).run(send, closing);
+    }, this.#closing.signal);
+  }
+
+  /** Carries out a wait as a series of polls, so that any number of waits share a few connections. Null: the call does not wait. */
+  #wait(name: ClientOperation, args: readonly unknown[]): Promise<unknown> | null {
+    if (name !== 'task' && name !== 'drained') return null;
+    const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
+    const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
+    const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
+    // The queue refuses an invalid time.
+    if (!(forMs > 0)) return null;
+    const { controller, unlink } = abortedBy(this.#closing.signal, options.signal);
+    const { signal } = controller;
+    const ask = (ms: number) =>
+      invoke(this.#context.backend as never, name, [...args.slice(0, index), { ...options, [waits]: ms, signal }]);
+    const isOver = (answer: unknown) =>
+      name === 'drained' ? answer === true : (answer as TaskInfo).settledAt !== null;
+    return pollUntil(this.#context, { ask, isOver, forMs, signal })
+      .catch((error: unknown) => {
+        if (name === 'drained' && options.signal?.aborted) return false;
+        throw error;
+      })
+      .finally(unlink);
   }
 }
 

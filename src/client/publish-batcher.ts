@@ -1,5 +1,5 @@
 /**
- * The publish batcher combines the tasks of all topics into a few calls of `enqueueMany`.
+ * The publish batcher combines the tasks of all publishers and topics of a client into a few calls of `enqueueMany`.
  *
  * - **Order.** A topic is in at most one call at a time, so the queue gets its tasks in order. Topics take turns.
  * - **Exactly once.** Each call in flight has its own producer, which numbers the tasks. So a retry stores nothing twice.
@@ -25,6 +25,8 @@ interface Waiting {
   readonly text: string;
   readonly bytes: number;
   readonly addedAt: number;
+  /** Aborted when the task's publisher closes. */
+  readonly closing: AbortSignal;
   /** The trace context of the caller. */
   readonly context: Context;
   readonly resolve: (result: EnqueueResult) => void;
@@ -37,28 +39,32 @@ interface Backlog {
   readonly tasks: Fifo<Waiting>;
 }
 
+type BatcherContext = Pick<ClientContext, 'connection' | 'enqueueJson' | 'retryMs'>;
+
 export class PublishBatcher {
   /** The size of all tasks that have no result yet. */
   bytes = 0;
-  readonly #context: ClientContext;
+  readonly #context: BatcherContext;
   readonly #closing: AbortSignal;
   readonly #backlogs = new Map<string, Backlog>();
   readonly #turns = new Fifo<Backlog>();
   /** The producers without a call in flight, each with its next sequence number. */
   readonly #idle: Producer[] = [];
-  #calls = 0;
+  /** The tasks of each call in flight. */
+  readonly #calls = new Set<readonly Waiting[]>();
   #maxBytes = CALL_BYTES;
   #isScheduled = false;
 
   /** @param closing aborts all calls */
-  constructor(context: ClientContext, closing: AbortSignal) {
+  constructor(context: BatcherContext, closing: AbortSignal) {
     this.#context = context;
     this.#closing = closing;
   }
 
   /** Adds a task to a call at the end of this turn of the event loop, or later. @param text the task as JSON */
-  add(topic: string, text: string): Promise<EnqueueResult> {
+  add(topic: string, text: string, closing: AbortSignal): Promise<EnqueueResult> {
     return new Promise((resolve, reject) => {
+      closing.throwIfAborted();
       let backlog = this.#backlogs.get(topic);
       if (backlog === undefined) {
         backlog = { topic, tasks: new Fifo() };
@@ -66,10 +72,25 @@ export class PublishBatcher {
         this.#turns.push(backlog);
       }
       const bytes = Buffer.byteLength(text) + 1;
-      backlog.tasks.push({ text, bytes, addedAt: performance.now(), context: context.active(), resolve, reject });
+      backlog.tasks.push({
+        text,
+        bytes,
+        addedAt: performance.now(),
+        closing,
+        context: context.active(),
+        resolve,
+        reject,
+      });
       this.bytes += bytes;
       this.#schedule();
     });
+  }
+
+  /** Rejects the tasks of a publisher that has closed. Tasks that are in a call may still be stored. */
+  cancel(closing: AbortSignal): void {
+    for (const tasks of [...this.#calls, ...[...this.#backlogs.values()].map(({ tasks }) => tasks)]) {
+      for (const task of tasks) if (task.closing === closing) task.reject(closing.reason);
+    }
   }
 
   #schedule(): void {
@@ -77,7 +98,7 @@ export class PublishBatcher {
     this.#isScheduled = true;
     setImmediate(() => {
       this.#isScheduled = false;
-      while (this.#calls < CALLS && this.#turns.first !== undefined) void this.#call();
+      while (this.#calls.size < CALLS && this.#turns.first !== undefined) void this.#call();
     });
   }
 
@@ -85,7 +106,7 @@ export class PublishBatcher {
     const { batch, backlogs } = this.#nextBatch();
     const producer = this.#idle.pop() ?? { id: randomUUID(), sequence: 0 };
     let { id } = producer;
-    this.#calls++;
+    this.#calls.add(batch);
     try {
       if (batch.length > 0) await this.#send(batch, producer);
     } catch (error) {
@@ -94,7 +115,7 @@ export class PublishBatcher {
       for (const { reject } of batch) reject(error);
       if (isTransient(error)) this.#rejectOverdue(error);
     }
-    this.#calls--;
+    this.#calls.delete(batch);
     this.#idle.push({ id, sequence: producer.sequence + batch.length });
     for (const { bytes } of batch) this.bytes -= bytes;
     for (const backlog of backlogs) {
@@ -116,8 +137,12 @@ export class PublishBatcher {
       if (tasks.first !== undefined && !fits(tasks.first)) break;
       backlogs.push(this.#turns.shift());
       while (tasks.first !== undefined && fits(tasks.first)) {
-        bytes += tasks.first.bytes;
-        batch.push(tasks.shift());
+        const task = tasks.shift();
+        if (task.closing.aborted) this.bytes -= task.bytes;
+        else {
+          bytes += task.bytes;
+          batch.push(task);
+        }
       }
     }
     return { batch, backlogs };

@@ -9,10 +9,11 @@ import { toWire } from '../core/wire.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
 import { abortedBy } from './abort.ts';
 import type { ClientContext } from './context.ts';
-import { Drainable } from './drainable.ts';
+import { Drainable, type Parent } from './drainable.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
 import { noteResultWait } from './handler-scope.ts';
-import { PublishBatcher } from './publish-batcher.ts';
+import { pollUntil } from './long-poll-pool.ts';
+import type { PublishBatcher } from './publish-batcher.ts';
 import { type PublishCounts, type PublishManyOptions, publishAll } from './publish-many.ts';
 import type { AnyTopics, NameOf, PayloadOf, ResultOf, TopicName } from './topic-types.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
@@ -69,10 +70,16 @@ export class Publisher<T = AnyTopics> extends Drainable {
   /** Resolves when all payloads published so far are validated. */
   #checked: Promise<void> = Promise.resolve();
 
-  constructor(context: ClientContext, onClosed: () => void) {
-    super(context, onClosed);
+  constructor(context: ClientContext, parent: Parent, batcher: PublishBatcher) {
+    super(parent);
     this.#context = context;
-    this.#batcher = new PublishBatcher(context, this.closing);
+    this.#batcher = batcher;
+  }
+
+  override close(): void {
+    const isBusy = this.part.work() > 0;
+    super.close();
+    if (isBusy) this.#batcher.cancel(this.closing);
   }
 
   /**
@@ -157,7 +164,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
       if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
       const text = taskJson(topic, payload, options);
       if (!topics.isOpen) await this.#inOrder(topics.parse(topic, payload));
-      const answer = await this.#batcher.add(topic, text);
+      const answer = await this.#batcher.add(topic, text, this.closing);
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
       const { id, deduplicated, settled, replaced } = answer;
       const { metadata = {} } = options;
@@ -202,18 +209,10 @@ export class Publisher<T = AnyTopics> extends Drainable {
     }
   }
 
-  async #settled(topic: string, id: string, signal: AbortSignal): Promise<TaskInfo> {
-    const { backend, connection, resultPolls, retryMs } = this.#context;
-    for (let isFirst = true; ; isFirst = false) {
-      const { task, isEarly } = await resultPolls.take(signal, isFirst, async (waitMs) => {
-        const askedAt = performance.now();
-        const ask = () => backend.task(topic, id, { waitMs, signal });
-        const task = await connection.call(ask, { forMs: retryMs, signal });
-        return { task, isEarly: performance.now() - askedAt < waitMs / 2 };
-      });
-      if (task.settledAt !== null) return task;
-      if (isEarly) await connection.pauseBriefly(signal);
-    }
+  #settled(topic: string, id: string, signal: AbortSignal): Promise<TaskInfo> {
+    const ask = (waitMs: number) => this.#context.backend.task(topic, id, { waitMs, signal });
+    const isOver = ({ settledAt }: TaskInfo) => settledAt !== null;
+    return pollUntil(this.#context, { ask, isOver, forMs: Number.POSITIVE_INFINITY, signal });
   }
 }
 

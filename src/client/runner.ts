@@ -5,7 +5,7 @@ import { processing } from '../telemetry/spans.ts';
 import { HandlerHungError } from './attempt-errors.ts';
 import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
 import { UnrecoverableError } from './errors.ts';
-import { type HandlerScope, inHandlerScope } from './handler-scope.ts';
+import { type HandlerScope, handlerEnded, inHandlerScope } from './handler-scope.ts';
 
 /** What a handler has made of one task. */
 type Outcome = { readonly result: unknown } | { readonly error: unknown };
@@ -40,30 +40,42 @@ export interface RunnerHost extends Pick<DeliveryHost, 'report'> {
 }
 
 export class Runner {
-  /** The number of handlers that occupy a slot. */
-  running = 0;
   /** The number of handlers that have ignored their signal, and have not returned yet. */
   hung = 0;
   /** The number of settlements in flight for handlers that have returned. */
   settling = 0;
   readonly #host: RunnerHost;
+  /** The tasks of each handler that occupies a slot. */
+  readonly #running = new Set<readonly Delivery[]>();
   readonly #onSettled: (() => void)[] = [];
 
   constructor(host: RunnerHost) {
     this.#host = host;
   }
 
+  /** The number of handlers that occupy a slot. */
+  get running(): number {
+    return this.#running.size;
+  }
+
+  /** The tasks of those handlers, also the settled ones. */
+  get tasks(): readonly Delivery[] {
+    return [...this.#running].flat();
+  }
+
   /** Runs a handler and starts the settlements. Resolves when the slot is free, without waiting for them. Never rejects. */
   async run(tasks: readonly Delivery[], work: Work): Promise<void> {
     this.#host.beginWork();
-    this.running++;
+    this.#running.add(tasks);
     const spans = tasks.map(processing);
     // A batch has no single parent span.
     const call = tasks.length === 1 ? () => spans[0]!.run(() => work(tasks)) : () => work(tasks);
     const outcomes = await this.#untilHung(tasks, call);
-    this.running--;
+    this.#running.delete(tasks);
+    handlerEnded();
     for (const [index, task] of tasks.entries()) {
       const [span, outcome] = [spans[index]!, outcomes[index]!];
+      task.finish();
       if ('error' in outcome) span.end(outcome.error);
       else span.end();
       this.#host.beginWork();
@@ -97,12 +109,14 @@ export class Runner {
       const onHung = (): void => {
         state = 'hung';
         this.hung++;
-        const error = new HandlerHungError(ABORT_GRACE_MS, tasks[0]!.signal.reason);
-        this.#host.report(error, 'handler', tasks[0]!);
+        const aborted = tasks.find(({ isAborted }) => isAborted)!;
+        const error = new HandlerHungError(ABORT_GRACE_MS, aborted.signal.reason);
+        this.#host.report(error, 'handler', aborted);
         resolve(tasks.map(() => ({ error })));
       };
-      const onAbort = (): void => {
-        if (!tasks.some(({ isOpen }) => isOpen) && state === 'running' && !this.#host.closing.aborted)
+      const onClosed = (): void => {
+        const isAbandoned = !tasks.some(({ isOpen }) => isOpen) && tasks.some(({ isAborted }) => isAborted);
+        if (isAbandoned && state === 'running' && !this.#host.closing.aborted)
           timer ??= setTimeout(onHung, ABORT_GRACE_MS);
       };
       const onReturn = (outcomes: readonly Outcome[]): void => {
@@ -115,7 +129,7 @@ export class Runner {
         owner: this.#host.owner,
         work: () => (state === 'running' ? 1 + tasks.filter(({ hasEnded }) => !hasEnded).length : 0),
       };
-      for (const task of tasks) task.begin(onAbort);
+      for (const task of tasks) task.begin(onClosed);
       inHandlerScope(scope, call).then(onReturn, (error: unknown) => onReturn(tasks.map(() => ({ error }))));
     });
   }

@@ -3,6 +3,8 @@ import { jsonText } from '../core/json.ts';
 import type { Backend } from './backend.ts';
 import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';
+import type { ClientContext } from './context.ts';
+import type { KeeperOptions } from './lease-keeper.ts';
 import type { Nack } from './nack.ts';
 
 type Items = { readonly [K in keyof SettleRequest]-?: NonNullable<SettleRequest[K]>[number] };
@@ -23,25 +25,17 @@ export class Settlements {
   readonly #settlements = new Batcher<Entry, SettleItem>((entries) => this.#send(entries));
   readonly #extensions = new Batcher<Items['extend'], SettleItem>((extend) => this.#extend(extend));
 
-  /**
-   * Creates the batchers of one subscriber.
-   * @param retryMs how long to retry settlements
-   * @param extendForMs how long to retry extensions. This is shorter, because the worker abandons a lease at its end.
-   */
   constructor(
-    {
-      backend,
-      connection,
-      retryMs,
-    }: { readonly backend: Backend; readonly connection: Connection; readonly retryMs: number },
+    { backend, connection, retryMs }: ClientContext,
     closing: AbortSignal,
-    extendForMs: number,
+    { leaseMs, leadMs }: Pick<KeeperOptions, 'leaseMs' | 'leadMs'>,
   ) {
     this.#backend = backend;
     this.#connection = connection;
     this.#closing = closing;
-    this.#retryMs = retryMs;
-    this.#extendForMs = extendForMs;
+    // While the lease lasts, a settlement can still save finished work from running again. An extension helps only within the lead.
+    this.#retryMs = Math.max(retryMs, leaseMs);
+    this.#extendForMs = leadMs;
   }
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */

@@ -20,7 +20,8 @@ export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'p
   readonly maxRunMs?: number;
   /**
    * How many tasks to lease ahead of free slots. A prefetched task waits for this worker, even if another one is idle.
-   * Default: as many as the handlers of `run` finish in 100 milliseconds, and no tasks of topics with limits.
+   * The queue holds back tasks with a time-out, last attempts, and tasks of topics with limits, because waiting would use those
+   * up. Default: as many as the handlers of `run` finish in 100 milliseconds.
    */
   readonly prefetch?: number;
   /**
@@ -41,7 +42,7 @@ export interface RunOptions {
 export interface BatchOptions extends RunOptions {
   /** The maximum number of tasks in a batch, at most 1,000. Default: 100. */
   readonly size?: number;
-  /** How long the first task of a batch waits for the batch to fill, in milliseconds. Default: 50. */
+  /** How long the first task of a batch waits for the batch to fill, in milliseconds; at most a tenth of a task's time-out. Default: 50. */
   readonly waitMs?: number;
 }
 

@@ -4,10 +4,9 @@ import { untilAborted } from './abort.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
 import { Delivery, type DeliveryHost } from './delivery.ts';
-import { Drainable } from './drainable.ts';
+import { Drainable, type Parent } from './drainable.ts';
 import { handled, isRefusal, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
-import { trackScopesUntil } from './handler-scope.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { Presence } from './presence.ts';
 import { eachBatch, eachTask, Runner, type Work } from './runner.ts';
@@ -28,7 +27,10 @@ import { type WithUnits, withoutUnits } from './with-units.ts';
 
 /** The state of a worker's handlers, for a liveness probe. */
 export interface Health {
-  /** False while a subscriber has as many hung handlers as slots. Only a restart of the process ends them. */
+  /**
+   * False while a subscriber has as many hung handlers as slots. Only a restart of the process ends them. Also false after
+   * `run` has rejected, until that subscriber runs again or closes.
+   */
   readonly healthy: boolean;
   /** The number of handlers that occupy a slot. */
   readonly running: number;
@@ -55,10 +57,12 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
   #consumers = 0;
+  /** Whether the latest run has ended with an error. */
+  #hasFailed = false;
 
   /** Validates the topics and options. Leasing starts later. @throws QueueError `invalid-input`, `topic-invalid` */
-  constructor(context: ClientContext, topics: readonly string[], options: SubscriberOptions, onClosed: () => void) {
-    super(context, onClosed, true);
+  constructor(context: ClientContext, parent: Parent, topics: readonly string[], options: SubscriberOptions) {
+    super(parent, true);
     if (topics.length === 0) throw invalid('/topics', topics, 'at least one topic', '["mail/welcome", "crawl/*"]');
     for (const topic of topics) context.topics.check(topic);
     const settings = subscriberSettings(topics, options);
@@ -72,7 +76,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         ? null
         : new Presence(context.backend, worker, settings.returnAfterMs, onLeaseError);
     const leadMs = Math.min(context.requestTimeoutMs + SPARE_MS, leaseMs / 2);
-    const settlements = new Settlements(context, closing, leadMs);
+    const settlements = new Settlements(context, closing, { leaseMs, leadMs });
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const host: DeliveryHost = {
       settlements,
@@ -96,7 +100,6 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       },
       onLeaseError,
     });
-    trackScopesUntil(closing);
     closing.addEventListener('abort', () => {
       for (const delivery of this.#fetcher.abort()) delivery.abandon(closing.reason);
       this.#updatePresence();
@@ -106,8 +109,10 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         'drained',
         'The worker is stopping, and its drain has reached the deadline.',
       );
-      for (const delivery of this.#fetcher.abort()) delivery.interrupt(reason);
+      for (const delivery of new Set([...this.#fetcher.abort(), ...this.#runner.tasks])) delivery.interrupt(reason);
     });
+    parent.parts.add(this);
+    this.followParent();
   }
 
   /**
@@ -136,11 +141,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     return handled(this.#run(eachBatch(handler as BatchHandler<Task>), settings));
   }
 
-  /** Tells whether the handlers of `run` and `runBatch` hang. */
+  /** Tells whether `run` and `runBatch` can work. */
   health(): Health {
     const { running, hung } = this.#runner;
     const slots = [...this.#runs].reduce((sum, { settings }) => sum + settings.concurrency, 0);
-    return { healthy: hung < Math.max(1, slots), running, hung };
+    return { healthy: !this.#hasFailed && hung < Math.max(1, slots), running, hung };
   }
 
   /**
@@ -207,12 +212,14 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     const leave = this.#enter();
     const slots = new Slots({ fetcher: this.#fetcher, runner: this.#runner, prepare: this.#prepare }, work, settings);
     this.#runs.add(slots);
+    this.#hasFailed = false;
     try {
       await untilAborted(slots.run(), this.closing);
     } catch (error) {
       this.#runs.delete(slots);
       // After close(), run() resolves without waiting for running handlers.
-      if (!this.isClosed) throw error;
+      this.#hasFailed = !this.isClosed;
+      if (this.#hasFailed) throw error;
     } finally {
       leave();
     }

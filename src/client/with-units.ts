@@ -30,6 +30,8 @@ function plainValue(name: string, value: unknown): unknown {
     if (Number.isNaN(value.getTime())) throw invalid(`/${name}`, String(value), 'a time', 'new Date(2030, 0, 31)');
     return value.getTime();
   }
+  // A delay with random jitter has a fraction.
+  if (typeof value === 'number' && name === 'delayMs') return Math.ceil(value);
   if (typeof value !== 'string' || !(name.endsWith('Ms') || name === 'rate')) return value;
   const parsed = name === 'rate' ? parseRate(value) : parseDuration(value);
   if (parsed !== null) return parsed;

@@ -6,6 +6,7 @@ import {
   AttemptEndedError,
   HandlerHungError,
   QueueError,
+  RetryAfterError,
   type Task,
   UnrecoverableError,
 } from '../../src/client/index.ts';
@@ -226,4 +227,51 @@ it.each([
   await queue.drained('t');
   expect(queue.status()).toMatchObject({ delivered: 20, succeeded: 20 });
   expect(Math.min(refused, 1)).toBe(refusedAtLeast);
+});
+
+it.each(['timed-out', 'drained'])('a handler that settles its task and then hangs loses its slot: %s', async (code) => {
+  const { connect, queue, told } = await startWorld('in process');
+  await queue.enqueue('t', { payload: 1 });
+  const client = connect();
+  await client.subscriber('t', code === 'drained' ? {} : { maxRunMs: 200 }).run(async (task) => {
+    await task.success();
+    void client.drain({ timeoutMs: code === 'drained' ? 0 : 3_600_000 });
+    await new Promise(() => {});
+  });
+  await client.drain();
+  expect(told).toMatchObject([{ error: { name: 'HandlerHungError', cause: { code } } }]);
+});
+
+it('a task with a time-out is not prefetched, because waiting would use the time up', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(3, { maxRunMs: 60_000 }));
+  for await (const _ of connect().subscriber('t', { prefetch: 5 })) {
+    expect(queue.status()).toMatchObject({ leased: 1 });
+    break;
+  }
+});
+
+it('a worker is unhealthy once the queue has refused its run', async () => {
+  const client = (await startWorld('in process')).connect();
+  const subscriber = client.subscriber('t', { maxPerTopic: -1 });
+  await expect(subscriber.run(() => {})).rejects.toMatchObject({ code: 'invalid-input' });
+  expect(client.health().healthy).toBe(false);
+  subscriber.close();
+  expect(client.health().healthy).toBe(true);
+});
+
+it('a wait for a result tells the error, also of a thrown value that has no JSON text', async () => {
+  const client = (await startWorld('in process')).connect();
+  const response: Record<string, unknown> = { status: 502 };
+  response.request = { response };
+  void client.subscriber('t').run(({ payload }) => {
+    throw payload ? Object.assign(new RangeError('too far'), { code: 'E_FAR' }) : response;
+  });
+  const run = async (payload: boolean) => (await client.publisher().publish('t', payload, { maxAttempts: 1 })).result();
+  await expect(run(true)).rejects.toMatchObject({ error: { name: 'RangeError', code: 'E_FAR' } });
+  await expect(run(false)).rejects.toMatchObject({ reason: expect.stringContaining('status: 502') });
+});
+
+it('a retry takes a duration, or a delay with a fraction', () => {
+  expect([new RetryAfterError('5m').ms, new RetryAfterError(1_500.5).ms]).toEqual([300_000, 1_501]);
 });

@@ -99,6 +99,16 @@ it('a task fails if the queue refuses a settlement that its handler did not awai
   await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
   void connect()
     .subscriber('t')
-    .runBatch((tasks) => void tasks[0]!.snooze(1_500.5), { size: 1 });
+    .runBatch((tasks) => void tasks[0]!.snooze(-1), { size: 1 });
   expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
+});
+
+it('a task with a time-out does not spend it waiting for its batch to fill', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', [{ payload: 0 }, { payload: 1, maxRunMs: 3_000, maxAttempts: 1 }]);
+  void connect()
+    .subscriber('t')
+    .runBatch(() => {}, { waitMs: 60_000 });
+  await queue.drained('t');
+  expect(queue.status()).toMatchObject({ delivered: 2, succeeded: 2 });
 });

@@ -5,7 +5,6 @@ import {
   Client,
   ClientClosedError,
   ClientDrainingError,
-  type ClientOptions,
   ConnectionError,
   type DrainOptions,
   DrainTimeoutError,
@@ -367,19 +366,19 @@ it('tasks that a lease call returns after close() are released', async () => {
 });
 
 /** Starts a drain of a worker with one task, which ends when the server has become unreachable. */
-async function drainInOutage(options: ClientOptions, drainOptions: DrainOptions) {
+async function drainInOutage(leaseMs: number, drainOptions: DrainOptions) {
   const server = await startServer();
   const proxy = new TcpProxy(new URL(server.url).host);
   const port = await proxy.listen();
   const failed = deferred<void>();
-  const client = new Client(`http://127.0.0.1:${port}`, { onError: () => failed.resolve(), ...options });
+  const client = new Client(`http://127.0.0.1:${port}`, { onError: () => failed.resolve(), retryMs: 0 });
   onTestFinished(async () => {
     client.close();
     await Promise.all([proxy.close(), server.close()]);
   });
   const { id } = await client.publisher().publish('mail', 1);
   const [begun, isDown] = [deferred<void>(), deferred<void>()];
-  void client.subscriber('mail').run(() => {
+  void client.subscriber('mail', { leaseMs }).run(() => {
     begun.resolve();
     return isDown.promise;
   });
@@ -393,8 +392,8 @@ async function drainInOutage(options: ClientOptions, drainOptions: DrainOptions)
   return { drained, task: () => server.queue.task('mail', id), restore: () => Object.assign(proxy, { target }) };
 }
 
-it('a drain outlasts an outage of the server', async () => {
-  const { drained, task, restore } = await drainInOutage({}, { timeoutMs: HOUR_MS });
+it('a drain outlasts an outage of the server, also if retryMs is short', async () => {
+  const { drained, task, restore } = await drainInOutage(HOUR_MS, { timeoutMs: HOUR_MS });
   expect(await stands(drained)).toBe('pending');
   restore();
   await drained;
@@ -402,12 +401,12 @@ it('a drain outlasts an outage of the server', async () => {
 });
 
 it.each([
-  ['retryMs', { retryMs: 0 }, HOUR_MS, ConnectionError],
-  ['its deadline', {}, 0, DrainTimeoutError],
-])('a drain rejects if the outage outlasts %s', async (_, options, timeoutMs, type) => {
-  const { drained, task } = await drainInOutage(options, { timeoutMs });
+  ['the lease', 1_500, HOUR_MS, ConnectionError],
+  ['its deadline', HOUR_MS, 0, DrainTimeoutError],
+])('a drain rejects if the outage outlasts %s', async (_, leaseMs, timeoutMs, type) => {
+  const { drained, task } = await drainInOutage(leaseMs, { timeoutMs });
   await expect(drained).rejects.toThrow(type);
-  expect(await task()).toMatchObject({ state: 'leased' });
+  expect(await task()).toMatchObject({ attempt: 1, settledAt: null });
 });
 
 it('a drain without work needs no connection', async () => {
@@ -444,4 +443,25 @@ it('a queue in this process that is stopped ends runs and waits', async () => {
   await expect(run).rejects.toMatchObject({ code: 'shutting-down' });
   await expect(result).rejects.toMatchObject({ code: 'shutting-down' });
   expect(performance.now() - stoppedAt).toBeLessThan(5_000);
+});
+
+it('a publisher that closes rejects only its own publishes, and sends no more of them', async () => {
+  const [sent, answer] = [deferred<void>(), deferred<void>()];
+  const { queue, client } = await startTapped((queue) => ({
+    enqueueMany: async (tasks, options) => {
+      sent.resolve();
+      await answer.promise;
+      return queue.enqueueMany(tasks, options);
+    },
+  }));
+  const [leaving, staying] = [client.publisher(), client.publisher()];
+  const inCall = leaving.publish('t', 'in a call');
+  await sent.promise;
+  const [waiting, other] = [leaving.publish('t', 'waiting'), staying.publish('t', 'other')];
+  leaving.close();
+  for (const publish of [inCall, waiting]) await expect(publish).rejects.toThrow(ClientClosedError);
+  const drained = client.drain();
+  answer.resolve();
+  await Promise.all([other, drained]);
+  expect(await queue.lease({ max: 9 })).toMatchObject([{ payload: 'in a call' }, { payload: 'other' }]);
 });

@@ -5,7 +5,7 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually } from '../http/support/server.ts';
 import { startTapped } from './support/queue.ts';
 
-it('publishes arrive in their order, also if a call is slow', async () => {
+it('publishes arrive in their order, also if a call is slow and each has its own publisher', async () => {
   const seen: unknown[] = [];
   const { client } = await startTapped((queue) => ({
     enqueueMany: async (tasks, options) => {
@@ -14,8 +14,8 @@ it('publishes arrive in their order, also if a call is slow', async () => {
       return queue.enqueueMany(tasks, options);
     },
   }));
-  const [publisher, all] = [client.publisher(), [...Array(600).keys()]];
-  await Promise.all(all.map((index) => publisher.publish('t', index)));
+  const all = [...Array(1_600).keys()];
+  await Promise.all(all.map((index) => client.publisher().publish('t', index)));
   expect(seen).toEqual(all);
 });
 

@@ -3,6 +3,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { HTTP_OPERATIONS, OPERATIONS } from '../../src/api/operations/index.ts';
 import { Client, ClientClosedError } from '../../src/client/index.ts';
 import { serverForTest } from '../http/support/server.ts';
+import { startProxy } from './support/proxy.ts';
 import { onBoth, stands, startWorld } from './support/queue.ts';
 
 onBoth('operations', (start) => {
@@ -70,4 +71,24 @@ it('a client without an address takes EBBMARK_URL', async () => {
   vi.unstubAllEnvs();
   onTestFinished(() => client.close());
   expect(await client.me()).toMatchObject({ requiresKeys: false });
+});
+
+it('a wait keeps its time-out, however many others go on', async () => {
+  const client = (await startWorld('over HTTP')).connect();
+  const { id } = await client.publisher().publish('t', 1);
+  const others = Array.from({ length: 40 }, () => client.drained('t'));
+  expect(await client.drained('t', { timeoutMs: 50 })).toBe(false);
+  expect(await client.task('t', id, { waitMs: 50 })).toMatchObject({ state: 'ready' });
+  await client.cancel('t', id);
+  expect(await Promise.all(others)).toEqual(Array(40).fill(true));
+});
+
+it('calls that wait for a connection fail with the calls before them, and not one after the other', async () => {
+  const proxy = await startProxy((await serverForTest()).url);
+  proxy.hold();
+  const client = new Client(proxy.url, { retryMs: 0, requestTimeoutMs: 200 });
+  onTestFinished(() => client.close());
+  const outcomes = await Promise.allSettled(Array.from({ length: 100 }, () => client.topics()));
+  expect(outcomes).toMatchObject(Array(100).fill({ reason: { name: 'ConnectionError' } }));
+  expect(proxy.connections).toBeLessThanOrEqual(8);
 });

@@ -5,20 +5,23 @@ import net from 'node:net';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { proxyFor } from '../../src/client/forward-proxy.ts';
 import { Client, type ClientOptions } from '../../src/client/index.ts';
-import { serverForTest, type TestServer } from '../http/support/server.ts';
+import { eventually, serverForTest, type TestServer } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
 
 /** Starts a proxy that passes requests and tunnels on to a server, whatever host they name. */
-async function startProxy({ port }: TestServer, statusFor: (bytes: number) => number | null = () => null) {
+async function startProxy(
+  { port }: TestServer,
+  statusFor: (bytes: number, path: string) => number | null = () => null,
+) {
   const seen: http.IncomingMessage[] = [];
   const proxy = http.createServer((request, response) => {
     seen.push(request);
-    const status = statusFor(Number(request.headers['content-length'] ?? 0));
+    const status = statusFor(Number(request.headers['content-length'] ?? 0), request.url!);
     if (status !== null) return void request.resume().once('end', () => response.writeHead(status).end('<html>'));
     const { method, headers, url } = request;
     const options = { port, method, path: new URL(url!, 'http://x').pathname, agent: false };
     const passed = http.request({ ...options, headers: { ...headers, host: `127.0.0.1:${port}` } }, (answer) =>
-      answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+      answer.pipe(response.writeHead(answer.statusCode!, { ...answer.headers, server: 'nginx' })),
     );
     request.pipe(passed);
   });
@@ -71,6 +74,28 @@ it.each([
   const { host, seen } = await startProxy(await serverForTest(), () => status);
   await expect(connect(`http://${host}`).publisher().publish('mail', 1)).rejects.toMatchObject({ code });
   expect(seen).toHaveLength(1);
+});
+
+it('a worker outlasts a 403 of a proxy, to a lease call and to a settlement', async () => {
+  const server = await serverForTest();
+  const blocked = new Set(['/v1/leases', '/v1/leases/settle']);
+  const { host } = await startProxy(server, (_, path) => (blocked.delete(path) ? 403 : null));
+  const client = connect(`http://${host}`, { onError: () => {} });
+  void client.subscriber('mail').run(({ attempt }) => attempt);
+  expect(await (await client.publisher().publish('mail', 1)).result()).toBe(1);
+});
+
+it('a drain lets a young lease call end by itself, because a proxy drops the answer after a half-close', async () => {
+  const server = await serverForTest();
+  const { host } = await startProxy(server);
+  const client = connect(`http://${host}`);
+  await client.me();
+  void client.subscriber('mail').run(() => {});
+  await eventually(() => server.queue.status().waiting === 1);
+  const drained = client.drain();
+  await server.queue.enqueue('mail', { payload: 1 });
+  await drained;
+  expect(server.queue.status()).toMatchObject({ leased: 0 });
 });
 
 it('sends plain requests to HTTP_PROXY', async () => {

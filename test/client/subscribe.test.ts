@@ -149,7 +149,10 @@ onBoth('a handler', (start) => {
       undefined: [undefined, 'undefined'],
       'an object': [{ code: 7 }, '{"code":7}'],
       'an object without a prototype': [Object.assign(Object.create(null), { error: 'x' }), '{"error":"x"}'],
-      'an object that throws as text': [{ toJSON: refuse, toString: refuse }, 'a value without a text form'],
+      'an object that throws as text': [
+        { toJSON: refuse, toString: refuse },
+        '{ toJSON: [Function: refuse], toString: [Function: refuse] }',
+      ],
       'a proxy that throws': [hostile, 'a value without a text form'],
       'an error with a number for a message': [Object.assign(new Error(), { message: 404 }), '404'],
       'an error with an object for a message': [Object.assign(new Error(), { message: { code: 7 } }), '{"code":7}'],
