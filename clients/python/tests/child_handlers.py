@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import subprocess
 import sys
+import time
 
 from ebbmark import Task
 
@@ -14,6 +16,11 @@ def handle(task: Task[str]) -> int:
         helper = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(1000)"])
         task.save_progress([os.getpid(), helper.pid])
         sum(range(10**10))  # Holds the global lock for minutes.
+    if task.payload == "forks":
+        with multiprocessing.get_context("fork").Pool(1) as pool:
+            pool.map(abs, [1])
+            pool.apply_async(time.sleep, (1000,))
+            pool.apply_async(abs, (1,)).wait(0.1)
     if task.payload == "crashes":
         os._exit(7)
     if task.payload == "raises":

@@ -165,6 +165,8 @@ class Proxy:
 
     def __init__(self, port: int) -> None:
         self._port = port
+        self.half_closes = 0
+        """How often a client has closed its sending half."""
         self._sockets: set[socket.socket] = set()
         self._answers = threading.Event()
         self._answers.set()
@@ -213,6 +215,7 @@ class Proxy:
                 if gate is not None:
                     gate.wait()
                 target.sendall(data)
+            self.half_closes += gate is None
             target.shutdown(socket.SHUT_WR)
         except OSError:
             _shut(source)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 from support import PATIENCE, Proxy, eventually, in_background
 
-from ebbmark import AttemptEndedError, Client, NewTask, Task, TaskFailedError, UnrecoverableError
+from ebbmark import AttemptEndedError, Client, NewTask, QueueError, Task, TaskFailedError, UnrecoverableError
 
 ENDINGS: dict[str, Callable[[Client, Task], object]] = {
     "cancelled": lambda client, task: client.cancel(task.topic, task.id),
@@ -53,8 +53,9 @@ def test_a_worker_that_is_cut_off_loses_its_lease(proxy: Proxy, topic: str) -> N
 
 
 def test_hung_handlers_are_reported_and_replaced_up_to_a_bound(
-    client: Client, topic: str, caplog: pytest.LogCaptureFixture
+    client: Client, topic: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("ebbmark._worker._SPARE_SLOTS", 1)
     may_end = threading.Event()
     subscriber = client.subscriber(topic)
 
@@ -181,3 +182,40 @@ def test_a_batch_waits_to_become_full(client: Client, topic: str) -> None:
         first = client.publisher().publish(topic, 1)
         eventually(lambda: client.task(topic, first.id).state == "leased")
         assert client.publisher().publish(topic, 2).result() == first.result() == 2
+
+
+def test_a_task_does_not_spend_its_time_out_waiting_for_a_batch(client: Client, topic: str) -> None:
+    client.publisher().publish(topic, 1)
+    published = client.publisher().publish(topic, 2, max_run=3, max_attempts=1)
+    with in_background(client, lambda: client.subscriber(topic).run_batch(lambda _: None, wait=3600)):
+        assert published.result() is None
+
+
+def test_a_handler_that_settles_and_then_hangs_loses_its_slot(client: Client, topic: str) -> None:
+    may_end = threading.Event()
+
+    def handle(task: Task[str]) -> None:
+        task.success()
+        if task.payload == "hangs":
+            may_end.wait()
+
+    client.publisher().publish(topic, "hangs")
+    with in_background(client, client.subscriber(topic, max_run=0.5).run, handle):
+        eventually(lambda: client.health().hung == 1)
+        assert client.drained(topic)
+        may_end.set()
+
+
+def test_a_client_is_unhealthy_once_the_server_has_refused_its_worker(client: Client, topic: str) -> None:
+    with pytest.raises(QueueError, match="maxPerTopic"):
+        client.subscriber(topic, max_per_topic=-1).run(lambda task: None)
+    assert not client.health().healthy
+
+
+def test_a_batch_that_is_not_full_ends_no_lease_call(client: Client, proxy: Proxy, topic: str) -> None:
+    """A reverse proxy would take that for an abort, and drop the tasks that are on their way."""
+    worker = Client(proxy.url)
+    with worker, in_background(worker, lambda: worker.subscriber(topic).run_batch(lambda _: None, wait=0.05)):
+        for number in range(3):
+            client.publisher().publish(topic, number).result()
+        assert proxy.half_closes == 0

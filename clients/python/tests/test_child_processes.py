@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 import subprocess
 from pathlib import Path
 
@@ -29,6 +30,11 @@ def test_a_child_serves_tasks_until_it_crashes_or_its_attempt_ends(client: Clien
             run("raises")
         assert caught.value.error is not None and "child_handlers.py" in (caught.value.error.stack or "")
         assert run("works") == first != os.getpid()
+        assert run("forks") == first
+        assert isinstance(first, int)
+        os.kill(first, signal.SIGKILL)
+        eventually(lambda: not is_alive(first))
+        assert run("works") != first, "a process that dies while it is idle fails no task"
         with pytest.raises(TaskFailedError, match="process ended with exit code 7"):
             run("crashes")
         id = client.publisher().publish(topic, "computes").id

@@ -185,3 +185,15 @@ def test_a_handler_cannot_wait_for_itself(client: Client, topic: str) -> None:
 
     client.subscriber(topic).run(handle)
     assert published.result() == "ended"
+
+
+def test_a_settlement_outlasts_a_short_retry_for(client: Client, proxy: Proxy, topic: str) -> None:
+    published = client.publisher().publish(topic, 1)
+    with Client(proxy.url, retry_for=0, timeout=1) as worker, ThreadPoolExecutor() as pool:
+        task = worker.subscriber(topic).next_task()
+        proxy.hold()
+        settling = pool.submit(task.success, "sent")
+        assert published.result() == "sent"
+        eventually(lambda: worker._use().link._failures or settling.done())
+        proxy.release()
+        settling.result()

@@ -5,7 +5,9 @@ from __future__ import annotations
 import enum
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -132,3 +134,29 @@ def test_typed_topics_rebuild_their_classes(client: Client, topic: str) -> None:
     client.publisher().publish(f"{topic}/third", {"price": 1}, priority=9)
     with pytest.raises(TypeError, match="size"):
         _ = client.subscriber(Topic(f"{topic}/third", payload=Line)).next_task().payload
+
+
+@dataclass
+class Payment:
+    at: datetime
+    day: date
+    id: UUID
+    amounts: list[Decimal]
+
+
+class Customer(pydantic.BaseModel, strict=True, extra="forbid"):
+    user_id: int = pydantic.Field(alias="userId")
+    since: datetime
+
+
+@pytest.mark.parametrize(
+    "payload", [Payment(LATER, LATER.date(), uuid4(), [Decimal("1.10")]), Customer(userId=1, since=LATER)]
+)
+def test_dates_ids_and_aliases_arrive_unchanged(client: Client, topic: str, payload: object) -> None:
+    typed: Topic[object, object] = Topic(topic, payload=type(payload))
+    client.publisher().publish(typed, payload)
+    assert client.subscriber(typed).next_task().payload == payload
+
+
+def test_a_topic_that_never_had_a_task_is_drained(client: Client, topic: str) -> None:
+    assert client.drained(topic)

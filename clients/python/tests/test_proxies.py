@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import pytest
 import trustme
-from support import Server, server_of_its_own
+from support import Server, in_background, server_of_its_own
 
 from ebbmark import Client, NewTask, QueueError, ServerUnreachableError, Task
 
@@ -24,7 +24,9 @@ LOGIN = "Basic YWRhOnNlY3JldA=="
 
 
 @contextmanager
-def http_proxy(port: int, *, max_bytes: int = 2**20, login: str | None = None) -> Iterator[tuple[str, list[str]]]:
+def http_proxy(
+    port: int, *, max_bytes: int = 2**20, login: str | None = None, blocks_once: tuple[str, ...] = ()
+) -> Iterator[tuple[str, list[str]]]:
     """A forward and reverse proxy for one server. Yields its host and port, and the request lines that it has seen."""
     seen: list[str] = []
 
@@ -34,6 +36,8 @@ def http_proxy(port: int, *, max_bytes: int = 2**20, login: str | None = None) -
             body = self.rfile.read(int(self.headers.get("content-length", 0)))
             if self.headers["proxy-authorization"] != login:
                 self.send_error(407)
+            elif self.path in blocks_once and seen.count(self.requestline) == 1:
+                self.send_error(403)
             elif len(body) > max_bytes:
                 self.send_error(413)
             elif self.command == "CONNECT":
@@ -93,6 +97,13 @@ def test_calls_that_a_proxy_finds_too_large_are_split(client: Client, server: Se
         behind_proxy.subscriber(topic).run_batch(echo, size=20, wait=60)
     tasks = client.tasks(topic).tasks
     assert [(task.payload[0], task.attempt, task.result) for task in tasks] == [(n, 1, text) for n in range(20)]
+
+
+def test_a_worker_outlasts_a_403_of_a_proxy(client: Client, server: Server, topic: str) -> None:
+    with http_proxy(server.port, blocks_once=("/v1/leases", "/v1/leases/settle")) as (address, _):
+        worker = Client(f"http://{address}")
+        with worker, in_background(worker, worker.subscriber(topic).run, lambda task: task.attempt):
+            assert client.publisher().publish(topic, 1).result(60) == 1
 
 
 def test_http_proxy(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:

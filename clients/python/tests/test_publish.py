@@ -75,7 +75,7 @@ def test_bytes_and_objects_as_payload(client: Client, topic: str) -> None:
     class Model:
         """As pydantic's models have it."""
 
-        def model_dump(self, mode: str) -> dict[str, str]:
+        def model_dump(self, mode: str, **_: bool) -> dict[str, str]:
             return {"mode": mode}
 
     publisher, subscriber = client.publisher(), client.subscriber(topic)

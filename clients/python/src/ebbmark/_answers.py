@@ -11,16 +11,18 @@ from ._http_parser import Answer
 
 _PROXY_REFUSALS = {401: "unauthenticated", 403: "forbidden", 407: "unauthenticated", 413: "body-too-large"}
 """A proxy would give these answers again. Any other one may pass, as the 404 of an ingress during a deployment does."""
+_WORKER_REFUSALS = {413: "body-too-large"}
+"""One 403 of a firewall must neither end a worker, nor make dead letters of its finished tasks."""
 
 
-def content_of(answer: Answer, address: Address) -> Any:
+def content_of(answer: Answer, address: Address, is_of_worker: bool) -> Any:
     """The JSON value of a successful answer; None if it is empty. Raises QueueError or ServerUnreachableError."""
     content = _json_of(answer.body)
     if answer.status < 300 and (content is not None or not answer.body):
         return content
     if error := _problem_of(content):
         raise error
-    if code := _PROXY_REFUSALS.get(answer.status):
+    if code := (_WORKER_REFUSALS if is_of_worker else _PROXY_REFUSALS).get(answer.status):
         raise queue_error(code, f"A proxy in front of {address} refused the call with status {answer.status}")
     may_have_arrived = not 300 <= answer.status < 500
     raise ServerUnreachableError(str(address), f"answered {answer.status}, and not as Ebbmark does", may_have_arrived)

@@ -73,7 +73,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
             loop.call_soon_threadsafe(cancel_if_abandoned)
 
     loop = asyncio.get_running_loop()
-    slot.tasks = tasks
+    slot.tasks, slot.leases = tasks, leases
     # A task of its own gives the handler its own context, and its own cancellation.
     handling = loop.create_task(handle())
     for task in tasks:

@@ -53,7 +53,8 @@ class BaseClient:
         key: the API key, if the server asks for one. Without one: EBBMARK_KEY, or the file that EBBMARK_KEY_FILE names.
         timeout: how long the server may take to answer, in seconds, beyond the time that a call waits for something.
         retry_for: how long the client repeats a call, from its first failure on, while the server cannot be reached or
-            is busy. Subscribers try for as long as they live. The server recognises a repeated publish for a day.
+            is busy. Subscribers try to lease for as long as they live, and to settle for at least their `lease_time`.
+            The server recognises a repeated publish for a day.
         ssl_context: for an https address, if the system's CA certificates are not enough.
 
         Raises QueueError `invalid-input`.
@@ -69,6 +70,8 @@ class BaseClient:
         )
         self._core: Core | None = None
         self._workers: weakref.WeakSet[Worker] = weakref.WeakSet()
+        self._has_failed = False
+        """Whether a worker has ended with an error, and none has started since."""
         self._is_draining = False
         self._is_closed = False
 
@@ -92,7 +95,8 @@ class BaseClient:
 
     def health(self) -> Health:
         """The handlers of all subscribers of this client, for a liveness probe. Any thread may call this."""
-        return health_of(self._live_workers())
+        health = health_of(self._live_workers())
+        return health._replace(healthy=health.healthy and not self._has_failed)
 
     def _live_workers(self) -> list[Worker]:
         with _engine.starting():
@@ -226,6 +230,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         worker = Worker(self, concurrency, size, wait)
         with _engine.starting():
             self._client._workers.add(worker)
+            self._client._has_failed = False
         return worker
 
     def _run_in_processes(self, worker: Worker, handler: Callable[[Task[Any]], object]) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._call import Call
 from ._convert import from_json
-from ._errors import ClientClosedError, ResultTimeoutError, TaskFailedError, may_have_been_done, queue_error
+from ._errors import ClientClosedError, QueueError, ResultTimeoutError, TaskFailedError, may_have_been_done, queue_error
 from ._link import pause_after, rest
 from ._topic import AnyTopic, Topic
 from .models import TaskInfo, TaskPage
@@ -61,7 +61,13 @@ class Calls:
         return from_json(topic.result, task.result)
 
     async def drained(self, topic: AnyTopic, timeout: float | None) -> bool:
-        return await self._track(self._poll("/v1/topics/{}", [topic], "drainedWaitMs", "drained", timeout)) is not None
+        try:
+            answer = await self._track(self._poll("/v1/topics/{}", [topic], "drainedWaitMs", "drained", timeout))
+        except QueueError as error:
+            if error.code == "topic-not-found":
+                return True
+            raise
+        return answer is not None
 
     async def _send(self, call: Call) -> Any:
         core, target, content = self._core, call.target(), call.content()
@@ -80,6 +86,9 @@ class Calls:
         deadline = math.inf if timeout is None else loop.time() + timeout
 
         async def poll() -> Any:
+            # An answer that is ready must not wait for a turn.
+            if self._turns.locked() and (answer := await self._send(Call("GET", path, params, {option: 0})))[until]:
+                return answer
             while True:
                 async with self._turns:
                     asked_at = loop.time()

@@ -90,6 +90,11 @@ class ChildProcess:
 
     def _handle(self, tasks: list[Task[Any]]) -> None:
         (task,) = tasks
+        if self._child is not None and not self._child[0].is_alive():
+            # The process has died while it was idle, which is no failure of this task.
+            self._kill()
+            task.release()
+            return
         self._send((task._wire, task._payload_type))
         while (settlement := self._receive(lambda: task.signal.reason)) is not None:
             self._send(task._settler.settle(*settlement).exception())
@@ -163,6 +168,9 @@ def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
     # A terminal or systemd signals all processes of a worker. The parent decides when this one ends.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _number, _frame: None)
+    if sys.platform != "win32":
+        # A `multiprocessing.Pool` of the handler ends its processes with SIGTERM.
+        os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
     _die_with_parent()
     with contextlib.suppress(EOFError, ConnectionError):
         while True:

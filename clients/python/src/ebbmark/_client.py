@@ -198,7 +198,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
         all tasks fail that it has not settled itself.
 
-        wait: how many seconds a batch that has its first task waits to become full.
+        wait: how many seconds a batch that has its first task waits to become full; at most a tenth of a time-out.
         """
         base.check_plain(handler)
         run_in_threads(self._worker(concurrency, size, wait), lambda: nullcontext(lambda: handler))

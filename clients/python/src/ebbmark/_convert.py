@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import json
 import re
 import sys
 import types
 from collections.abc import Mapping, Sequence
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal, InvalidOperation
 from functools import lru_cache
 from typing import Any, Union, get_args, get_origin, get_type_hints
+from uuid import UUID
 
 from ._json import decode_content
 
@@ -70,17 +73,30 @@ def _instance(kind: Any, value: Any) -> Any:
     if kind is float:
         # The server writes 20.0 as 20.
         return float(value) if isinstance(value, int) else value
+    if kind in (datetime, date, UUID, Decimal) and isinstance(value, str):
+        return _parse(kind, value)
     if kind is datetime:
         return time_of(value)
     if kind is timedelta:
         return timedelta(milliseconds=value)
     if issubclass(kind, enum.Enum):
         return kind(value)
-    if hasattr(kind, "model_validate"):
-        return kind.model_validate(value)
+    if hasattr(kind, "model_validate_json"):
+        # A strict model takes the text of a date only from JSON.
+        return kind.model_validate_json(json.dumps(value))
     if hasattr(kind, "__struct_fields__"):
         return sys.modules["msgspec"].convert(value, kind)
     return _dataclass(kind, value) if hasattr(kind, "__dataclass_fields__") else value
+
+
+def _parse(kind: Any, text: str) -> Any:
+    if kind in (datetime, date):
+        # JavaScript writes a Z, which Python 3.10 does not read.
+        return kind.fromisoformat(re.sub("Z$", "+00:00", text))
+    try:
+        return kind(text)
+    except InvalidOperation:
+        raise ValueError(f"{text!r} is not a decimal number") from None
 
 
 def _dataclass(kind: Any, value: Any) -> Any:

@@ -61,6 +61,8 @@ class Core:
         self.is_draining = is_draining
         self.is_closed = is_closed
         self.retry_for = options.retry_for
+        self.settle_for = options.retry_for
+        """At least the longest lease time: so long can a settlement save finished work from running again."""
         self._http = Http(options.address, options.proxy, options.key, options.tls, options.timeout)
         self._publishes = PublishBatcher(self)
         self._in_hand = 0
@@ -83,7 +85,7 @@ class Core:
     ) -> Any:
         """Returns what the answer holds; None if the server had nothing more to say after `stop`."""
         answer = await self._http.call(method, path, body, waits=waits, stop=stop)
-        return None if answer is None else content_of(answer, self._http.address)
+        return None if answer is None else content_of(answer, self._http.address, path.startswith("/v1/leases"))
 
     async def ask(self, method: str, path: str, body: object = None, waits: float = 0) -> Any:
         """Makes a call that is safe to repeat, and repeats it while the server cannot be reached or is busy."""
@@ -112,7 +114,7 @@ class Core:
             places.append((item.kind, len(texts)))
             texts.append(item.text)
         # A settlement that is repeated is answered as the first one was.
-        answer = await self.settle(lists, self.retry_for)
+        answer = await self.settle(lists, self.settle_for)
         return [answer[kind][at] for kind, at in places]
 
     async def settle(self, lists: dict[str, list[bytes]], retry_for: float) -> dict[str, list[wire.Settled]]:

@@ -22,6 +22,11 @@ _CALLS_AT_ONCE = 8
 A server has 1,024 connections for all clients, and accepts them slowly when it is busy.
 """
 _SURPLUS_SECONDS = 0.1
+_PROXIED_POLL_SECONDS = 1.0
+"""A reverse proxy takes a half-close for an abort, and drops an answer that is on its way.
+
+Behind a proxy, a long poll is half-closed only at this age. On a busy queue it is answered before.
+"""
 
 
 def _basic(login: str) -> str:
@@ -37,6 +42,7 @@ class Http:
         self.address = address
         self._tls = (tls or ssl.create_default_context()) if address.is_tls else None
         self._timeout = timeout
+        self._is_proxied = False
         self._idle: list[Connection] = []
         self._busy: set[Connection] = set()
         self._turns = asyncio.Semaphore(_CALLS_AT_ONCE)
@@ -94,17 +100,23 @@ class Http:
             self._keep(connection)
             return None
 
-        def end_sending(_: object) -> None:
-            connection.end_sending()
-
         seconds = self._timeout + waits
-        timer = loop.call_later(seconds, connection.close, TimeoutError(f"no answer within {seconds:g} s"))
+        timers = [loop.call_later(seconds, connection.close, TimeoutError(f"no answer within {seconds:g} s"))]
+        sent_at = loop.time()
+
+        def end_sending(_: object) -> None:
+            if self._is_proxied:
+                timers.append(loop.call_at(sent_at + _PROXIED_POLL_SECONDS, connection.end_sending))
+            else:
+                connection.end_sending()
+
         if stop is not None:
             stop.add_done_callback(end_sending)
         self._busy.add(connection)
         keeps = False
         try:
             answer = await connection.call(f"{request}\r\n".encode() + (body or b""))
+            self._is_proxied = self._is_proxied or answer.is_proxied
             keeps = answer.keeps and connection.is_open and not (stop is not None and stop.done())
             return answer
         except (OSError, ValueError, ssl.SSLError) as error:
@@ -113,7 +125,8 @@ class Http:
             was_reset = was_idle and isinstance(error, ConnectionError)
             raise ServerUnreachableError(str(self.address), f"gives no answer: {error}", True, was_reset) from error
         finally:
-            timer.cancel()
+            for timer in timers:
+                timer.cancel()
             if stop is not None:
                 stop.remove_done_callback(end_sending)
             self._busy.discard(connection)

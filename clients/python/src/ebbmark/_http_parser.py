@@ -9,6 +9,7 @@ _HEAD_BYTES = 64 * 1024
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)")
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:[ \t]*chunked")
 _CLOSE = re.compile(rb"\r\nconnection:[ \t]*close")
+_PROXY = re.compile(rb"\r\n(?:server|via):")
 
 
 class Answer(NamedTuple):
@@ -16,6 +17,8 @@ class Answer(NamedTuple):
     body: bytes
     keeps: bool
     """Whether the connection can carry another call."""
+    is_proxied: bool = False
+    """Whether it has a header that only a proxy adds."""
 
 
 def read_answer(data: bytearray, has_ended: bool) -> Answer | None:
@@ -32,15 +35,16 @@ def read_answer(data: bytearray, has_ended: bool) -> Answer | None:
         return read_answer(data, has_ended)
     start = end + 4
     keeps = head.startswith(b"http/1.1") and _CLOSE.search(head) is None
+    is_proxied = _PROXY.search(head) is not None
     if status in (204, 304):
-        return Answer(status, b"", keeps)
+        return Answer(status, b"", keeps, is_proxied)
     if _CHUNKED.search(head):
         body = _read_chunks(data, start)
-        return None if body is None else Answer(status, body, keeps)
+        return None if body is None else Answer(status, body, keeps, is_proxied)
     if length := _LENGTH.search(head):
         stop = start + int(length[1])
-        return Answer(status, bytes(data[start:stop]), keeps) if len(data) >= stop else None
-    return Answer(status, bytes(data[start:]), False) if has_ended else None
+        return Answer(status, bytes(data[start:stop]), keeps, is_proxied) if len(data) >= stop else None
+    return Answer(status, bytes(data[start:]), False, is_proxied) if has_ended else None
 
 
 def _read_chunks(data: bytearray, at: int) -> bytes | None:

@@ -10,9 +10,10 @@ import math
 import re
 import sys
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, TypeAlias, cast
+from uuid import UUID
 
 from ._errors import QueueError, invalid
 
@@ -24,6 +25,8 @@ _LONG_NUMBER = re.compile(r"\d{16}")
 
 def encode(value: object, path: str) -> bytes:
     """The JSON text of a value. Dataclasses, pydantic models and msgspec structs are written as objects.
+
+    Dates, UUIDs and decimals are written as text.
 
     Raises QueueError `invalid-input` that names the place of a value without JSON text.
     """
@@ -83,10 +86,14 @@ def _plain(value: object) -> object:
         return dict(cast("Mapping[object, object]", value))
     if isinstance(value, enum.Enum):
         return value.value
+    if isinstance(value, date):
+        return value.isoformat()
+    if isinstance(value, (UUID, Decimal)):
+        return str(value)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if callable(dump := getattr(value, "model_dump", None)) and not isinstance(value, type):
-        return dump(mode="json")
+        return dump(mode="json", by_alias=True, round_trip=True)
     if hasattr(value, "__struct_fields__") and not isinstance(value, type):
         return sys.modules["msgspec"].to_builtins(value)
     raise TypeError(f"{type(value).__name__} has no JSON text")

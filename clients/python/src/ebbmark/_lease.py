@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -64,8 +65,10 @@ class Lease:
         """The time-out of the task or its topic. It counts from `leased_at`."""
         self.started_at: float | None = None
         """When a handler got the task, if its subscriber has a time-out."""
+        self.times_out_at = math.inf
+        """The earlier one of both time-outs."""
         self.timer: asyncio.TimerHandle | None = None
-        """Ends the attempt at the earlier time-out."""
+        """Ends the attempt at `times_out_at`."""
         self.is_extending = False
         self.is_settled = False
         """Whether a settlement is on its way, or was accepted."""

@@ -43,6 +43,7 @@ class LeaseKeeper:
         self.leases: set[Lease] = set()
         self._times = times
         self._loop = core.loop
+        core.settle_for = max(core.settle_for, times.lease)
         self._beat: asyncio.TimerHandle | None = None
         self._extensions: set[asyncio.Task[None]] = set()
 
@@ -98,9 +99,10 @@ class LeaseKeeper:
             own = lease.started_at + self._times.max_run
         if lease.max_run_ms is not None:
             theirs = lease.leased_at + lease.max_run_ms / 1000
-        if min(own, theirs) < math.inf and not lease.is_over:
+        lease.times_out_at = min(own, theirs)
+        if lease.times_out_at < math.inf and not lease.is_over:
             seconds = (self._times.max_run or 0) if own < theirs else (lease.max_run_ms or 0) / 1000
-            lease.timer = self._loop.call_at(min(own, theirs), self._time_out, lease, seconds)
+            lease.timer = self._loop.call_at(lease.times_out_at, self._time_out, lease, seconds)
 
     def _time_out(self, lease: Lease, seconds: float) -> None:
         detail = f"the attempt ran for longer than its time-out of {seconds:g} s"

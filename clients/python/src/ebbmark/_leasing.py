@@ -26,6 +26,8 @@ _EARLY_SECONDS = 10.0
 """An empty answer that comes sooner is that of a server that stops."""
 _PREFETCH_SECONDS = 1.0
 """A prefetched task that waits for longer goes back, because other workers may be idle."""
+_BATCH_WAIT_SHARE = 0.1
+"""A task's time-out runs from its lease on. The task waits for its batch to fill for at most this share of it."""
 
 
 class LeaseOptions(NamedTuple):
@@ -79,10 +81,13 @@ class Leasing(LeaseKeeper):
         self._end_takers()
 
     def leave(self) -> None:
-        """A caller waits no longer."""
-        self._takers = deque(taker for taker in self._takers if not taker.cancelled())
+        """A caller waits no longer. If it was the last one, the lease call ends."""
+        self.forget_cancelled()
         if not self._takers:
             self._stop_call()
+
+    def forget_cancelled(self) -> None:
+        self._takers = deque(taker for taker in self._takers if not taker.cancelled())
 
     def _hand_over(self, lease: Lease) -> None:
         if not lease.is_open:
@@ -236,7 +241,7 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
     """Gives the caller up to `size` tasks: the first one, and those that arrive within `wait` seconds after it."""
     loop = leasing.core.loop
     takers: list[Future[Lease]] = [Future() for _ in range(size)]
-    timer: asyncio.Handle | None = None
+    timers: list[asyncio.Handle] = []
     is_finished = False
 
     def finish(_: object = None) -> None:
@@ -244,21 +249,26 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         if is_finished:
             return
         is_finished = True
-        if timer is not None:
+        for timer in timers:
             timer.cancel()
+        # The lease call goes on for the next batch. If it ended, a proxy would drop tasks that are on their way.
         if sum([taker.cancel() for taker in takers]):
-            leasing.leave()
+            leasing.forget_cancelled()
         if error := takers[0].exception():
             batch.set_exception(error)
         else:
             batch.set_result([taker.result() for taker in takers if not taker.cancelled() and not taker.exception()])
 
-    def start_waiting(_: object) -> None:
-        nonlocal timer
-        if size > 1:
-            timer = loop.call_later(wait, finish) if wait else loop.call_soon(finish)
+    def limit_wait(taker: Future[Lease]) -> None:
+        if is_finished:
+            return
+        max_run_ms = None if taker.exception() else taker.result().max_run_ms
+        limit = min(wait, (max_run_ms or math.inf) / 1000 * _BATCH_WAIT_SHARE)
+        if taker is takers[0] or limit < wait:
+            timers.append(loop.call_later(limit, finish) if limit else loop.call_soon(finish))
 
-    takers[0].add_done_callback(start_waiting)
+    for taker in takers[:-1]:
+        taker.add_done_callback(limit_wait)
     takers[-1].add_done_callback(finish)
     for taker in takers:
         leasing.take(taker)

@@ -47,12 +47,17 @@ class Link:
         stop: once this is done, a failed call is not repeated.
         """
         loop = asyncio.get_running_loop()
-        deadline: float | None = None
+        # `retry_for` applies twice: to the first wait for a common pause, and again from the first failure.
+        deadline = loop.time() + retry_for
+        has_failed = False
         refusals = 0
         may_be_idle = True
         while True:
-            while self._pause is not None and not (stop and stop.done()):
-                await asyncio.wait({self._pause, stop} if stop else {self._pause}, return_when=asyncio.FIRST_COMPLETED)
+            while self._pause is not None and loop.time() < deadline and not (stop and stop.done()):
+                left = min(deadline - loop.time(), _LONGEST_PAUSE)
+                await asyncio.wait(
+                    {self._pause, stop or self._pause}, timeout=left, return_when=asyncio.FIRST_COMPLETED
+                )
             round_ = self._round
             try:
                 answer = await send()
@@ -66,14 +71,15 @@ class Link:
                 if isinstance(error, ServerUnreachableError) and error.was_idle and may_be_idle:
                     may_be_idle = False
                     continue
-                deadline = deadline or loop.time() + retry_for
+                if not has_failed:
+                    deadline, has_failed = loop.time() + retry_for, True
                 if loop.time() >= deadline:
                     raise
                 if isinstance(error, ServerUnreachableError):
                     self._lose(error, round_, loop)
                 else:
                     refusals += 1
-                    await rest(pause_after(refusals), stop)
+                    await rest(min(pause_after(refusals), deadline - loop.time()), stop)
 
     def _lose(self, error: Exception, round_: int, loop: asyncio.AbstractEventLoop) -> None:
         if self._pause is not None or round_ != self._round:

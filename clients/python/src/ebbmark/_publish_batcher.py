@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from ._batcher import CALL_BYTES, Item, deliver
-from ._errors import ClientClosedError, is_passing, is_too_large
+from ._errors import ClientClosedError, QueueError, is_passing, is_too_large
 
 if TYPE_CHECKING:
     from . import _wire as wire
@@ -118,6 +118,9 @@ class PublishBatcher:
             )
         except Exception as error:
             self._has_given_up = is_passing(error)
+            # A copy of this process, such as a restored snapshot, uses the same id.
+            if isinstance(error, QueueError) and error.code == "sequence-reused":
+                producer.id = _Producer().id
             if is_too_large(error) and len(items) > 1:
                 self._call_bytes = min(self._call_bytes, len(body) // 2)
             raise

@@ -59,7 +59,7 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
     tasks: list[Task[Any]] = [Task(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
     if not tasks:
         return
-    slot.tasks = tasks
+    slot.tasks, slot.leases = tasks, leases
     context.run(worker.enter_handler)
     outcomes: Sequence[object]
     fatal: BaseException | None = None

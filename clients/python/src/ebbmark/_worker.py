@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._batcher import answer_to_come
-from ._errors import count_in
+from ._errors import AttemptEndedError, count_in
 from ._json import Duration, seconds
 from ._lease import Lease
 from ._lease_keeper import MOST_TASKS
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 TICK_SECONDS = 0.25
 GRACE_SECONDS = 1.0
 """How long a handler may take to return after its attempt has ended."""
+_SPARE_SLOTS = 100
+"""More than the attempts of one task, so that a single task that hangs cannot stop a worker."""
 
 handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", default=())
 """The clients whose handlers have called the running code."""
@@ -32,7 +34,7 @@ handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", defaul
 
 class Health(NamedTuple):
     healthy: bool
-    """False while as many handlers hang as a worker has slots. Restart the process then."""
+    """False while as many handlers hang as a worker has slots, or after the latest `run` has raised. Restart then."""
     running: int
     """Handlers that work on a task."""
     hung: int
@@ -45,6 +47,7 @@ class Slot:
 
     tasks: Sequence[BaseTask[Any]] = ()
     """Those of the running handler."""
+    leases: Sequence[Lease] = ()
     overdue_since: float | None = None
     is_hung: bool = False
     has_ended: bool = False
@@ -56,7 +59,10 @@ def is_abandoned(tasks: Sequence[BaseTask[Any]]) -> bool:
 
 
 class Worker:
-    """A new slot replaces a hung one, until twice as many hang as the worker has slots. Python cannot end a thread."""
+    """A new slot replaces a hung one, until `_SPARE_SLOTS` more hang than the worker has slots.
+
+    Python cannot end a thread.
+    """
 
     def __init__(self, subscriber: BaseSubscriber[Any, Any], concurrency: int, size: int, wait: Duration) -> None:
         self.subscriber = subscriber
@@ -92,7 +98,7 @@ class Worker:
 
     def leave_handler(self, slot: Slot) -> None:
         with self._lock:
-            slot.tasks, slot.overdue_since = (), None
+            slot.tasks, slot.leases, slot.overdue_since = (), (), None
 
     def end(self, slot: Slot, error: BaseException | None) -> None:
         with self._lock:
@@ -107,6 +113,7 @@ class Worker:
         """Returns the slots to start, or None if the work is over. Raises the error that has ended a slot."""
         with self._lock:
             if self._error is not None:
+                self.subscriber._client._has_failed = True
                 raise self._error
             self._slots = [slot for slot in self._slots if not slot.has_ended]
             for slot in self._slots:
@@ -116,13 +123,19 @@ class Worker:
             active = len(self._slots) - hung
             if self.leasing.is_stopped:
                 return [] if active else None
-            added = [Slot() for _ in range(self._concurrency - active)] if hung < 2 * self._concurrency else []
+            may_add = hung < self._concurrency + _SPARE_SLOTS
+            added = [Slot() for _ in range(self._concurrency - active)] if may_add else []
             if added:
                 self._slots = [*self._slots, *added]
                 self._engine.submit(self.leasing.core.count_slots, len(added))
             return added
 
     def _check(self, slot: Slot) -> None:
+        # A handler that goes on after it has settled its task still occupies the slot, so the time-out still applies.
+        for lease in slot.leases:
+            if lease.is_over and not lease.signal.aborted and self._engine.loop.time() >= lease.times_out_at:
+                reason = AttemptEndedError("timed-out", "timed out after the task was settled")
+                self._engine.submit(lease.signal._abort, reason)
         if not slot.tasks or not (self.leasing.core.is_closed or is_abandoned(slot.tasks)):
             return
         slot.overdue_since = slot.overdue_since or time.monotonic()
