@@ -1,7 +1,7 @@
 /** The loads that `npm run bench:peers` runs on each queue. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PAYLOAD } from '../support/payload.ts';
-import { median, together } from '../support/rounds.ts';
+import { percentile, together } from '../support/rounds.ts';
 
 interface Payload {
   readonly text: string;
@@ -19,7 +19,10 @@ export interface Contender {
 interface Load {
   readonly unit: 'tasks/s' | 'ms';
   readonly topics: number;
-  measure(queue: Contender, topics: readonly string[]): Promise<number>;
+  /** The names of the figures, if the load has several. */
+  readonly figures?: readonly string[];
+  /** @param scale the share of the usual number of tasks */
+  measure(queue: Contender, topics: readonly string[], scale: number): Promise<number | readonly number[]>;
 }
 
 const CALLERS = 64;
@@ -55,7 +58,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
   },
   'work off, one topic': { unit: 'tasks/s', topics: 1, measure: workOff },
   'work off, 2,000 topics': { unit: 'tasks/s', topics: 2_000, measure: workOff },
-  'enqueue to handler, p50 at 100/s': { unit: 'ms', topics: 1, measure: untilHandled },
+  'enqueue to handler at 100/s': { unit: 'ms', topics: 1, figures: ['p50', 'p99'], measure: untilHandled },
 };
 
 async function callsPerSecond(callers: number, call: () => Promise<unknown>): Promise<number> {
@@ -68,23 +71,25 @@ async function callsPerSecond(callers: number, call: () => Promise<unknown>): Pr
 }
 
 /** Measures from the first handler call to the last, which leaves out the time to connect and to stop. */
-async function workOff(queue: Contender, topics: readonly string[]): Promise<number> {
-  const batch = Math.min(BATCH, BACKLOG / topics.length);
+async function workOff(queue: Contender, topics: readonly string[], scale: number): Promise<number> {
+  const backlog = BACKLOG * scale;
+  const batch = Math.min(BATCH, backlog / topics.length);
   let calls = 0;
   await together(BATCH_CALLERS, async () => {
-    while (calls * batch < BACKLOG) await queue.enqueueAll(topics[calls++ % topics.length]!, payloadsOf(batch));
+    while (calls * batch < backlog) await queue.enqueueAll(topics[calls++ % topics.length]!, payloadsOf(batch));
   });
-  const times = await handle(queue, BACKLOG, () => performance.now());
-  return (BACKLOG * 1_000) / (times.at(-1)! - times[0]!);
+  const times = await handle(queue, backlog, () => performance.now());
+  return (backlog * 1_000) / (times.at(-1)! - times[0]!);
 }
 
-async function untilHandled(queue: Contender, [topic]: readonly string[]): Promise<number> {
-  const waits = handle(queue, PACED_TASKS, ({ sentAt }) => performance.now() - sentAt!);
-  for (let sent = 0; sent < PACED_TASKS; sent++) {
+async function untilHandled(queue: Contender, [topic]: readonly string[], scale: number): Promise<readonly number[]> {
+  const tasks = PACED_TASKS * scale;
+  const waits = handle(queue, tasks, ({ sentAt }) => performance.now() - sentAt!);
+  for (let sent = 0; sent < tasks; sent++) {
     await sleep(PACE_MS);
     void queue.enqueue(topic!, { text: PAYLOAD, sentAt: performance.now() });
   }
-  return median(await waits);
+  return [percentile(await waits, 0.5), percentile(await waits, 0.99)];
 }
 
 /** Handles `tasks` tasks, and returns the value of `sample` for each. */

@@ -14,14 +14,15 @@ export interface Servers {
 export interface MeasureRequest {
   readonly queue: string;
   readonly load: string;
+  readonly scale: number;
   readonly servers: Servers;
 }
 
-answerRequests(async ({ queue, load, servers }: MeasureRequest) => {
+answerRequests(async ({ queue, load, scale, servers }: MeasureRequest) => {
   const { topics, measure } = LOADS[load]!;
   const names = Array.from({ length: topics }, (_, index) => `topic-${index}`);
   const { open } = await import(`./queues/${queue}.mjs`);
   const contender: Contender = await open(servers, names);
-  await measure(contender, names);
-  return measure(contender, names);
+  await measure(contender, names, scale);
+  return [await measure(contender, names, scale)].flat();
 });

@@ -7,7 +7,7 @@ export async function open({ ebbmark }) {
   const publisher = client.publisher();
   return {
     enqueue: (topic, payload) => publisher.publish(topic, payload),
-    enqueueAll: (topic, all) => Promise.all(all.map((payload) => publisher.publish(topic, payload))),
+    enqueueAll: (topic, all) => publisher.publishMany(all.map((payload) => ({ topic, payload }))),
     work: workOf(client),
   };
 }
