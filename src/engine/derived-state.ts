@@ -65,7 +65,8 @@ export class DerivedState implements StateObserver {
   }
 
   onTopicChanged(topic: Topic): void {
-    this.#engine.scheduler.update(topic);
+    // New index entries matter only to the feeder, which may have read the old ones.
+    if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
   onTopicRolledBack(topic: Topic): void {

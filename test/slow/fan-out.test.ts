@@ -8,6 +8,6 @@ test.each([8, 32, 64])('among %i servers, a task causes few calls', async (serve
   // Only the enqueue is passed on.
   expect(figures.everywhere).toBeLessThanOrEqual(1);
   // The enqueue, the answer of a watch, the lease and the ack. Some tasks cause a second report or an empty lease.
-  expect(figures.atTwo).toBeLessThanOrEqual(5);
+  expect(figures.atTwo).toBeLessThanOrEqual(4);
   expect(figures.pastBusyMs).toBeLessThan(400);
 });

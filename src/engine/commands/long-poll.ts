@@ -212,6 +212,8 @@ export async function untilReady(
       const topics = [...scheduler.readyTopics.first(request, request.max)];
       // Each offer tells one more peer. Two offers double their number each time, so 64 peers know after six times.
       for (const topic of [...topics, ...topics]) scheduler.offer(topic);
+      // Parked topics cannot be offered without a load, so all calls search again.
+      if (topics.length === 0 && readyByTier(engine, request).length > 0) scheduler.waiters.wakeAll();
     });
     return true;
   };
@@ -226,10 +228,13 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   void feeder.fill(request);
   const counts = new Array<number>(TIERS).fill(0);
   let left = request.max;
+  // Only a lease by priority looks at the tiers of an answer. For other leases, all parked topics count in the first tier.
+  let parked = request.order === 'priority' ? 0 : feeder.countParked(request);
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
     const tiers = new Set([tier]);
-    let ready = feeder.countParked({ ...request, tiers }, request.order === 'priority' ? tiers : request.tiers);
+    let ready = request.order === 'priority' ? feeder.countParked({ ...request, tiers }) : parked;
+    parked = 0;
     for (const topic of scheduler.readyTopics.first({ ...request, tiers }, left))
       ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
     counts[tier] = Math.min(left, ready);

@@ -61,14 +61,11 @@ export class Feeder {
     return this.#feedsOf(request).some((feed) => feed.line.size === 0 && !feed.isComplete);
   }
 
-  /**
-   * Counts the parked topics of a selection that may give a task, without loading any.
-   * @param lineTiers the tiers of the feeds whose lines count
-   */
-  countParked(selection: Selection, lineTiers: Selection['tiers']): number {
+  /** Counts the parked topics of a selection that may give a task, without loading any. */
+  countParked(selection: Selection): number {
     const engine = this.#engine;
     if (engine.hasLoadedAll) return 0;
-    const feeds = engine.shards.areAllLoaded ? [] : this.#feedsOfTiers({ ...selection, tiers: lineTiers });
+    const feeds = engine.shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     let count = feeds.reduce((sum, { line }) => sum + line.size, 0);
     for (const name of selection.names ?? []) {
       const topic = engine.state.topics.get(name);

@@ -50,6 +50,8 @@ function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<CheckpointRow, 
 }
 
 export class IndexEntries {
+  /** Whether `update` is running. Its decision changes no task. */
+  isUpdating = false;
   readonly #engine: Engine;
   /** The topics that get exact entries with the next commit. */
   readonly #requested = new Set<Topic>();
@@ -94,12 +96,14 @@ export class IndexEntries {
     if (state.changedTopics.size + this.#requested.size === 0) return;
     const topics = [...new Set([...state.changedTopics, ...this.#requested])].filter(isServed);
     const now = env.now();
+    this.isUpdating = true;
     state.attempt(() => {
       for (const topic of topics) {
         if (topic.damage === null)
           this.#updateTopic(topic, now, topic.commits++ < KNOBS.exactCommits || this.#requested.has(topic));
       }
     });
+    this.isUpdating = false;
     this.#requested.clear();
     for (const topic of topics) timerReader.track(topic);
   }

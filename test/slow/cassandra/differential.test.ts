@@ -93,7 +93,9 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
 
   it('on the rows that the slices of a scan hold together', async () => {
     for (let shard = 0; shard < 20; shard++) {
-      await write([0, 1].map((tier) => ({ kind: 'put', table: ACTIVE, cells: { shard, topic: 't', tier }, time: 1 })));
+      await write(
+        [0, 1].map((tier) => ({ kind: 'put', table: ACTIVE, cells: { shard, lane: 5, topic: 't', tier }, time: 1 })),
+      );
     }
     const names = (rows: readonly Cells[]) => rows.map((row) => JSON.stringify(row)).sort();
     const [real, modelled] = [[] as Cells[], [] as Cells[]];
@@ -105,7 +107,7 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
             found === real ? await keyspace.database.scan(query) : allOf(memory.scan(query));
           found.push(...page);
           if (page.length < 4) break;
-          after = { shard: page.at(-1)!.shard! };
+          after = { shard: page.at(-1)!.shard!, lane: 5 };
         }
       }
     }
