@@ -1,7 +1,6 @@
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { createServer as createSocketServer } from 'node:net';
-import { networkInterfaces } from 'node:os';
 import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
 import type { Keyring } from '../../api/keys.ts';
@@ -18,6 +17,7 @@ import { isGiven, needsKeys, readServerSettings, storeOptionsOf, unknownSettings
 import { type Environment, type Flags, SETTINGS } from '../config/settings.ts';
 import { CommandError, noKey, storeFailure } from '../failure.ts';
 import { createLogger } from '../logging/logger.ts';
+import { advertisedUrl } from './advertise.ts';
 import { Certificates } from './certificates.ts';
 import { greeting } from './greeting.ts';
 import { readServerRecord, writeServerRecord } from './pid-file.ts';
@@ -149,7 +149,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   const isFile = store.kind === 'sqlite' && store.path !== ':memory:';
   const forget = isFile ? writeServerRecord(store.path, { pid: process.pid, url }) : () => {};
   // Not awaited: loading a large store takes a while, and /readyz says when it is done.
-  queue.reachableAt(settings.advertise ?? advertised(url)).catch((error: unknown) => {
+  queue.reachableAt(settings.advertise ?? advertisedUrl(host, url)).catch((error: unknown) => {
     log.error({ err: error }, 'failed to take a share of the shards; will retry');
   });
 
@@ -198,15 +198,6 @@ function memoryWarnings(
       message: `requests as large as ${SETTINGS.maxBodyBytes.env} will be refused: they do not fit into three quarters of ${env}`,
     },
   ].filter(({ holds }) => holds);
-}
-
-/** The URL that other servers use for this one. It replaces a wildcard address with an address of the machine. */
-function advertised(url: string): string {
-  const { protocol, hostname, port } = new URL(url);
-  if (hostname !== '0.0.0.0' && hostname !== '[::]') return url;
-  const addresses = Object.values(networkInterfaces()).flatMap((some) => some ?? []);
-  const outer = addresses.find(({ family, internal }) => family === 'IPv4' && !internal);
-  return `${protocol}//${outer?.address ?? '127.0.0.1'}:${port}`;
 }
 
 /**
