@@ -8,6 +8,15 @@ const BUILT = ['test/support/build.ts'];
 const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
 /** These install and start servers that speak S3 and SQS. */
 const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
+/** These start the command line, each test in processes of its own. */
+const CLI = ['test/cli/**/*.test.ts'];
+/** These start processes or PostgreSQL, or try thousands of cases. They would make `npm test` twice as long. */
+const THOROUGH = [
+  'test/{start,client/examples,examples/demo,deploy/deploy,docs/readme,docs/types}.test.ts',
+  'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
+  'test/{simulation/simulate,ingest/simulation/simulation,engine/reference}.test.ts',
+  'test/{storage/sqlite/journal,http/exhaustion}.test.ts',
+];
 const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
 
 /** Matches code that observes its whole process: events, memory, process metrics, global tracers, or all instances of a class. */
@@ -46,8 +55,16 @@ const serial = (groupOrder: number) => ({
 
 const projects = [
   // These files share their processes, because importing the server takes longer than most files' tests.
-  { ...PARALLEL, name: 'fast', isolate: false, include: ['test/**/*.test.ts'], exclude: [...NOT_FAST, ...ISOLATED] },
+  {
+    ...PARALLEL,
+    name: 'fast',
+    isolate: false,
+    include: ['test/**/*.test.ts'],
+    exclude: [...NOT_FAST, ...CLI, ...THOROUGH, ...ISOLATED],
+  },
   { ...PARALLEL, name: 'fast-isolated', include: ISOLATED, exclude: NOT_FAST },
+  { ...PARALLEL, name: 'thorough', isolate: false, include: THOROUGH, exclude: ISOLATED },
+  { ...PARALLEL, name: 'cli', isolate: false, include: CLI, exclude: ISOLATED },
   { ...PARALLEL, name: 'aws', include: AWS },
   {
     ...COMMON,

@@ -34,24 +34,29 @@ test('npm installs it without a warning', () => {
   expect(installed.said).toBe('');
 });
 
-test.each(['22', '24'])('so does Node.js %s, and it runs the client', async (version) => {
-  const { stdout: path } = await run('npx', ['--yes', `node@${version}`, '--print', 'process.execPath']);
-  const { stdout: packages } = await run('npm', ['root', '--global']);
-  const npm = join(packages.trim(), 'npm/bin/npm-cli.js');
-  const cwd = dirname(await write(`node-${version}/package.json`, '{ "private": true }'));
-  const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
-  const { stderr } = await run(path.trim(), [npm, 'install', installed.tarball, ...options], { cwd });
-  expect(stderr).toBe('');
-  const program = `
+test.each(['22', '24'])(
+  'so does Node.js %s, and it runs the client on SQLite without compiling anything',
+  async (version) => {
+    const { stdout: path } = await run('npx', ['--yes', `node@${version}`, '--print', 'process.execPath']);
+    const { stdout: packages } = await run('npm', ['root', '--global']);
+    const npm = join(packages.trim(), 'npm/bin/npm-cli.js');
+    const cwd = dirname(await write(`node-${version}/package.json`, '{ "private": true }'));
+    const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
+    const { stderr } = await run(path.trim(), [npm, 'install', installed.tarball, ...options], { cwd });
+    expect(stderr).toBe('');
+    const program = `
     import { Client } from 'ebbmark/client';
-    import { TestQueue } from 'ebbmark/testing';
-    const client = new Client(await TestQueue.start());
+    import { openQueue } from 'ebbmark';
+    const queue = await openQueue({ store: 'sqlite:tasks.db' });
+    const client = new Client(queue);
     void client.subscriber('mail/*').run(async () => process.version.split('.')[0]);
     console.log(await (await client.publisher().publish('mail/welcome', 1)).result());
-    await client.drain();`;
-  const { stdout } = await run(path.trim(), ['--input-type=module', '--eval', program], { cwd });
-  expect(stdout).toBe(`v${version}\n`);
-});
+    await client.drain();
+    await queue.stop();`;
+    const { stdout } = await run(path.trim(), ['--input-type=module', '--eval', program], { cwd });
+    expect(stdout).toBe(`v${version}\n`);
+  },
+);
 
 /** What publint and are-the-types-wrong say of the tarball: whether each entry point is there, with the right types. */
 test.each([

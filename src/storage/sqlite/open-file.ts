@@ -10,6 +10,7 @@ import { accessSync, constants, existsSync, realpathSync, rmSync, statSync } fro
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
+import { checkDriver } from './driver.ts';
 import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
 import { createTables, SCHEMA } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
@@ -50,6 +51,7 @@ const openHere = new Set<string>();
  * @throws StoreOutdatedError if the file is missing, and `mayCreate` is false
  */
 export function openFile(path: string, mayCreate = true): OpenFile {
+  checkDriver();
   if (path === ':memory:') {
     const db = new Database(path);
     configure(db);

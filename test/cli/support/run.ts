@@ -26,12 +26,12 @@ export interface Running {
   until(pattern: RegExp): Promise<RegExpExecArray>;
 }
 
-/** Starts `ebbmark` with nothing in its environment but what is given and the path. */
+/** Starts `ebbmark` with nothing in its environment but what is given, the path, and the folder of Node's compile cache. */
 export function start(args: readonly string[], { env = {}, input, preload }: RunOptions = {}): Running {
   const preloaded = preload === undefined ? [] : ['--import', 'tsx', '--import', preload];
   const child = spawn(process.execPath, [...preloaded, 'dist/cli.js', ...args], {
     cwd: ROOT,
-    env: { PATH: process.env.PATH ?? '', ...env },
+    env: { PATH: process.env.PATH ?? '', NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE, ...env },
     stdio: ['pipe', 'pipe', 'pipe'],
   });
   let out = '';
