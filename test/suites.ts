@@ -93,6 +93,7 @@ export const SUITES: readonly Suite[] = [
     short: 'test/http/schemathesis.sh --max-examples 10 --seed 1',
     full: 'test/http/schemathesis.sh',
   },
+  { name: 'site', minutes: 0, short: null, full: 'npm run build:site' },
   { name: 'python', minutes: 5, short: 'clients/python/test.sh', full: 'clients/python/test.sh --long' },
 ];
 

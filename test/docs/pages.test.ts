@@ -3,6 +3,7 @@ import { access } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { RULES } from '../../src/audit/audit.ts';
+import { CHART, peersChart } from './generated/chart.ts';
 import { blocksOf, PAGES, ROOT, readPage } from './support/markdown.ts';
 import { withTables } from './tables.ts';
 
@@ -22,6 +23,11 @@ describe.each(PAGES)('%s', (page) => {
     expect(await withTables(text)).toBe(text);
   });
 
+  test('uses the words of docs/concepts.md', () => {
+    const prose = text.replace(/^```.*?^```$|`.*?`/gms, '');
+    expect(prose.match(/\b(?:queued tasks?|finished tasks?|data cent(?:re|er)s?|takeovers?|holders?)\b/gi)).toBeNull();
+  });
+
   test('has no comment in a command, which zsh would take for arguments', () => {
     for (const block of blocksOf(text)) if (block.language === 'sh') expect(block.text).not.toMatch(/(^|\s)#\s/m);
   });
@@ -31,6 +37,15 @@ test('the page on audits explains each finding', () => {
   const [, ...cells] = readPage('docs/audit.md').split('\n| `');
   const names = cells.flatMap((cell) => [...`\`${cell.split(' |')[0]}`.matchAll(/`([a-z-]+)`/g)]);
   expect(names.map(([, name]) => name).sort()).toEqual(Object.keys(RULES).sort());
+});
+
+test('the index, from which the site takes its navigation, lists each page', () => {
+  const listed = [...readPage('docs/README.md').matchAll(/^- \[.+?\]\(([^)#]+)/gm)].map(([, to]) => join('docs', to!));
+  expect(PAGES.filter((page) => page !== 'docs/README.md' && !listed.includes(page))).toEqual([]);
+});
+
+test('the chart shows the figures of the page on performance; `npm run docs` draws it', () => {
+  expect(readPage(CHART)).toBe(peersChart());
 });
 
 test('the README stays short', () => {

@@ -1,4 +1,4 @@
-/** The README, as a newcomer goes through it: both commands, both programs. */
+/** The README, as a newcomer goes through it: its commands and its programs. */
 import { spawnSync } from 'node:child_process';
 import { expect, test } from 'vitest';
 import { runPage } from './support/run-page.ts';
@@ -14,6 +14,9 @@ test.for(['bash', 'zsh'] as const)(
   async (shell, { skip }) => {
     skip(!isThere(shell), `${shell} is not installed`);
     const { out } = await runPage('README.md', shell);
+    const order = out.match(/^mail\/\S+ \d$/gm)!;
+    expect(order).toHaveLength(7);
+    expect(order.indexOf('mail/tiny-shop 1')).toBeLessThan(order.indexOf('mail/big-corp 3'));
     expect(out).toContain('{ sent: true }\n');
     expect(out).toContain('Sending a mail to ada@example.org\n');
   },

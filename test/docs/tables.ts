@@ -1,18 +1,21 @@
 /**
- * The tables in the documentation that come from the program's own. `npm run docs` writes them into the pages, between
+ * The tables and references in the documentation that come from the program. `npm run docs` writes them into the pages, between
  * `<!-- table: NAME -->` and `<!-- end -->`; a test fails if a page is out of date.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
+import { ERROR_CODES, type ErrorCode } from '../../src/core/errors.ts';
 import { describeSetting, SETTINGS } from '../../src/core/settings.ts';
+import { RETRY_AFTER_S, STATUS_OF } from '../../src/http/errors/status-codes.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { TestQueue } from '../../src/testing/index.ts';
 import { parseMetrics } from '../http/support/prometheus.ts';
+import { CHART, peersChart } from './generated/chart.ts';
+import { cliReference } from './generated/cli.ts';
+import { httpReference } from './generated/http.ts';
+import { table } from './generated/table.ts';
 import { PAGES, ROOT, readPage } from './support/markdown.ts';
-
-const table = (head: readonly string[], rows: readonly (readonly string[])[]): string =>
-  [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n');
 
 function topicsTable(): string {
   const rows = SETTINGS.map(([name, setting]) => [
@@ -34,11 +37,21 @@ async function metricsTable(): Promise<string> {
   );
 }
 
+function errorsTable(): string {
+  const rows = (Object.keys(ERROR_CODES) as ErrorCode[])
+    .sort((a, b) => STATUS_OF[a] - STATUS_OF[b])
+    .map((code) => [`\`${code}\``, `${STATUS_OF[code]}`, ERROR_CODES[code], `${RETRY_AFTER_S[code] ?? ''}`]);
+  return table(['code', 'status', 'meaning', '`Retry-After`, in seconds'], rows);
+}
+
 const TABLES: Readonly<Record<string, () => string | Promise<string>>> = {
   server: () => settingsTable(SERVER_SETTINGS),
   commands: () => settingsTable(COMMAND_SETTINGS),
   topics: topicsTable,
   metrics: metricsTable,
+  errors: errorsTable,
+  cli: cliReference,
+  http: httpReference,
 };
 
 const PLACES = /(<!-- table: (\w+) -->\n).*?(<!-- end -->)/gs;
@@ -51,6 +64,7 @@ export async function withTables(text: string): Promise<string> {
 }
 
 if (process.argv[1] === import.meta.filename) {
+  writeFileSync(join(ROOT, CHART), peersChart());
   for (const page of PAGES) {
     const text = readPage(page);
     const wanted = await withTables(text);

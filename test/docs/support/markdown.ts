@@ -15,9 +15,11 @@ export const PAGES: readonly string[] = [
   'README.md',
   'clients/README.md',
   'crawler-example/README.md',
-  ...readdirSync(join(ROOT, 'docs'))
-    .filter((name) => name.endsWith('.md'))
-    .map((name) => `docs/${name}`),
+  ...['docs', 'docs/reference'].flatMap((folder) =>
+    readdirSync(join(ROOT, folder))
+      .filter((name) => name.endsWith('.md'))
+      .map((name) => `${folder}/${name}`),
+  ),
 ];
 
 export const readPage = (page: string): string => readFileSync(join(ROOT, page), 'utf8');

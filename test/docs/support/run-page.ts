@@ -14,9 +14,9 @@ import { blocksOf, ROOT, readPage } from './markdown.ts';
 
 export type Shell = 'bash' | 'zsh';
 
-/** Commands that need more than this machine has. The shell only reads them. */
+/** Commands that need more than this machine has, or have tests of their own. The shell only reads them. */
 const ELSEWHERE =
-  /\b(docker|kubectl|systemctl|nodetool|sudo|pip|scrapy|celery)\b|cassandra:\/\/|\/\/10\.0\.|instrumentation\.mjs|docs\.example\.org|crawl-data|AWS_|my-logs/;
+  /\b(docker|kubectl|systemctl|nodetool|sudo|pip|scrapy|celery)\b|cassandra:\/\/|\/\/10\.0\.|instrumentation\.mjs|docs\.example\.org|crawl-data|AWS_|my-logs|npm run (demo|site)|npm test/;
 /** Commands that go on until somebody ends them. */
 const LASTING = /\bebbmark serve\b|\bnpm start\b/;
 /** A program that ends on SIGTERM works until then. */

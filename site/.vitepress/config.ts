@@ -1,0 +1,30 @@
+import { defineConfig } from 'vitepress';
+import sidebar from '../.cache/pages/sidebar.json' with { type: 'json' };
+
+/** Makes anchors as GitHub does, so that the same links work there and here. */
+const slugify = (heading: string): string =>
+  heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N} _-]/gu, '')
+    .replaceAll(' ', '-');
+
+export default defineConfig({
+  title: 'Ebbmark',
+  description: 'A priority task queue for very many topics, on Apache Cassandra or in one SQLite file',
+  srcDir: '.cache/pages',
+  outDir: 'dist',
+  cacheDir: '.cache/vite',
+  head: [['link', { rel: 'icon', href: '/mark.svg' }]],
+  // The build fails at any other dead link.
+  ignoreDeadLinks: [/^http:\/\/(127\.0\.0\.1|localhost)/],
+  markdown: { anchor: { slugify }, attrs: { disable: true } },
+  // The index of the search is one large chunk, which loads on demand.
+  vite: { build: { chunkSizeWarningLimit: 2_000 } },
+  themeConfig: {
+    logo: '/mark.svg',
+    nav: sidebar.map(({ text, items }) => ({ text, link: items[0].link })),
+    sidebar,
+    outline: [2, 3],
+    search: { provider: 'local' },
+  },
+});
