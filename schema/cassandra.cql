@@ -276,6 +276,20 @@ CREATE TABLE IF NOT EXISTS ebbmark.api_key (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
+-- At most one row, written by `ebbmark copy`. While it exists, no server starts on this store.
+CREATE TABLE IF NOT EXISTS ebbmark.seal (
+  shard bigint,                        -- Always 0: the table is one partition.
+  id text,                             -- A ULID for the copy. Its source and its target have the same.
+  version bigint,                      -- 1 for a new row. Each change adds 1.
+  state text,                          -- source or target while the copy is incomplete. Then moved, in the source.
+  peer text,                           -- The other store of the copy.
+  started_at bigint,                   -- When the copy began.
+  progress text,                       -- In the target: how far the copy has come, as JSON.
+  PRIMARY KEY ((shard), id)
+) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
+  AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
+  AND gc_grace_seconds = 864000;
+
 -- The active index: the logs that have rows. Leases find topics here that are not in memory.
 CREATE TABLE IF NOT EXISTS ebbmark.active (
   shard int,                           -- The shard of the topic.

@@ -257,6 +257,17 @@ CREATE TABLE api_key (
   PRIMARY KEY (id)
 ) STRICT, WITHOUT ROWID;
 
+-- At most one row, written by `ebbmark copy`. While it exists, no server starts on this store.
+CREATE TABLE seal (
+  id TEXT NOT NULL,                    -- A ULID for the copy. Its source and its target have the same.
+  version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  state TEXT NOT NULL,                 -- source or target while the copy is incomplete. Then moved, in the source.
+  peer TEXT NOT NULL,                  -- The other store of the copy.
+  started_at INTEGER NOT NULL,         -- When the copy began.
+  progress TEXT,                       -- In the target: how far the copy has come, as JSON.
+  PRIMARY KEY (id)
+) STRICT, WITHOUT ROWID;
+
 -- Updates of tasks and checkpoints that are durable, but not yet in their tables. A start replays them.
 CREATE TABLE journal (
   number INTEGER,                      -- The sequence number of the commit.

@@ -1,7 +1,7 @@
 /**
  * Each folder imports only from those below it. See ARCHITECTURE.md.
  *
- *     http  audit  testing
+ *     http  audit  copy  testing
  *     open.ts
  *     cluster
  *     engine
@@ -110,7 +110,7 @@ module.exports = {
       severity: 'error',
       from: {
         path: '^(src|crawler-example|examples)/',
-        pathNot: ['^src/(storage|cluster|audit|testing)/', OPEN],
+        pathNot: ['^src/(storage|cluster|audit|copy|testing)/', OPEN],
       },
       to: { path: '^src/storage/', pathNot: [PORT, ADDRESS, TABLES] },
     },

@@ -9,6 +9,7 @@ export {
   openQueue,
   type QueueLogger,
   type SavedCopy,
+  StoreSealedError,
   saveBackup,
 } from './open.ts';
 export { type Dashboard, type DashboardOptions, serveDashboard } from './serve-dashboard.ts';

@@ -17,6 +17,7 @@ import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import type { AuditableStore } from './storage/auditable-store.ts';
 import type { CassandraCredentials } from './storage/cassandra/cql/address.ts';
+import { StoreSealedError } from './storage/seal.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { openFile } from './storage/sqlite/open-file.ts';
@@ -24,8 +25,10 @@ import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.t
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
 import type { Migration } from './storage/store.ts';
+import type { SealRow } from './storage/tables.ts';
 
 export type { QueueLogger } from './api/logger.ts';
+export { StoreSealedError } from './storage/seal.ts';
 export type { CopyOptions, SavedCopy } from './storage/sqlite/backup-types.ts';
 
 /** The store of a queue, and its surroundings. */
@@ -87,6 +90,7 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
  * @throws StoreInUseError another process has the file open
  * @throws StoreDamagedError the file is damaged, is not an Ebbmark store, or has another format
  * @throws StoreOutdatedError the store is missing, and `migrate` is false
+ * @throws StoreSealedError `ebbmark copy` has moved the queue to another store, or has not finished
  */
 export async function openQueue(options: OpenOptions): Promise<Queue> {
   const queue = await openLocalQueue(options);
@@ -142,7 +146,11 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
       import('./cluster/http-transport.ts'),
     ]);
     const transport = new HttpTransport(options.tls ?? {}, log);
-    const open = () => openKeyspace(cassandraOptions(options));
+    const open = async () => {
+      const keyspace = await openKeyspace(cassandraOptions(options));
+      await refuseSealed(keyspace.database.name, keyspace.reader, keyspace.close);
+      return keyspace;
+    };
     return ClusterQueue.start(open, { env: context, log, transport }, options.reachMs);
   }
   const store = new SqliteStore(pathOf(options.store), {
@@ -151,7 +159,23 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     ...(migrate === undefined ? {} : { migrate }),
     ...(maxBytes === null ? {} : { maxBytes }),
   });
+  await refuseSealed(store.description, store, () => store.close());
   return EngineQueue.start(store, context, log);
+}
+
+/** Closes the store if it fails. @throws StoreSealedError */
+async function refuseSealed(
+  name: string,
+  tables: { scan(table: 'seal', after: null, limit: number): Promise<readonly object[]> },
+  close: () => Promise<void>,
+): Promise<void> {
+  try {
+    const [seal] = await tables.scan('seal', null, 1);
+    if (seal !== undefined) throw new StoreSealedError(name, seal as SealRow);
+  } catch (error) {
+    await close();
+    throw error;
+  }
 }
 
 const isCassandra = (address: string): boolean => address.startsWith('cassandra:');
@@ -242,7 +266,7 @@ const cassandraOptions = ({ store, cassandra, migrate, log }: OpenOptions) => ({
   ...(log === undefined ? {} : { log }),
 });
 
-const NO_FILE = 'This works only with a store in a SQLite file. For Cassandra, see docs/cassandra.md.';
+const NO_FILE = 'This works only with a store in a SQLite file. For Cassandra, see ebbmark copy --help.';
 
 function filePathOf(address: string): string {
   if (isCassandra(address)) throw new QueueError('unsupported', NO_FILE);

@@ -16,7 +16,7 @@ export interface WrongSums {
   readonly after: PrefixCountRow;
 }
 
-const emptyRow = (prefix: string, shard: number): Draft => ({
+export const emptySums = (prefix: string, shard: number): Draft => ({
   ...{ prefix, shard, version: 0, topics: 0, ready: 0, delayed: 0, leased: 0, dead: 0 },
   ...{ done: 0, generation: 0, lanes: 0, timersFrom: null },
 });
@@ -36,7 +36,7 @@ export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): As
   for await (const before of scanRows(store, 'prefixCount')) {
     if (!isSelected(before.prefix)) continue;
     const name = `${before.shard}/${before.prefix}`;
-    const after = corrected(before, computed.get(name) ?? emptyRow(before.prefix, before.shard));
+    const after = corrected(before, computed.get(name) ?? emptySums(before.prefix, before.shard));
     computed.delete(name);
     if (after !== null) yield { before, after };
   }
@@ -67,7 +67,7 @@ async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boo
     if (log.lane === null) continue;
     const shard = shardOf(log.topic, store.shards);
     for (const prefix of prefixesOf(log.topic).filter(isSelected)) {
-      const row = rows.get(`${shard}/${prefix}`) ?? emptyRow(prefix, shard);
+      const row = rows.get(`${shard}/${prefix}`) ?? emptySums(prefix, shard);
       rows.set(`${shard}/${prefix}`, row);
       // The checkpoints of a topic are adjacent.
       if (log.topic !== lastTopic) row.topics++;

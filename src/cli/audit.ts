@@ -3,18 +3,15 @@ import { existsSync } from 'node:fs';
 import type { AuditReport, Finding } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
 import { columns, count, safeText } from '../core/text.ts';
-import type { QueueLogger } from '../open.ts';
 import { StoreInUseError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
 import { CommandError, EXIT, noStore, storeFailure } from './failure.ts';
-import { note, print } from './output.ts';
+import { print, WARNINGS } from './output.ts';
 import { Progress } from './progress.ts';
 
 export type AuditFlags = Flags & { readonly repair?: boolean; readonly json?: boolean; readonly limit: number };
-
-const WARNINGS: QueueLogger = { info() {}, warn: (_fields, message) => note(`Warning: ${message}`), error() {} };
 
 export async function audit(options: AuditFlags, env: Environment): Promise<void> {
   const { repair = false, limit } = options;

@@ -1,11 +1,8 @@
-import { migrateStore, type QueueLogger } from '../open.ts';
+import { migrateStore } from '../open.ts';
 import { readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
 import { storeFailure } from './failure.ts';
-import { note } from './output.ts';
-
-/** Prints warnings at once, before the result. */
-const WARNINGS: QueueLogger = { info() {}, warn: (_fields, message) => note(`Warning: ${message}`), error() {} };
+import { WARNINGS } from './output.ts';
 
 /** Creates the store if it is missing. @returns a sentence for the user */
 export async function migrate(flags: Flags, env: Environment): Promise<string> {

@@ -1,5 +1,6 @@
 /** The output of commands: data goes to standard output, and everything else to standard error. */
 
+import type { QueueLogger } from '../api/logger.ts';
 import type { TaskPayload } from '../api/queue.ts';
 import { shellWord } from '../core/shell-word.ts';
 import { columns, count, safeText, time } from '../core/text.ts';
@@ -19,6 +20,9 @@ export function print(options: OutputOptions, value: unknown, text: () => string
 
 /** Prints a message for the user to standard error. */
 export const note = (text: string): void => void process.stderr.write(`${asCalled(text)}\n`);
+
+/** A logger for commands that open a store. It prints warnings at once, before the result. */
+export const WARNINGS: QueueLogger = { info() {}, warn: (_fields, message) => note(`Warning: ${message}`), error() {} };
 
 /** The command that starts this program. Under npm or npx, `ebbmark` is not on the user's PATH. */
 const CALL = process.env.npm_lifecycle_event === undefined ? 'ebbmark' : 'npx ebbmark';

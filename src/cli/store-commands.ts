@@ -1,12 +1,13 @@
 /**
- * Commands on stores: migrate, back up, restore, audit, compact. Each imports its code lazily, so that other commands
+ * Commands on stores: migrate, back up, restore, copy, unseal, audit, compact. Each imports its code lazily, so that other commands
  * start faster.
  */
 import type { Command } from 'commander';
 import { positive } from './arguments.ts';
 import type { AuditFlags } from './audit.ts';
 import type { FileFlags } from './backup-restore-compact.ts';
-import { COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config/settings.ts';
+import { CASSANDRA_SETTINGS, COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config/settings.ts';
+import type { CopyFlags } from './copy.ts';
 import { type CliContext, examples, flagsOf, withSettings } from './shared-flags.ts';
 
 const STORE_HELP = {
@@ -49,7 +50,7 @@ export function addStoreCommands(program: Command, { env }: CliContext): void {
     `
 The server goes on working. The copy has all that the server acknowledged before the backup began.
 The command checks the copy, and gives it its name only when it is complete.
-For Cassandra use its own tools: see docs/cassandra.md.`,
+For Cassandra, see ebbmark copy --help.`,
   );
 
   const restore = withSettings(
@@ -72,6 +73,39 @@ For Cassandra use its own tools: see docs/cassandra.md.`,
 The queue goes on from the moment of the backup. Tasks that were completed since then run again, and tasks that were
 enqueued since then are gone. The command checks the backup before it replaces anything.`,
   );
+
+  const copy = withSettings(
+    program
+      .command('copy')
+      .description('Move a whole queue to a new store, or back it up there. Stop all servers first.')
+      .argument('<from>', 'The store that has the queue: sqlite:PATH, or cassandra://HOST/KEYSPACE.')
+      .argument('<to>', 'A new store. The command creates it.')
+      .option('--keep', 'Let servers use the old store afterwards, as after a backup.'),
+    CASSANDRA_SETTINGS,
+  ).action(async (from: string, to: string, flags: CopyFlags) =>
+    (await import('./copy.ts')).copy(from, to, flags, env),
+  );
+  examples(
+    copy,
+    "ebbmark copy sqlite:./ebbmark.db 'cassandra://10.0.0.1/ebbmark?replication=3'",
+    "ebbmark copy cassandra://10.0.0.1/ebbmark 'cassandra://10.0.0.1/larger?shards=128'",
+    'ebbmark copy --keep cassandra://10.0.0.1/ebbmark sqlite:./backup.db',
+  );
+  copy.addHelpText(
+    'after',
+    `
+The command compares each row of the copy with the old store, and audits the copy. If it is interrupted, repeat it.
+It seals the old store, so that no server starts on it by mistake.
+
+Exit codes: 0 done; 1 failed, or the audit has found problems; 2 wrong usage.`,
+  );
+
+  const unseal = withSettings(
+    program.command('unseal').description('Let servers use a store again that was the source of a copy.'),
+    STORE_SETTINGS,
+    STORE_HELP,
+  ).action(async (flags: Flags) => (await import('./copy.ts')).unseal(flags, env));
+  examples(unseal, 'ebbmark unseal --store sqlite:./ebbmark.db');
 
   const audit = withSettings(
     program

@@ -267,6 +267,19 @@ const DEFINITIONS = {
       value: ['text', 'The name, hash, roles and prefixes of the key, as JSON.'],
     },
   },
+  seal: {
+    about: 'At most one row, written by `ebbmark copy`. While it exists, no server starts on this store.',
+    key: ['id'],
+    within: 0,
+    columns: {
+      id: ['text', 'A ULID for the copy. Its source and its target have the same.'],
+      version: VERSION,
+      state: ['text', 'source or target while the copy is incomplete. Then moved, in the source.'],
+      peer: ['text', 'The other store of the copy.'],
+      startedAt: ['integer', 'When the copy began.'],
+      progress: ['text?', 'In the target: how far the copy has come, as JSON.'],
+    },
+  },
 } as const;
 
 /** JSON text, or bytes. */
@@ -308,6 +321,9 @@ export type RoundRow = RowOf<'round'>;
 export type ScannerRow = RowOf<'scanner'>;
 export type HistoryRow = RowOf<'history'>;
 export type ApiKeyRow = RowOf<'apiKey'>;
+export interface SealRow extends RowOf<'seal'> {
+  readonly state: 'source' | 'target' | 'moved';
+}
 
 /** Rows whose type is narrower than their columns. */
 interface NarrowRows {
@@ -315,6 +331,7 @@ interface NarrowRows {
   readonly delayed: DelayedRow;
   readonly content: ContentRow;
   readonly schedule: ScheduleRow;
+  readonly seal: SealRow;
 }
 export type Rows = { readonly [T in Table]: T extends keyof NarrowRows ? NarrowRows[T] : RowOf<T> };
 
@@ -365,5 +382,5 @@ export function shardOfRow(table: Table, key: object, shards: number): number {
   const isOfShard = table === 'prefixCount' || table === 'scanner' || table === 'producer' || table === 'round';
   if (isOfShard) return (key as KeyOf<'scanner'>).shard;
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey' || table === 'history';
-  return isShared ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
+  return isShared || table === 'seal' ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }

@@ -313,6 +313,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
     },
     history: { span: '1h', slot: 3, version: 2, startsAt: 4, endsAt: 5, value: '[]' },
     apiKey: { id: 'abc', version: 1, value: '{}' },
+    seal: { id: 'abc', version: 2, state: 'target', peer: 'sqlite:a.db', startedAt: 3, progress: '{}' },
   };
 }
 

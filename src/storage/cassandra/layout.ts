@@ -14,6 +14,7 @@
  *     history       span           | slot
  *     schedule      0              | name
  *     api_key       0              | id
+ *     seal          0              | id
  *
  * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their task's row,
  * with `NAME/N` in the column `part`. The task's row then holds `@NAME`. A name begins with its column, as in `payload/…`.
@@ -58,6 +59,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   history: { name: 'history', partition: ['span'], within: [], order: ['slot'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
   apiKey: { name: 'api_key', partition: ['shard'], within: [], order: ['id'] },
+  seal: { name: 'seal', partition: ['shard'], within: [], order: ['id'] },
 };
 
 export const STORED = Object.keys(LAYOUT) as readonly Table[];

@@ -52,6 +52,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   prefix: LISTED,
   schedule: LISTED,
   api_key: LISTED,
+  seal: LISTED,
   server: [
     PURGING,
     3_600,

@@ -1,0 +1,81 @@
+/** `ebbmark copy` and `ebbmark unseal`. */
+import { existsSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { auditStore } from '../audit/audit.ts';
+import { copyStore, unsealStore } from '../copy/copy.ts';
+import { count } from '../core/text.ts';
+import { openTables } from '../open.ts';
+import { StoreInUseError } from '../storage/store.ts';
+import { readStoreSettings } from './config/read.ts';
+import type { Environment, Flags } from './config/settings.ts';
+import { CommandError, noStore, storeFailure } from './failure.ts';
+import { note, print, WARNINGS, word } from './output.ts';
+
+export type CopyFlags = Flags & { readonly keep?: boolean };
+type Tables = Awaited<ReturnType<typeof openTables>>;
+
+/** A keyspace counts a killed process as running for ten seconds. So a copy that goes on after a kill waits a little longer. */
+const IDLE_WAIT_MS = 15_000;
+const RETRY_MS = 1_000;
+const PROGRESS_MS = 5_000;
+
+export async function copy(from: string, to: string, flags: CopyFlags, env: Environment): Promise<void> {
+  const { keep = false } = flags;
+  // Checks the second address before the first store is opened.
+  readStoreSettings({ ...flags, store: to }, env);
+  await withTables({ ...flags, store: from }, env, false, (source) =>
+    withTables({ ...flags, store: to }, env, true, async (target) => {
+      const progress = progressLines();
+      await copyStore(source, target, { keep, progress });
+      const { entries, messages, found } = await auditStore(target, { progress: (rows) => progress('audited', rows) });
+      const summary = `Copied ${count(entries)} task rows and ${count(messages)} message ids to ${target.description}.`;
+      const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
+      print({}, null, () => `${summary} ${fate}`);
+      if (found === 0) return;
+      throw new CommandError(
+        `An audit of the copy has found ${count(found)} problems.\nSee them:  ebbmark audit --store ${word(to)}`,
+      );
+    }),
+  );
+}
+
+export async function unseal(flags: Flags, env: Environment): Promise<void> {
+  await withTables(flags, env, false, async (store) => {
+    const outcome = (await unsealStore(store)) ? 'is unsealed: servers can use it again' : 'was not sealed';
+    print({}, null, () => `${store.description} ${outcome}.`);
+  });
+}
+
+/** Opens a store that no server uses, runs `work`, and closes the store. */
+async function withTables(
+  flags: Flags,
+  env: Environment,
+  mayCreate: boolean,
+  work: (store: Tables) => Promise<void>,
+): Promise<void> {
+  const { address, options } = readStoreSettings(flags, env);
+  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
+  const deadline = performance.now() + (address.kind === 'cassandra' ? IDLE_WAIT_MS : 0);
+  let store: Tables | null = null;
+  while (store === null) {
+    store = await openTables({ ...options, migrate: mayCreate, log: WARNINGS }).catch((error: unknown) => {
+      if (error instanceof StoreInUseError && performance.now() < deadline) return sleep(RETRY_MS, null);
+      throw storeFailure(error, address, 'file');
+    });
+  }
+  try {
+    await work(store);
+  } finally {
+    await store.close();
+  }
+}
+
+/** Prints a line when a step begins, and then every few seconds. A copy can take hours, so the lines also suit a log file. */
+function progressLines(): (step: string, rows: number) => void {
+  let last = { step: '', at: 0 };
+  return (step, rows) => {
+    if (step === last.step && performance.now() - last.at < PROGRESS_MS) return;
+    last = { step, at: performance.now() };
+    note(`${count(rows)} rows ${step}`);
+  };
+}

@@ -1,0 +1,158 @@
+/**
+ * Copies a whole queue to another store. No server may have either store open.
+ *
+ *     step                                          seal of the source    seal of the target
+ *     1. seal both stores                           source                target
+ *     2. copy the rows                              source                target
+ *     3. compare each row with the source           source                target
+ *     4. recompute the counts of prefixes           source                target
+ *     5. mark the source                            moved                 target
+ *     6. unseal the target                          moved                 –
+ *     7. with `keep`: unseal the source             –                     –
+ *
+ * Each commit to the target also stores the progress in its seal. So after a kill, the same call goes on from there, and the
+ * source has not changed meanwhile. Without `keep`, at most one of the stores can be served at any moment.
+ */
+import { ulid } from 'ulid';
+import { wrongSums } from '../audit/prefix-sums.ts';
+import { QueueError } from '../core/errors.ts';
+import type { AuditableStore } from '../storage/auditable-store.ts';
+import { type Change, StoreDamagedError } from '../storage/store.ts';
+import { expires, type Table } from '../storage/tables.ts';
+import { batchesOf, cellsOf, keyOf, type Position, type TableRow } from './items.ts';
+import { Seal } from './seal.ts';
+import { COPIED, itemsOf } from './tables.ts';
+
+export interface StoreCopyOptions {
+  /** Whether servers may use the source afterwards, as after a backup. Default: the source stays sealed. */
+  readonly keep?: boolean;
+  /** Called after each commit, with the number of rows of the step so far. */
+  readonly progress?: (step: 'copied' | 'compared', rows: number) => void;
+}
+
+interface Progress {
+  readonly step: 'copied' | 'compared' | 'complete';
+  /** Null: the step is at its beginning. */
+  readonly position: Position | null;
+  readonly rows: number;
+}
+
+const SUMS_PER_COMMIT = 1_000;
+
+/**
+ * @throws StoreSealedError if a store belongs to another copy
+ * @throws QueueError `invalid-input` if the target is not empty
+ * @throws StoreDamagedError if the comparison finds a difference. Both stores then stay sealed
+ */
+export async function copyStore(
+  source: AuditableStore,
+  target: AuditableStore,
+  options: StoreCopyOptions = {},
+): Promise<void> {
+  const [from, to] = [await Seal.of(source), await Seal.of(target)];
+  await sealBoth(from, to);
+  if (to.row !== null) {
+    await fill(source, to, options);
+    await from.markMoved();
+    await to.remove();
+  }
+  if (options.keep) await from.remove();
+}
+
+/**
+ * Lets servers use the source of a copy again. An incomplete copy of it can then no longer be finished.
+ * @returns whether it was sealed
+ * @throws StoreSealedError if the store is itself an incomplete copy
+ */
+export async function unsealStore(store: AuditableStore): Promise<boolean> {
+  const seal = await Seal.of(store);
+  if (seal.row === null) return false;
+  if (seal.row.state === 'target') throw seal.error();
+  await seal.remove();
+  return true;
+}
+
+/** Step 1. It changes nothing if an earlier run has done it. */
+async function sealBoth(from: Seal, to: Seal): Promise<void> {
+  const [source, target] = [from.store, to.store];
+  if (from.row?.state === 'target') throw from.error();
+  if (to.row !== null) {
+    if (to.row.state === 'target' && to.row.id === from.row?.id) return;
+    throw to.row.state === 'target' ? unusable(target, 'has a part of another copy') : unusable(target, 'is not empty');
+  }
+  const isTargetEmpty = await isEmpty(target);
+  if (from.row?.state === 'moved') {
+    if (from.row.peer === target.description && !isTargetEmpty) return;
+    throw from.error();
+  }
+  if (!isTargetEmpty) throw unusable(target, 'is not empty');
+  const seal = { id: ulid(), version: 1, startedAt: target.now() };
+  await from.replace({ ...seal, state: 'source', peer: target.description, progress: null });
+  await to.replace({ ...seal, state: 'target', peer: source.description, progress: null });
+}
+
+const unusable = ({ description }: AuditableStore, why: string): QueueError =>
+  new QueueError('invalid-input', `${description} ${why}. Copy to a new file or keyspace; the command creates it.`);
+
+async function isEmpty(store: AuditableStore): Promise<boolean> {
+  for (const table of COPIED) if ((await store.scan(table, null, 1)).length > 0) return false;
+  return true;
+}
+
+/** Steps 2 to 4. */
+async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyOptions): Promise<void> {
+  const { store: target } = seal;
+  const route = { source, target, startedAt: seal.row!.startedAt };
+  let at: Progress = JSON.parse(seal.row!.progress ?? 'null') ?? { step: 'copied', position: null, rows: 0 };
+  const advance = async (next: Progress, changes: readonly Change[] = []): Promise<void> => {
+    await seal.advance(JSON.stringify(next), changes);
+    at = next;
+  };
+  while (at.step !== 'complete') {
+    const { step } = at;
+    for await (const { rows, position } of batchesOf(itemsOf(route, at.position))) {
+      if (step === 'compared') await compare(target, rows);
+      await advance({ step, position, rows: at.rows + rows.length }, step === 'copied' ? insertsOf(target, rows) : []);
+      progress?.(step, at.rows);
+    }
+    await advance({ step: step === 'copied' ? 'compared' : 'complete', position: null, rows: 0 });
+  }
+  const sums: Change[] = [];
+  for await (const change of wrongSums(target)) {
+    sums.push({ table: 'prefixCount', ...change });
+    if (sums.length === SUMS_PER_COMMIT) await advance(at, sums.splice(0));
+  }
+  await advance(at, sums);
+}
+
+/** Whether the store may already have deleted a row by itself. */
+const hasExpired = ({ table, row }: TableRow, now: number): boolean =>
+  expires(table) && ((cellsOf(row).keepUntil as number | null) ?? Number.POSITIVE_INFINITY) <= now;
+
+function insertsOf(target: AuditableStore, rows: readonly TableRow[]): readonly Change[] {
+  const now = target.now();
+  return rows.flatMap((one) =>
+    hasExpired(one, now) ? [] : ({ table: one.table, before: null, after: one.row } as Change),
+  );
+}
+
+/** Checks that the target has these rows. @throws StoreDamagedError */
+async function compare(target: AuditableStore, rows: readonly TableRow[]): Promise<void> {
+  for (const table of new Set<Table>(rows.map((one) => one.table))) {
+    const wanted = rows.filter((one) => one.table === table);
+    const found = await target.read(table, wanted.map(({ row }) => row) as never);
+    const now = target.now();
+    const wrong = wanted.find((one, index) => !hasExpired(one, now) && !isSameRow(one.row, found[index] ?? {}));
+    if (wrong === undefined) continue;
+    const key = JSON.stringify(keyOf(table, wrong.row));
+    throw new StoreDamagedError(`${target.description}: the row ${key} of the table ${table} differs from the source`);
+  }
+}
+
+const isSameRow = (wanted: object, found: object): boolean =>
+  Object.entries(cellsOf(wanted)).every(([column, cell]) => {
+    const other = cellsOf(found)[column];
+    return (
+      cell === other || (cell instanceof Uint8Array && other instanceof Uint8Array && Buffer.compare(cell, other) === 0)
+    );
+  });

@@ -1,0 +1,63 @@
+import type { AuditableStore } from '../storage/auditable-store.ts';
+import { StoreSealedError } from '../storage/seal.ts';
+import type { Change } from '../storage/store.ts';
+import type { SealRow } from '../storage/tables.ts';
+
+/** After this many commits, a copy waits until Cassandra has them in its tables. That bounds the row buffer. */
+const COMMITS_PER_FLUSH = 8;
+
+/** Reads and changes the seal of one store (`storage/seal.ts`). */
+export class Seal {
+  readonly store: AuditableStore;
+  /** Null: the store is not sealed. */
+  row: SealRow | null = null;
+
+  private constructor(store: AuditableStore) {
+    this.store = store;
+  }
+
+  static async of(store: AuditableStore): Promise<Seal> {
+    const seal = new Seal(store);
+    await seal.#flush();
+    return seal;
+  }
+
+  error(): StoreSealedError {
+    return new StoreSealedError(this.store.description, this.row!);
+  }
+
+  /** Puts the seal of a new copy in the place of any other. */
+  async replace(after: SealRow): Promise<void> {
+    const old: readonly Change[] = this.row === null ? [] : [{ table: 'seal', before: this.row, after: null }];
+    await this.store.commit([...old, { table: 'seal', before: null, after }], []);
+    await this.#flush();
+  }
+
+  async markMoved(): Promise<void> {
+    await this.#update({ state: 'moved' }, []);
+    await this.#flush();
+  }
+
+  /** Stores the progress of the copy, and the rows that it has reached, in one commit. */
+  async advance(progress: string, changes: readonly Change[]): Promise<void> {
+    await this.#update({ progress }, changes);
+    if (this.row!.version % COMMITS_PER_FLUSH === 0) await this.#flush();
+  }
+
+  async remove(): Promise<void> {
+    await this.store.commit([{ table: 'seal', before: this.row, after: null }], []);
+    await this.#flush();
+  }
+
+  async #update(patch: Partial<SealRow>, changes: readonly Change[]): Promise<void> {
+    const before = this.row!;
+    const after = { ...before, ...patch, version: before.version + 1 };
+    await this.store.commit([...changes, { table: 'seal', before, after }], []);
+    this.row = after;
+  }
+
+  /** A scan first writes all commits to the tables. A starting server looks for the seal there, and not in a journal. */
+  async #flush(): Promise<void> {
+    [this.row = null] = await this.store.scan('seal', null, 1);
+  }
+}

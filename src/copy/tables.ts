@@ -1,0 +1,97 @@
+/**
+ * Reads the whole source, table after table.
+ *
+ * A new table of `storage/tables.ts` is copied as it is, unless its key has a shard. Such rows mean nothing in a store with
+ * another number of shards, so they need an entry in `RESHARD`, or are left out.
+ */
+import { emptySums } from '../audit/prefix-sums.ts';
+import { ENQUEUE_TASKS } from '../core/bounds.ts';
+import type { Scanned } from '../storage/auditable-store.ts';
+import { SCHEDULES_PER_READ } from '../storage/store.ts';
+import { type KeyOf, type PrefixCountRow, type ProducerRow, type Rows, TABLES, type Table } from '../storage/tables.ts';
+import { cellsOf, type Item, keyOf, type Position, type TableRow } from './items.ts';
+import { logItems, type Route } from './logs.ts';
+
+/** Converts the rows of one name in all shards of the source to those of the target. */
+const RESHARD: { readonly [T in Table]?: (rows: readonly Rows[T][], route: Route) => readonly Rows[T][] } = {
+  producer: reshardReceipts,
+  prefixCount: mergeCounts,
+};
+
+/** These tables are read with their checkpoints, or belong to the copy itself. */
+const NOT_SCANNED: readonly Table[] = ['task', 'delayed', 'content', 'seal'];
+
+const isOfShard = (table: Table): boolean => (TABLES[table].key as readonly string[]).includes('shard');
+
+/** The tables that a copy scans, in its order. The target's background jobs begin anew, so their cursors are left out. */
+export const COPIED = (Object.keys(TABLES) as Table[]).filter(
+  (table) => !NOT_SCANNED.includes(table) && (!isOfShard(table) || table in RESHARD),
+) as readonly Scanned[];
+
+/** The page size of each table. The default suits rows of up to 100 KB. */
+const PAGE_ROWS: { readonly [T in Table]?: number } = { message: 1_000, topic: 1_000, schedule: SCHEDULES_PER_READ };
+const DEFAULT_PAGE_ROWS = 100;
+
+/** Yields all rows for the target. @param from null: from the beginning */
+export async function* itemsOf(route: Route, from: Position | null): AsyncGenerator<Item> {
+  for (const table of COPIED.slice(from === null ? 0 : COPIED.indexOf(from.table as Scanned))) {
+    const start = table === from?.table ? from : { table, after: null };
+    if (table === 'checkpoint') yield* logItems(route, start);
+    else if (isOfShard(table)) yield* reshardedItems(route, table, start.after);
+    else for await (const row of rowsOf(route, table, start.after)) yield itemOf(table, [row], row);
+  }
+}
+
+const itemOf = (table: Table, rows: readonly object[], last: object): Item => ({
+  rows: rows.map((row) => ({ table, row }) as TableRow),
+  position: { table, after: keyOf(table, last) },
+});
+
+async function* rowsOf({ source }: Route, table: Scanned, from: object | null): AsyncGenerator<object> {
+  const limit = PAGE_ROWS[table] ?? DEFAULT_PAGE_ROWS;
+  for (let after = from; ; ) {
+    const page = await source.scan(table, after as KeyOf<Scanned> | null, limit);
+    yield* page;
+    if (page.length < limit) return;
+    after = page.at(-1)!;
+  }
+}
+
+/** Yields an item for each name. Its rows in all shards are adjacent, because the name is the first column of the key. */
+async function* reshardedItems(route: Route, table: Scanned, after: object | null): AsyncGenerator<Item> {
+  const nameOf = (row: object) => cellsOf(row)[TABLES[table].key[0]!];
+  const convert = (rows: readonly object[]): Item => itemOf(table, RESHARD[table]!(rows as never, route), rows.at(-1)!);
+  let group: object[] = [];
+  for await (const row of rowsOf(route, table, after)) {
+    if (group.length > 0 && nameOf(row) !== nameOf(group[0]!)) {
+      yield convert(group);
+      group = [];
+    }
+    group.push(row);
+  }
+  if (group.length > 0) yield convert(group);
+}
+
+/**
+ * A receipt does not name the topics of its tasks. So each shard of the target gets the producer's whole last call, and a retry
+ * of that call stores nothing twice (Q6).
+ */
+function reshardReceipts(all: readonly ProducerRow[], { source, target, startedAt }: Route): readonly ProducerRow[] {
+  const rows = all.filter(({ keepUntil }) => keepUntil > startedAt);
+  if (rows.length === 0 || source.shards === target.shards) return rows;
+  const sequence = Math.max(...rows.map((row) => row.sequence));
+  const entries = rows
+    .flatMap(({ value }): (readonly [sequence: number])[] => JSON.parse(value))
+    .filter(([number]) => number > sequence - ENQUEUE_TASKS);
+  const keepUntil = Math.max(...rows.map((row) => row.keepUntil));
+  const value = JSON.stringify([...new Map(entries.map((entry) => [entry[0], entry])).values()]);
+  const merged = { name: rows[0]!.name, version: 1, sequence, keepUntil, value };
+  return Array.from({ length: target.shards }, (_, shard) => ({ ...merged, shard }));
+}
+
+/** Keeps the count of completed tasks, in shard 0. The copy recomputes the other counts from the checkpoints. */
+function mergeCounts(rows: readonly PrefixCountRow[]): readonly PrefixCountRow[] {
+  const generation = Math.max(...rows.map((row) => row.generation));
+  const done = rows.reduce((sum, row) => sum + (row.generation === generation ? row.done : 0), 0);
+  return [{ ...emptySums(rows[0]!.prefix, 0), version: 1, done, generation }];
+}

@@ -1,0 +1,22 @@
+/**
+ * A seal is a row that keeps servers away from both stores of a copy (`copy/copy.ts`). Otherwise two stores could hand out the
+ * same tasks, or an incomplete one could serve a part of them.
+ */
+import { shellWord } from '../core/shell-word.ts';
+import type { SealRow } from './tables.ts';
+
+/** The store takes part in a copy, or its queue has moved to another store. */
+export class StoreSealedError extends Error {
+  override readonly name = 'StoreSealedError';
+
+  /** @param store the store's description */
+  constructor(store: string, { state, peer }: SealRow) {
+    const unseal = `Or use it anyway:  ebbmark unseal --store ${shellWord(store)}`;
+    const messages = {
+      moved: `${store} was moved to ${peer}. Use that store.\n${unseal}`,
+      source: `${store} is being copied to ${peer}. Repeat that ebbmark copy to finish it.\n${unseal}`,
+      target: `${store} is an incomplete copy of ${peer}. Repeat that ebbmark copy to finish it, or delete this store.`,
+    };
+    super(messages[state]);
+  }
+}

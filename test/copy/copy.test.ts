@@ -1,0 +1,128 @@
+/** Copies between SQLite and the Cassandra store on a database in memory. test/slow/cassandra/copy.test.ts kills real ones. */
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
+import { silentLogger } from '../../src/api/logger.ts';
+import type { Queue } from '../../src/api/queue.ts';
+import { auditStore } from '../../src/audit/audit.ts';
+import { copyStore, unsealStore } from '../../src/copy/copy.ts';
+import { COPIED } from '../../src/copy/tables.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { openQueue } from '../../src/index.ts';
+import type { AuditableStore } from '../../src/storage/auditable-store.ts';
+import { SqliteStore } from '../../src/storage/sqlite/store.ts';
+import { TABLES } from '../../src/storage/tables.ts';
+import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
+import { tasksOf } from '../support/queue.ts';
+import { tempDir } from '../support/temp.ts';
+import { expectScene, fillScene } from './scene.ts';
+
+const newPath = (): string => join(tempDir(), 'ebbmark.db');
+
+function fileStore(path: string): SqliteStore {
+  const store = new SqliteStore(path);
+  onTestFinished(() => store.close());
+  return store;
+}
+
+async function withQueue<T>(path: string, work: (queue: Queue) => Promise<T>): Promise<T> {
+  const queue = await openQueue({ store: `sqlite:${path}` });
+  return work(queue).finally(() => queue.stop());
+}
+
+async function smallStore(): Promise<string> {
+  const path = newPath();
+  await withQueue(path, (queue) => queue.enqueue('mail', tasksOf(3)));
+  return path;
+}
+
+const interrupt = (): never => {
+  throw new Error('interrupted');
+};
+
+/** Interrupts the copy after each commit, and repeats it. @returns the number of interruptions */
+async function copyInPieces(source: AuditableStore, target: AuditableStore): Promise<number> {
+  for (let count = 0; count < 100; count++) {
+    try {
+      await copyStore(source, target, { progress: interrupt });
+      return count;
+    } catch (error) {
+      expect(error).toHaveProperty('message', 'interrupted');
+    }
+  }
+  throw new Error('the copy makes no progress');
+}
+
+test('a queue moves to a keyspace and back, although each copy is interrupted after each commit', async () => {
+  const [first, last] = [newPath(), newPath()];
+  const scene = await withQueue(first, (queue) => fillScene(queue, 3, 700));
+  const { store: keyspace } = await memoryKeyspace();
+  expect(await copyInPieces(fileStore(first), keyspace)).toBeGreaterThan(6);
+  expect((await auditStore(keyspace)).rules).toEqual([]);
+  const [log] = await keyspace.read('checkpoint', [{ topic: 'large', tier: 5 }]);
+  expect(log!.largeBytes, 'the bound for reads covers content that is now in the rows').toBeGreaterThan(300_000);
+
+  const file = fileStore(last);
+  await copyInPieces(keyspace, file);
+  expect((await auditStore(file)).rules).toEqual([]);
+  await file.close();
+  await withQueue(last, (queue) => expectScene(queue, scene));
+});
+
+test('a queue works on in a store with more shards', async () => {
+  const path = newPath();
+  const scene = await withQueue(path, (queue) => fillScene(queue, 20, 10));
+  const { store } = await memoryKeyspace();
+  await copyStore(fileStore(path), store);
+  const queue = await EngineQueue.start(store, { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+  onTestFinished(() => queue.stop());
+  await expectScene(queue, scene);
+});
+
+test('only the cursors of background jobs are left out', () => {
+  const others = Object.keys(TABLES).filter((table) => !(COPIED as readonly string[]).includes(table));
+  expect(others.sort()).toEqual(['content', 'delayed', 'round', 'scanner', 'seal', 'task']);
+});
+
+test('no server starts on an incomplete copy or its source, and afterwards only on the copy', async () => {
+  const [from, to] = [await smallStore(), newPath()];
+  const copy = async (options = {}): Promise<void> => {
+    const [source, target] = [fileStore(from), fileStore(to)];
+    await copyStore(source, target, options).finally(() => Promise.all([source.close(), target.close()]));
+  };
+  const ready = (path: string) => withQueue(path, async (queue) => (await queue.topic('mail')).counts.ready);
+  await expect(copy({ progress: interrupt })).rejects.toThrow('interrupted');
+  await expect(ready(from)).rejects.toThrow(`is being copied to sqlite:${to}`);
+  await expect(ready(to)).rejects.toThrow('is an incomplete copy');
+  await copy();
+  await expect(ready(from)).rejects.toMatchObject({
+    name: 'StoreSealedError',
+    message: expect.stringContaining('was moved'),
+  });
+  expect(await ready(to)).toBe(3);
+  // A kill can come before the last step.
+  await copy({ keep: true });
+  expect(await ready(from)).toBe(3);
+  await expect(copy()).rejects.toThrow('is not empty');
+  expect(await ready(from), 'a refused copy seals nothing').toBe(3);
+});
+
+test('a copy does not go on after its source was unsealed, and a moved queue does not move twice', async () => {
+  const [source, target] = [fileStore(await smallStore()), fileStore(newPath())];
+  await expect(copyStore(source, target, { progress: interrupt })).rejects.toThrow('interrupted');
+  await expect(unsealStore(target)).rejects.toThrow('is an incomplete copy');
+  await expect(copyStore(target, fileStore(newPath()))).rejects.toThrow('is an incomplete copy');
+  expect([await unsealStore(source), await unsealStore(source)]).toEqual([true, false]);
+  await expect(copyStore(source, target)).rejects.toThrow('has a part of another copy');
+  await copyStore(source, fileStore(newPath()));
+  await expect(copyStore(source, fileStore(newPath()))).rejects.toThrow('was moved');
+});
+
+test('the comparison finds a row that the target has changed', async () => {
+  const [source, target] = [fileStore(await smallStore()), fileStore(newPath())];
+  await expect(copyStore(source, target, { progress: interrupt })).rejects.toThrow('interrupted');
+  const [before] = await target.read('task', [{ topic: 'mail', tier: 5, id: 1 }]);
+  await target.commit([{ table: 'task', before: before!, after: { ...before!, payload: '7' } }], []);
+  await expect(copyStore(source, target)).rejects.toThrow('{"topic":"mail","tier":5,"id":1} of the table task differs');
+  expect(await target.scan('seal', null, 1)).toHaveLength(1);
+});
