@@ -215,7 +215,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.round (
   slot bigint,                         -- A hash of the selection. A later selection with the same hash takes the row over.
   version bigint,                      -- 1 for a new row. Each change adds 1.
   selection text,                      -- The priorities and the prefix that leases ask for.
-  after_topic text,                    -- The last topic that has had its turn.
+  next_topic text,                     -- The round goes on at this name.
   started_at bigint,                   -- When the round began.
   PRIMARY KEY ((shard), slot)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
@@ -296,7 +296,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.active (
   lane bigint,                         -- See checkpoint.lane.
   topic text,                          -- The topic of the log.
   tier bigint,                         -- The tier of the log.
-  listed_at bigint,                    -- When the log entered the lane.
+  listed_at bigint,                    -- When the log entered the lane. -1: it has left, and the row only bounds reads.
   PRIMARY KEY ((shard, lane), topic, tier)
 ) WITH comment = 'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once, and an entry that comes back only costs a read.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}

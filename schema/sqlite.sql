@@ -193,7 +193,7 @@ CREATE TABLE round (
   slot INTEGER NOT NULL,               -- A hash of the selection. A later selection with the same hash takes the row over.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
   selection TEXT NOT NULL,             -- The priorities and the prefix that leases ask for.
-  after_topic TEXT NOT NULL,           -- The last topic that has had its turn.
+  next_topic TEXT NOT NULL,            -- The round goes on at this name.
   started_at INTEGER NOT NULL,         -- When the round began.
   PRIMARY KEY (shard, slot)
 ) STRICT, WITHOUT ROWID;

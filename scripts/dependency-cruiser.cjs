@@ -18,7 +18,7 @@ const OPEN = '^src/open\\.ts$';
 const ADDRESS = '^src/storage/cassandra/cql/address\\.ts$';
 const PORT = '^src/storage/store\\.ts$';
 /** The rows that pass through the port, and functions over their columns. */
-const TABLES = '^src/storage/(tables|row-accessors|checkpoint-walk)\\.ts$';
+const TABLES = '^src/storage/(tables|row-accessors|checkpoint-walk|indexes)\\.ts$';
 /** The subfolders of http/ whose code each subfolder may import. `routes` may import all of them. */
 const HTTP_IMPORTS = {
   auth: ['overload', 'errors'],

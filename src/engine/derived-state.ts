@@ -9,8 +9,14 @@ import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
-import { countTransition } from './counters.ts';
-import type { Engine } from './engine.ts';
+import { countTransition, type Statistics } from './counters.ts';
+import type { Activity } from './history/activity.ts';
+import type { ParkingContext } from './parking/context.ts';
+import type { Feeder } from './parking/feeder.ts';
+import type { IndexEntries } from './parking/index-entries.ts';
+import type { Shards } from './parking/shards.ts';
+import type { TimerReader } from './parking/timer-reader.ts';
+import type { LeaseIndex } from './scheduling/lease-index.ts';
 import { hasOpenMark } from './scheduling/retention.ts';
 import type { Listeners } from './scheduling/scheduler.ts';
 import {
@@ -28,6 +34,16 @@ import { isFailure, isPurged, isSettled } from './state/task-row.ts';
 import { configOf, type Log, type Topic } from './state/topic.ts';
 import { UNRECORDED } from './util/deadlines.ts';
 
+/** The parts of the engine that hold derived state. */
+interface Parts extends Statistics, Pick<ParkingContext, 'env' | 'state' | 'scheduler'> {
+  readonly leases: LeaseIndex;
+  readonly activity: Activity;
+  readonly shards: Shards;
+  readonly feeder: Feeder;
+  readonly timerReader: TimerReader;
+  readonly indexEntries: IndexEntries;
+}
+
 type TaskChange = RowChange & { readonly table: 'task'; readonly after: TaskRow; readonly topic: Topic };
 
 /** Whether the sums of a topic's prefixes include this row. */
@@ -35,10 +51,10 @@ const isCounted = <T extends Task>(topic: Topic, row: T | null): row is T =>
   row !== null && !isSettled(row) && !isPurged(topic, row);
 
 export class DerivedState implements StateObserver {
-  readonly #engine: Engine;
+  readonly #engine: Parts;
   readonly #on: Listeners;
 
-  constructor(engine: Engine, on: Listeners) {
+  constructor(engine: Parts, on: Listeners) {
     this.#engine = engine;
     this.#on = on;
   }
@@ -129,6 +145,7 @@ export class DerivedState implements StateObserver {
       if (row.status === 'leased') leases.add(log, row);
     }
     assertCheckpoint(log.toRow(), log, open?.size ?? 0);
+    open?.noteLoad(log.toRow());
     // No decision has seen the log yet, so these fields need no undo log.
     Object.assign(log, { open });
     Object.assign(log, { marks: scheduler.retention.storedMarks(log, env.now()) });

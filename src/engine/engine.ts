@@ -94,8 +94,8 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly leases = new LeaseIndex();
-  readonly shards = new Shards(this);
-  readonly indexEntries = new IndexEntries(this);
+  readonly shards: Shards = new Shards(this);
+  readonly indexEntries: IndexEntries = new IndexEntries(this);
   readonly timerReader: TimerReader;
   readonly feeder: Feeder;
   readonly counters = new Counters();

@@ -195,7 +195,7 @@ const DEFINITIONS = {
       slot: ['integer', 'A hash of the selection. A later selection with the same hash takes the row over.'],
       version: VERSION,
       selection: ['text', 'The priorities and the prefix that leases ask for.'],
-      afterTopic: ['text', 'The last topic that has had its turn.'],
+      nextTopic: ['text', 'The round goes on at this name.'],
       startedAt: ['integer', 'When the round began.'],
     },
   },
@@ -317,7 +317,6 @@ export type ProducerRow = RowOf<'producer'>;
 export type TopicRow = RowOf<'topic'>;
 export type PrefixRow = RowOf<'prefix'>;
 export type PrefixCountRow = RowOf<'prefixCount'>;
-export type RoundRow = RowOf<'round'>;
 export type ScannerRow = RowOf<'scanner'>;
 export type HistoryRow = RowOf<'history'>;
 export type ApiKeyRow = RowOf<'apiKey'>;

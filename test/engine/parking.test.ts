@@ -274,3 +274,101 @@ test('the completion scanner restores the entries of a parked topic', async () =
   expect(await work(queue, 2)).toEqual(['lane', 'timer']);
   expect(queue.status().repairs).toBe(2);
 });
+
+test('leases by priority take no lower priority while parked topics have a higher one', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('high/', 600), 1, { priority: 9 });
+  await fill(server.queue, namesOf('low/', 100), 1, { priority: 1 });
+  const queue = await restart(server);
+  const calls = Array.from({ length: 3 }, () => work(queue, 1, { order: 'priority', max: 150, waitMs: MINUTE }));
+  expect((await Promise.all(calls)).flat().filter((topic) => topic.startsWith('low/'))).toEqual([]);
+  expect(await work(queue, 12, { order: 'priority', max: 1_000 })).toContain('low/0099');
+});
+
+test('a lease over many prefixes loads few topics, and serves all prefixes', async () => {
+  const server = await started();
+  const prefixes = namesOf('p', 50).map((name) => `${name}/`);
+  await fill(
+    server.queue,
+    prefixes.flatMap((prefix) => namesOf(prefix, 20)),
+  );
+  const queue = await restart(server);
+  const served = await work(queue, 5, { topics: prefixes.map((prefix) => `${prefix}*`), max: 20 });
+  expect(new Set(served.map((topic) => topic.split('/')[0])).size).toBe(50);
+  expect(queue.status().loads).toBeLessThan(400);
+});
+
+test('workers with overlapping selections starve no parked topic', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('z/', 300));
+  const queue = await restart(server, { topicBytes: 100_000 });
+  await fill(queue, ['a/busy'], 100);
+  const served: string[] = [];
+  for (let call = 0; call < 20; call++)
+    for (const topics of [['a/*'], ['a/*', 'z/*']]) served.push(...(await work(queue, 1, { topics })));
+  expect(served.filter((topic) => topic.startsWith('z/')).length).toBeGreaterThanOrEqual(5);
+});
+
+test('a small tenant whose task waited at a restart is served at once when it gets another', async () => {
+  const server = await started();
+  await fill(server.queue, [...namesOf('crawl/', 1_000), 'small']);
+  const queue = await restart(server, { topicBytes: 500_000 });
+  await fill(queue, namesOf('busy/', 20), 50);
+  await work(queue, 2, { max: 10 });
+  await fill(queue, ['small']);
+  expect(await work(queue, 8, { max: 10 })).toContain('small');
+});
+
+test('a search through topics that are held back goes on after a restart, and ends with its last worker', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('t/', 2_500));
+  await server.queue.configure('t/*', { blockedUntil: server.clock.now + 600 * MINUTE });
+  const queue = await restart(server);
+  const ending = new AbortController();
+  const { readActive } = server.store;
+  vi.spyOn(server.store, 'readActive').mockImplementation((shard, lanes, from, limit) => {
+    if (from > 't/1800') ending.abort();
+    return readActive.call(server.store, shard, lanes, from, limit);
+  });
+  await queue.lease({ waitMs: MINUTE, signal: ending.signal });
+  await server.pass(MINUTE);
+  expect(queue.status().rounds).toBe(0);
+  const next = await restart(server);
+  const reads = vi.spyOn(server.store, 'readActive');
+  await next.lease();
+  expect(reads.mock.calls[0]![2] > 't/1000').toBe(true);
+});
+
+test('the loads of a topic do not read what was completed behind a long retry, or reread tasks for each expiry', async () => {
+  const server = await started(NO_ROOM);
+  const { queue } = server;
+  await fill(queue, ['a'], 1_000);
+  const [first] = await queue.lease();
+  await queue.settle({ nack: [{ leaseId: first!.leaseId, delayMs: 50 * MINUTE }] });
+  await work(queue, 18, { max: 50 });
+  await queue.enqueue(
+    'b',
+    Array.from({ length: 1_000 }, (_, index) => ({
+      payload: 1,
+      ttlMs: index < 10 ? 1_000 * (index + 1) : 600 * MINUTE,
+    })),
+  );
+  const reads = vi.spyOn(server.store, 'readRange');
+  await work(queue, 5, { topics: ['a'] });
+  await server.pass(MINUTE);
+  const rows = (await Promise.all(reads.mock.results.map(({ value }) => value))).flat();
+  expect(rows.filter(({ topic }) => topic === 'a').length).toBeLessThan(1_000);
+  expect(rows.filter(({ topic }) => topic === 'b').length).toBeLessThan(3_500);
+});
+
+test('the completion scanner moves parked topics that a crash has left in their lanes from before `ordered`', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('a/', 3), 1, { priority: 9 });
+  await server.queue.stop();
+  const after = { prefix: 'a/*', version: 1, settings: '{"ordered":true}', generation: 0 };
+  server.tables.apply([{ table: 'prefix', before: null, after }]);
+  const queue = await server.start({ ...NO_ROOM, scanner: { intervalMs: 10_000 } });
+  await server.pass(MINUTE);
+  expect(await work(queue, 3, { priorities: [5] })).toHaveLength(3);
+  expect(queue.status().repairs).toBe(0);
+});

@@ -306,7 +306,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       lanes: 32,
       timersFrom: 8,
     },
-    round: { shard: 0, slot: 999, version: 2, selection: '5:crawl/', afterTopic: topic, startedAt: 3 },
+    round: { shard: 0, slot: 999, version: 2, selection: '5:crawl/', nextTopic: topic, startedAt: 3 },
     scanner: {
       ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, lastStartedAt: 4 },
       ...{ lastFinishedAt: 6, repairs: '{"timers":1}', lastRepairAt: 5 },

@@ -194,6 +194,7 @@ function insert(
     },
     dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt },
   );
+  if (topic.isParked) engine.feeder.onEnqueued(topic);
   if (message !== null) keepFindable(engine, topic, message, now);
   if (messageId !== null) {
     state.put('message', message, {

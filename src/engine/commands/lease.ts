@@ -58,11 +58,14 @@ interface Call {
   readonly misses: LoadRequest[];
   /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
   expected: number;
+  /** Whether the call has left out lower tiers, because a higher one may have parked topics. */
+  awaitsFeeder: boolean;
 }
 
 /**
  * Decides which tasks a call gets.
- * @returns null if the call has only cleared away purged, expired or settled tasks. The caller must decide again
+ * @returns null if the call has only cleared away purged, expired or settled tasks, or awaits the feeder. The caller must decide
+ * again
  */
 export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
   const request = withinKeyShare(engine, asked);
@@ -84,6 +87,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     bytes: 0,
     misses: [],
     expected: 0,
+    awaitsFeeder: false,
   };
   for (let width = request.max; ; width *= 4) {
     const mayHaveMore = (request.order === 'priority' ? takeByTier : takeInRounds)(engine, call, width);
@@ -100,7 +104,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
   if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
-  if (call.ended.length + call.skipped > 0) return null;
+  if (call.ended.length + call.skipped > 0 || call.awaitsFeeder) return null;
   checkNotAllDamaged(state, request);
   return [];
 }
@@ -172,6 +176,9 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
       if (isFull(call)) break;
     }
     throwMisses(call);
+    call.awaitsFeeder =
+      !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
+    if (call.awaitsFeeder) break;
   }
   return mayHaveMore;
 }

@@ -4,7 +4,7 @@ import { DEAD_TIER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterName, compareNames } from '../../core/names.ts';
 import { type ActivePage, lanesIn, mergeActivePages } from '../../storage/indexes.ts';
-import type { Engine } from '../engine.ts';
+import type { ParkingContext } from './context.ts';
 
 export interface NameRange {
   /** The text with which all names begin. */
@@ -19,7 +19,7 @@ export interface NameRange {
 
 /** Yields the names of active topics from the active index, sorted, in pages. A name may be stale, and a page may be empty. */
 export async function* activeNames(
-  engine: Engine,
+  engine: ParkingContext,
   { begin, after = '', lanes = -1, shards = [...engine.shards.served] }: NameRange,
 ): AsyncGenerator<readonly string[]> {
   const { store, state, commits, topicScan } = engine;
@@ -40,7 +40,7 @@ export async function* activeNames(
 
 /** Yields the names of the topics that may have dead letters. @param only the prefixes of the caller's API key. Null: all */
 export async function* topicsWithDeadLetters(
-  engine: Engine,
+  engine: ParkingContext,
   prefix: string,
   only: readonly string[] | null = null,
 ): AsyncGenerator<string> {

@@ -10,14 +10,17 @@ import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf } from '../../core/message-keys.ts';
 import { afterName } from '../../core/names.ts';
 import { lanesIn } from '../../storage/indexes.ts';
-import type { Engine } from '../engine.ts';
 import type { Topic } from '../state/topic.ts';
+import type { ParkingContext } from './context.ts';
 import { withTopics } from './with-topics.ts';
 
 /** The number of selections whose place a shard stores. */
 const SLOTS = 1_000;
 /** A round leaves topics to the next round if they were listed this long after it began. Else rising names would prolong it. */
 const LISTED_LATER_MS = 10_000;
+
+/** While a feed finds nothing, it stores its place once in this many steps. */
+const STEPS_PER_PLACE = 8;
 
 interface Round {
   /** The first name that was not read yet. */
@@ -43,15 +46,17 @@ export class Feed {
   readonly line = new Map<string, Place>();
   /** How many more parked topics may join the ready topics. See `Feeder.admits`. */
   room = 0;
-  /** The number of lease decisions that have used the line. */
-  calls = 0;
+  /** When a topic of the line last had a turn, by the feeder's count of turns. */
+  servedAt = 0;
+  /** The number of steps in a row that have found no topic. */
+  emptySteps = 0;
   /** Settles when the running step has ended. Null: no step is running. */
   stepping: Promise<void> | null = null;
-  readonly #engine: Engine;
+  readonly #engine: ParkingContext;
   readonly #lanes: number;
   readonly #rounds = new Map<number, Round>();
 
-  constructor(engine: Engine, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
+  constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
     this.#engine = engine;
     this.name = name;
     this.prefix = prefix;
@@ -75,8 +80,10 @@ export class Feed {
   /** Notes that a parked topic of a shard may be able to give a task. */
   invalidate(shard: number): void {
     const round = this.#rounds.get(shard);
-    if (round?.isComplete) this.#restart(round);
-    else if (round !== undefined) round.isStale = true;
+    if (round !== undefined) round.isStale = true;
+    if (!round?.isComplete) return;
+    this.#restart(round);
+    this.emptySteps = 0;
   }
 
   leave(shard: number): void {
@@ -94,22 +101,34 @@ export class Feed {
       place.turns += turns;
       if (isOver) this.line.delete(topic.name);
     });
-    if (!isOver) return;
-    const key = this.#keyOf(place.shard);
-    const stored = state.get('round', key);
-    const row = { selection: this.name, afterTopic: topic.name, startedAt: place.startedAt };
-    state.put('round', stored, { ...key, version: (stored?.version ?? 0) + 1, ...row });
+    if (isOver) this.#storePlace(place.shard, afterName(topic.name), place.startedAt);
   }
 
-  /** Reads one page of each shard whose round is not complete. */
-  async step(): Promise<void> {
+  #storePlace(shard: number, nextTopic: string, startedAt: number): void {
+    const { state } = this.#engine;
+    const key = this.#keyOf(shard);
+    const stored = state.get('round', key);
+    state.put('round', stored, {
+      ...key,
+      version: (stored?.version ?? 0) + 1,
+      selection: this.name,
+      nextTopic,
+      startedAt,
+    });
+  }
+
+  /** Reads one page of each shard whose round is not complete. @param topics how many to load. It doubles with each empty step */
+  async step(topics: number): Promise<void> {
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
-    const limit = Math.ceil(KNOBS.indexPageTopics / Math.max(2, shards.length));
+    const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
+    const hasFound = results.some((result) => result.status === 'fulfilled' && result.value);
+    this.emptySteps = hasFound ? 0 : this.emptySteps + 1;
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  async #readPage(shard: number, limit: number): Promise<void> {
+  /** @returns whether the page had a topic that can give a task */
+  async #readPage(shard: number, limit: number): Promise<boolean> {
     const engine = this.#engine;
     const { state, store, env, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
@@ -119,19 +138,28 @@ export class Feed {
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = selected.filter(({ listedAt }) => !isLater(listedAt));
     const names = earlier.map(({ topic }) => topic).filter((name) => state.prefixes.pausedPrefixOf(name) === null);
+    let hasFound = false;
     const addToLine = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       for (const topic of topics) {
-        if (this.line.has(topic.name) || !scheduler.canGive(topic, this.tiers)) continue;
+        if (!scheduler.canGive(topic, this.tiers)) continue;
+        hasFound = true;
+        if (this.line.has(topic.name)) continue;
         this.line.set(topic.name, { shard, startedAt: round.startedAt, turns: 0 });
         if (scheduler.waiters.size > 0) scheduler.offer(topic);
       }
       round.isStale ||= earlier.length < selected.length;
       this.#advance(round, next);
     };
-    await withTopics(engine, names, (topics) => state.undo.afterDecision(() => addToLine(topics)));
+    await withTopics(engine, names, (topics) => {
+      // Without turns, nothing else stores the place. Each restart would then read the same stretch again.
+      const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_PLACE === STEPS_PER_PLACE - 1;
+      if (isLongStretch && engine.owns('round', { shard })) this.#storePlace(shard, round.from, round.startedAt);
+      state.undo.afterDecision(() => addToLine(topics));
+    });
     // The next page must not be read before this one can be evicted.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
+    return hasFound;
   }
 
   /** @param next where the next page of the index begins. Null: the index has ended */
@@ -161,7 +189,7 @@ export class Feed {
     );
     const round = { from: this.prefix, startedAt: env.now(), isStale: false, isComplete: false };
     if (stored?.selection === this.name)
-      Object.assign(round, { from: afterName(stored.afterTopic), startedAt: stored.startedAt, isStale: true });
+      Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, isStale: true });
     if (shards.served.has(shard)) this.#rounds.set(shard, round);
     return round;
   }

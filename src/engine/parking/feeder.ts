@@ -6,35 +6,49 @@
  * lines of the feeds, and the others to the ready topics. So a new task of a small tenant is served at once beside ten million
  * parked topics, and none of those starves.
  */
+import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
-import type { Engine } from '../engine.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
+import type { ParkingContext } from './context.ts';
 import { Feed } from './feed.ts';
 
 /** The maximum number of feeds that read at the same time. */
 const CONCURRENT_STEPS = 4;
+/** The memory for the names of recent selections. */
+const SELECTION_BYTES = 4 * 1024 * 1024;
 /** After a failed read, waiting calls try again this much later. */
 const RETRY_MS = 500;
+
+/** After this many steps without a result, a feed no longer holds back leases of lower priorities. */
+const PRIORITY_STEPS = 4;
+/** A new task admits a parked topic that has at most this many ready tasks, or that has changed this often since its load. */
+const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
 type Request = Selection & Pick<CheckedLease, 'order'>;
 
 export class Feeder {
-  readonly #engine: Engine;
+  readonly #engine: ParkingContext;
   /** The feeds by name, the least recently used first. */
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS);
   readonly #onFailure: (error: unknown) => void;
+  /** For each selection, whether its next call begins with a line or with the ready topics. */
+  readonly #isLineNext = new LRUCache<string, boolean>({
+    maxSize: SELECTION_BYTES,
+    sizeCalculation: (_, name) => 100 + name.length,
+  });
+  #turns = 0;
   #cancelRetry: (() => void) | null = null;
 
-  constructor(engine: Engine, onFailure: (error: unknown) => void) {
+  constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
     this.#engine = engine;
     this.#onFailure = onFailure;
   }
@@ -45,9 +59,11 @@ export class Feeder {
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
+    // The prefixes of a request share one page. Otherwise their topics could evict each other before their turns.
+    const share = (topics: number): number => Math.ceil(topics / request.prefixes.length);
     for (const feed of this.#feedsOf(request)) {
-      if (feed.line.size >= Math.min(request.max, KNOBS.indexPageTopics) || feed.isComplete) continue;
-      const step = this.#step(feed);
+      if (feed.line.size >= share(Math.min(request.max, KNOBS.indexPageTopics)) || feed.isComplete) continue;
+      const step = this.#step(feed, share(KNOBS.indexPageTopics / 2));
       if (feed.line.size === 0) steps.push(step);
     }
     if (steps.length === 0) return null;
@@ -59,6 +75,12 @@ export class Feeder {
   /** Whether a feed of a request may still find a topic, although its line is empty. */
   isSearching(request: Request): boolean {
     return this.#feedsOf(request).some((feed) => feed.line.size === 0 && !feed.isComplete);
+  }
+
+  /** Whether the feeder is likely to find more topics of a selection soon. A lease by priority then takes no lower tier. */
+  expectsMore(selection: Selection): boolean {
+    if (this.#engine.shards.areAllLoaded) return false;
+    return this.#feedsOfTiers(selection).some((feed) => feed.emptySteps < PRIORITY_STEPS && !feed.isComplete);
   }
 
   /** Counts the parked topics of a selection that may give a task, without loading any. */
@@ -84,13 +106,17 @@ export class Feeder {
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return topics;
     const isShort = topics.length < count;
-    const { calls } = feeds[0]!;
-    const lines = forAll(feeds, (feed) => this.#frontOf(feed, selection, count)).filter(({ length }) => length > 0);
+    const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
+    const share = Math.ceil(count / waiting.length);
+    const lines = forAll(waiting.slice(0, count), (feed) => this.#frontOf(feed, selection, share));
+    const name = feeds.map((feed) => feed.name).join('\n');
+    const isLineNext = this.#isLineNext.get(name) ?? true;
     state.undo.afterDecision(() => {
-      feeds[0]!.calls = calls + 1;
+      this.#isLineNext.set(name, !isLineNext);
       if (isShort) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
     });
-    return inTurns([inTurns(lines, calls >> 1, count), topics], calls, count);
+    const parked = inTurns(lines, count);
+    return inTurns(isLineNext ? [parked, topics] : [topics, parked], count);
   }
 
   /** Loads the topics that a selection names, and returns the parked ones that can give a task. @throws CacheMiss */
@@ -107,7 +133,11 @@ export class Feeder {
   countTurns(selection: Selection, topic: Topic, turns: number): void {
     const { state, scheduler, shards } = this.#engine;
     if (!shards.areAllLoaded) {
-      for (const feed of this.#feedsOfTiers(selection)) feed.countTurns(topic, turns);
+      for (const feed of this.#byPrefix.of(topic.name)) {
+        if (!feed.line.has(topic.name) || !selects(selection, feed)) continue;
+        feed.countTurns(topic, turns);
+        feed.servedAt = ++this.#turns;
+      }
     }
     if (!topic.isParked) scheduler.readyTopics.countTurns(topic, turns, state.undo);
     else if (selection.names?.includes(topic.name)) state.undo.afterDecision(() => scheduler.admit(topic));
@@ -119,10 +149,20 @@ export class Feeder {
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic);
-    const admitting = feeds.find((feed) => feed.room > 0 || feed.isCompleteIn(topic.shard));
+    const admitting = feeds.find((feed) => feed.room > 0 || feed.emptySteps > 0 || feed.isCompleteIn(topic.shard));
     if (admitting !== undefined) admitting.room--;
     else for (const feed of feeds) feed.invalidate(topic.shard);
     return admitting !== undefined;
+  }
+
+  /**
+   * Treats a small or busy parked topic that gets a task like a new topic. Otherwise one task that waited at a restart would
+   * limit its tenant to one turn in each round. Call it inside the decision.
+   */
+  onEnqueued(topic: Topic): void {
+    const { state, scheduler } = this.#engine;
+    if (topic.readyRows <= SMALL_TOPIC.readyRows || topic.commits >= SMALL_TOPIC.commits)
+      state.undo.afterDecision(() => scheduler.admit(topic));
   }
 
   /** Makes sure that leases find a topic that was evicted while it could give a task. */
@@ -174,14 +214,15 @@ export class Feeder {
     return found;
   }
 
-  /** Runs one step of a feed, unless one is running. More steps follow until the line has a topic, or the feed is complete. */
-  #step(feed: Feed): Promise<void> {
+  /** Runs one step of a feed, unless one is running. While a call waits for the feed, more steps follow until it has a topic. */
+  #step(feed: Feed, topics: number): Promise<void> {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
-    feed.stepping = this.#steps.run(() => feed.step()).finally(() => (feed.stepping = null));
+    feed.stepping = this.#steps.run(() => feed.step(topics)).finally(() => (feed.stepping = null));
     const goOn = async (): Promise<void> => {
       await topicScan.pause();
-      if (feed.line.size === 0 && !feed.isComplete && !scheduler.waiters.isStopped) void this.#step(feed);
+      if (feed.line.size === 0 && !feed.isComplete && scheduler.waiters.selectAll(feed.prefix))
+        void this.#step(feed, topics);
     };
     feed.stepping.then(goOn, (error: unknown) => {
       if (scheduler.waiters.isStopped) return;
@@ -205,7 +246,7 @@ export class Feeder {
   #feedsOfTiers({ prefixes, tiers }: Selection): readonly Feed[] {
     const lanes = this.#engine.state.prefixes.lanes;
     if (tiers !== null && ![...tiers].some((tier) => lanes & (1 << tier))) return [];
-    const ofTiers = tiers === null ? '' : [...tiers].sort().join('');
+    const ofTiers = nameOfTiers(tiers);
     return (prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes).map((prefix) => {
       const name = `${ofTiers}:${prefix}`;
       const feed = this.#feeds.get(name) ?? this.#addFeed(new Feed(this.#engine, name, prefix, tiers));
@@ -230,14 +271,16 @@ export class Feeder {
 /** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits. */
 const suits = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
 
-/** Takes up to `count` distinct topics from several lists in turn. @param first selects the list that begins */
-function inTurns(lists: readonly (readonly Topic[])[], first: number, count: number): readonly Topic[] {
+const nameOfTiers = (tiers: Selection['tiers']): string => (tiers === null ? '' : [...tiers].sort().join(''));
+
+const selects = ({ prefixes, tiers }: Selection, feed: Feed): boolean =>
+  prefixes.includes(feed.prefix) && nameOfTiers(tiers) === nameOfTiers(feed.tiers);
+
+/** Takes up to `count` distinct topics from several lists in turn. */
+function inTurns(lists: readonly (readonly Topic[])[], count: number): readonly Topic[] {
   const topics = new Set<Topic>();
   for (let index = 0; lists.some(({ length }) => index < length); index++) {
-    for (let turn = 0; turn < lists.length && topics.size < count; turn++) {
-      const topic = lists[(first + turn) % lists.length]![index];
-      if (topic !== undefined) topics.add(topic);
-    }
+    for (const list of lists) if (index < list.length && topics.size < count) topics.add(list[index]!);
   }
   return [...topics];
 }

@@ -12,14 +12,22 @@ import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { OTHER_LANE } from '../../storage/indexes.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive } from '../../storage/tables.ts';
-import type { Engine } from '../engine.ts';
 import { nextTick } from '../scheduling/scheduler.ts';
 import { ORDERED_TIER } from '../state/ordered-topics.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { HELD } from '../state/transitions.ts';
 import { areMarksAhead, formatMarks } from '../state/trim-marks.ts';
+import type { ParkingContext } from './context.ts';
+import type { TimerReader } from './timer-reader.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;
+
+/** A topic stays resident if its next expiry is sooner than this for each waiting task. An eviction would make it read them all. */
+const EXPIRY_MS_PER_TASK = 10;
+
+interface Context extends ParkingContext {
+  readonly timerReader: TimerReader;
+}
 
 type Counts = Pick<CheckpointRow, 'tier' | 'ready' | 'delayed' | 'nextId' | 'trimmed'>;
 
@@ -52,11 +60,11 @@ function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<CheckpointRow, 
 export class IndexEntries {
   /** Whether `update` is running. Its decision changes no task. */
   isUpdating = false;
-  readonly #engine: Engine;
+  readonly #engine: Context;
   /** The topics that get exact entries with the next commit. */
   readonly #requested = new Set<Topic>();
 
-  constructor(engine: Engine) {
+  constructor(engine: Context) {
     this.#engine = engine;
   }
 
@@ -81,6 +89,7 @@ export class IndexEntries {
     for (const log of topic.logs) {
       const dueAt = this.#dueAt(log, now, true);
       if (dueAt <= now) return 'no';
+      if (log.expiries !== null && waitingDueAt(log) < now + log.ready * EXPIRY_MS_PER_TASK) return 'no';
       const { lane, timerAt } = log;
       const isTimerGood = timerAt === null ? dueAt === NEVER : timerAt > now && timerAt <= nextTick(dueAt + 1);
       isExact &&= isTimerGood && lane === laneOf(log, topic.settings.ordered);

@@ -5,22 +5,31 @@
  * active topics are resident and none is parked. Calls on such a shard need no index.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import type { Engine } from '../engine.ts';
+import type { Loader } from '../loader.ts';
 import { type Topic, TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { activeNames } from './active-names.ts';
+import type { ParkingContext } from './context.ts';
+import type { Feeder } from './feeder.ts';
+import type { TimerReader } from './timer-reader.ts';
 import { withTopics } from './with-topics.ts';
 
 /** `enter` waits for a warm-up of at most this many topics. A longer one runs in the background. */
 const FEW_TOPICS = 1_000;
+
+interface Context extends ParkingContext {
+  readonly loader: Loader;
+  readonly timerReader: TimerReader;
+  readonly feeder: Feeder;
+}
 
 export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
   /** The shards in a warm-up. An eviction removes its shard, which ends the warm-up. */
   readonly #warming = new Set<number>();
-  readonly #engine: Engine;
+  readonly #engine: Context;
 
-  constructor(engine: Engine) {
+  constructor(engine: Context) {
     this.#engine = engine;
   }
 

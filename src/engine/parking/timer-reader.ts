@@ -8,15 +8,19 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
-import type { Engine } from '../engine.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
+import type { ParkingContext } from './context.ts';
 import { withTopics } from './with-topics.ts';
 
 /** The minimum time between two writes of a shard's position. */
 const STORE_EVERY_MS = 5_000;
 /** The size of a page after a page that was not used up. Most reads find only a few due timers. */
 const SHORT_PAGE = 16;
+
+interface Context extends ParkingContext {
+  readonly indexEntries: { correct(topic: Topic): void };
+}
 
 interface ShardTimers {
   /** The first timer that was not read yet. */
@@ -40,13 +44,13 @@ function timerOf({ logs }: Topic): number {
 }
 
 export class TimerReader {
-  readonly #engine: Engine;
+  readonly #engine: Context;
   readonly #shards = new Map<number, ShardTimers>();
   /** The time of each shard's next step. */
   readonly #steps: TimerQueue<number>;
 
   /** @param onDue must call `step` for each of these shards */
-  constructor(engine: Engine, onDue: (shards: readonly number[]) => void) {
+  constructor(engine: Context, onDue: (shards: readonly number[]) => void) {
     this.#engine = engine;
     this.#steps = new TimerQueue(engine.env, onDue);
   }
@@ -124,7 +128,7 @@ export class TimerReader {
 
   /** Stores the position up to the oldest fired timer, and has old fired timers replaced. */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
-    const { state, env, indexEntries } = this.#engine;
+    const { state, env, commits, indexEntries } = this.#engine;
     const root = state.prefixes.rootOf(shard);
     if (root?.timersFrom == null) return;
     if (!timers.hasProgress && timers.position.timerAt < root.timersFrom + KNOBS.timerPeriodMs) return;
@@ -132,17 +136,23 @@ export class TimerReader {
     if (waitMs > 0) return this.#steps.set(shard, env.now() + Math.ceil(waitMs));
     timers.storedAt = env.monotonic();
     let from = timers.position.timerAt;
+    const old: Topic[] = [];
     for (const topic of timers.fired) {
       const timerAt = timerOf(topic);
       from = Math.min(from, timerAt);
-      if (timerAt + KNOBS.timerRenewalMs <= env.now()) indexEntries.correct(topic);
+      if (timerAt + KNOBS.timerRenewalMs <= env.now()) old.push(topic);
     }
     timers.hasProgress = timers.fired.size > 0;
     if (timers.hasProgress) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
-    if (from <= root.timersFrom) return;
-    await this.#engine.execute(() => {
-      state.editRoot(root).timersFrom = from;
-    });
+    if (from > root.timersFrom) {
+      await this.#engine.execute(() => {
+        state.editRoot(root).timersFrom = from;
+      });
+    }
+    while (old.length > 0) {
+      for (const topic of old.splice(-KNOBS.stepRows)) indexEntries.correct(topic);
+      await commits.join();
+    }
   }
 
   /** Returns the state of a shard. If the clock was set back, the reader goes back too, because new timers lie behind it. */

@@ -1,12 +1,12 @@
 /** Loads the topics that an index names. One unreadable topic must not hold up the others. */
 import { StoreDamagedError } from '../../storage/store.ts';
-import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
+import type { ParkingContext } from './context.ts';
 
 /** Runs a decision on resident topics. It skips the topics of other servers, and those whose rows are damaged. */
 export async function withTopics<A>(
-  engine: Engine,
+  engine: ParkingContext,
   names: readonly string[],
   decide: (topics: readonly Topic[]) => A,
 ): Promise<A> {

@@ -81,6 +81,11 @@ export class LeaseWaiters {
     for (const waiter of this.#byPrefix.of(topic)) if (!named?.has(waiter)) yield waiter;
   }
 
+  /** Whether a waiter selects all topics that begin with a text. */
+  selectAll(prefix: string): boolean {
+    return !this.#byPrefix.of(prefix).next().done;
+  }
+
   /** Wakes as many waiters of a topic as `ready` tasks can satisfy. Peers come last, because their workers may be busy. */
   offer(topic: Topic, ready: number): void {
     if (this.#postponed !== null) {

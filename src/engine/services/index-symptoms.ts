@@ -1,7 +1,7 @@
 /** The rescuer's checks of the two indexes. They need only checkpoints, so they load no topic that is sound. */
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { entryFault } from '../parking/index-entries.ts';
+import { entryFault, laneOf } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 import { isOverdue, type Suspect, type Symptom } from '../suspect.ts';
@@ -20,9 +20,15 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
     return isActive(row) && (shards.loaded.has(shard) || isTimerLost || entryFault(row) !== null);
   };
   const rows = stored.filter((row) => row !== null);
-  // A clock that was ahead has set these timers too late. That is no fault of the server, so it does not count as a repair.
-  const ahead = rows.filter(({ trimMarks }) => areMarksAhead(trimMarks, env.now())).map(({ topic }) => topic);
-  await withTopics(engine, ahead, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
+  // These entries are outdated through no fault of the server, so their correction does not count as a repair. Either the clock
+  // was ahead, or a server has stopped before all topics followed the setting `ordered` of their prefix.
+  const isOutdated = (row: CheckpointRow): boolean =>
+    areMarksAhead(row.trimMarks, env.now()) ||
+    (entryFault(row) === null &&
+      row.ready > 0 &&
+      row.lane !== laneOf(row, state.prefixes.settingsOf(`${row.topic}*`).ordered));
+  const outdated = rows.filter(isOutdated).map(({ topic }) => topic);
+  await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
   const lost = rows.filter((row) => !state.topics.has(row.topic) && isLost(row));
   return [...lost, ...unindexed].map((log) => ({
     ...{ kind: 'indexEntries', topic: log.topic, what: `the index entries of tier ${log.tier}` },

@@ -6,6 +6,7 @@
  * restart.
  */
 import { mayUse } from '../../core/api-key.ts';
+import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { Residents } from './residents.ts';
 
@@ -54,11 +55,11 @@ export class MemoryBudget {
 
   /** Checks that more topics can have leases. @throws QueueError `busy` */
   checkRoomForLeases(): void {
-    if (this.#residents.pinnedBytes < this.#limitBytes) return;
-    throw new QueueError(
-      'busy',
-      `${this.#describe('more leases', this.#residents.pinnedBytes)}, or settle some leases`,
-    );
+    const { pinnedBytes, prefixes } = this.#residents;
+    // A topic also pins its prefixes, which can take several times as much.
+    const bytes = pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
+    if (bytes < this.#limitBytes) return;
+    throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
 
   /**

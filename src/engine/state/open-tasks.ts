@@ -38,6 +38,12 @@ export class OpenTasks extends Deadlines {
     this.#deletions++;
   }
 
+  /** Makes the next commit store new ranges if the load has read many settled tasks. The topic may be evicted again soon. */
+  noteLoad(checkpoint: CheckpointRow): void {
+    const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);
+    if (read - this.size > KNOBS.openRangeGap) this.#deletions = Number.POSITIVE_INFINITY;
+  }
+
   /**
    * Returns the lowest open id. It takes at most linear time in the number of open tasks.
    * @param from a lower bound of all ids

@@ -40,8 +40,6 @@ interface PrefixConfig {
   readonly layer: SettingsLayer;
 }
 
-export const COUNT_NAMES = ['ready', 'delayed', 'leased', 'dead'] as const;
-
 /** The counts of the tasks below a prefix, and the number of its active topics. */
 export type Sums = TopicCounts & { readonly topics: number };
 

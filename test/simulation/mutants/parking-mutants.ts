@@ -87,8 +87,8 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'line-after-ready-topics',
     'parked topics get a turn only if no other topic is ready',
-    'inTurns([inTurns(lines, calls >> 1, count), topics], calls, count)',
-    'inTurns([inTurns(lines, calls >> 1, count), topics], 1, count)',
+    'isLineNext ? [parked, topics] : [topics, parked]',
+    '[topics, parked]',
     BY_TEST,
   ),
   one(
