@@ -15,9 +15,7 @@ import { LinkedList } from '../util/linked-list.ts';
 import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
 import { RowCache } from './row-cache.ts';
-import type { Topic } from './topic.ts';
-
-export type ResidentGroup = 'spare' | 'used' | 'leaving' | 'pinned';
+import type { ResidentGroup, Topic } from './topic.ts';
 
 export interface ResidentLimits {
   readonly shards: number;

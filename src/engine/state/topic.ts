@@ -16,7 +16,6 @@ import type { CacheEntry } from './cache-entry.ts';
 import type { OpenTasks } from './open-tasks.ts';
 import { ORDERED_TIER, waitsFor } from './ordered-topics.ts';
 import { type Prefix, SettingsLayer } from './prefixes.ts';
-import type { ResidentGroup } from './residents.ts';
 import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';
 
@@ -152,6 +151,9 @@ interface TopicConfig {
 
 export const configOf = (row: TopicRow | null): TopicConfig | null =>
   row === null ? null : { row, layer: new SettingsLayer(row.settings) };
+
+/** `residents.ts` explains these groups. */
+export type ResidentGroup = 'spare' | 'used' | 'leaving' | 'pinned';
 
 export class Topic {
   readonly name: string;
