@@ -5,6 +5,7 @@ import type { Task } from '../client/task.ts';
 import { checkFields } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { integer } from '../core/numbers.ts';
+import { attempt, GivenBack } from './attempt.ts';
 import type { OutboxDatabase } from './database.ts';
 import { Relay } from './relay.ts';
 import { type OutboxOptions, taskText } from './task.ts';
@@ -85,6 +86,9 @@ export class Outbox<T, W = unknown> {
    * task's result. If the worker dies before its ack and the task is redelivered, the wrapper returns the stored result without
    * running the handler. The transaction refuses all calls after the handler has ended.
    *
+   * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is aborted.
+   * `success` and `saveProgress` throw.
+   *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */
   once<K extends Pick<Task, 'topic' | 'id'>, R>(
@@ -94,10 +98,17 @@ export class Outbox<T, W = unknown> {
     checkFields(options, '', 'the options of once', new Set(['timeoutMs']), '{"timeoutMs": 60000}');
     const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
     return async (task): Promise<Awaited<R>> => {
-      const result = await this.#database.once(`${task.topic} ${task.id}`, timeoutMs, async (transaction) => {
-        const answer = await handler(task, transaction);
-        return answer === undefined ? 'null' : jsonText(answer, '/result');
-      });
+      let result = 'null';
+      try {
+        result = await this.#database.once(`${task.topic} ${task.id}`, timeoutMs, async (transaction) => {
+          const answer = await attempt(task, (watched) => handler(watched, transaction));
+          return answer === undefined ? 'null' : jsonText(answer, '/result');
+        });
+      } catch (error) {
+        if (!(error instanceof GivenBack)) throw error;
+        // Throws if the queue has refused the call. Returning would then complete the task.
+        await error.settlement;
+      }
       await this.#prune();
       return JSON.parse(result);
     };

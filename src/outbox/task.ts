@@ -1,6 +1,7 @@
 /** Converts tasks for the outbox to JSON text and back. */
 import { trace } from '@opentelemetry/api';
 import type { TaskInput, TaskPayload } from '../api/queue.ts';
+import { type WithUnits, withoutUnits } from '../client/with-units.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
@@ -10,9 +11,12 @@ import { checkTopic } from '../core/names.ts';
 import { carrying, metadataOf } from '../telemetry/trace-context.ts';
 import type { Waiting } from './database.ts';
 
-export type OutboxOptions = Omit<TaskInput, 'payload'>;
+type PlainOptions = Omit<TaskInput, 'payload'>;
 
-interface Stored extends OutboxOptions {
+/** The options of a publish. `…Ms` also takes a text such as `'5m'`, and `runAt` a Date. */
+export type OutboxOptions = WithUnits<PlainOptions>;
+
+interface Stored extends PlainOptions {
   readonly topic: string;
   readonly payload?: TaskPayload;
   /** A payload of bytes, as base64. */
@@ -40,7 +44,7 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
   const { max } = MAX_PAYLOAD_BYTES;
   if (size > max)
     throw new QueueError('payload-too-large', `the payload has ${size} bytes; at most ${max} are allowed`);
-  const { delayMs, ...others } = options;
+  const { delayMs, ...others } = withoutUnits<PlainOptions>(options);
   const span = trace.getActiveSpan();
   const [carried] = span === undefined ? [others] : carrying([others], metadataOf(span.spanContext()));
   const stored: Stored = {

@@ -1,6 +1,7 @@
 /** The conformance suite of the outbox, for all databases. */
+import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { Client } from '../../src/client/index.ts';
+import { Client, type Task } from '../../src/client/index.ts';
 import { type LeasedTask, openQueue, type Queue } from '../../src/index.ts';
 import type { OutboxDatabase } from '../../src/outbox/database.ts';
 import { Outbox } from '../../src/outbox/index.ts';
@@ -136,6 +137,37 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     });
     await expect(failing({ topic: 'orders', id: 'other' })).rejects.toThrow('no');
     expect(await notes()).toEqual([task!.id]);
+  });
+
+  test.each<readonly [string, (task: Task) => unknown]>([
+    ['snoozes its task', (task) => task.snooze(1)],
+    ['releases its task without waiting', (task) => void task.release()],
+    ['fails its task', (task) => task.fail('not yet')],
+    ['ignores that the queue refuses its snooze', (task) => task.snooze(1, { priority: 77 }).catch(() => {})],
+    ['returns when its attempt is aborted', ({ signal }) => signal.aborted || once(signal, 'abort')],
+    ['acknowledges before the commit', (task) => task.success().then(() => Promise.reject(new Error('crash')))],
+    ['saves progress that a rollback would not undo', (task) => task.saveProgress(1)],
+  ])('a handler that %s stores nothing, and runs again', async (name, leave) => {
+    const { outbox, queue, note, notes } = await start();
+    await queue.configure('orders', { backoffMs: 1 });
+    await queue.enqueue('orders', { payload: 1 });
+    const client = new Client(queue, { onError() {} });
+    onTestFinished(() => client.close());
+    let runs = 0;
+    const handler = outbox.once(async (task: Task, open) => {
+      await note(open, `run ${++runs}`);
+      if (runs === 1) await leave(task);
+    });
+    const subscriber = client.subscriber('orders');
+    void subscriber.run(handler);
+    if (name.includes('aborted')) {
+      await vi.waitFor(() => expect(runs).toBe(1), WAIT);
+      await subscriber.drain({ timeoutMs: 0 }).catch(() => {});
+      void client.subscriber('orders').run(handler);
+    }
+    expect(await queue.drained('orders', { timeoutMs: WAIT.timeout })).toBe(true);
+    await client.drain();
+    expect(await notes()).toEqual(['run 2']);
   });
 
   test('payloads arrive unchanged, through a client', async () => {

@@ -8,3 +8,11 @@ test('an invalid task is refused before the transaction commits', () => {
   expect(() => taskText('mail', 1, { prio: 1 } as never)).toThrow('"prio" is not');
   expect(() => taskText('mail', 'x'.repeat(17 * 2 ** 20))).toThrow('payload-too-large');
 });
+
+test('durations and dates become numbers, as in a publish of the client', () => {
+  const before = Date.now();
+  const { runAt, ttlMs } = JSON.parse(taskText('mail', 1, { delayMs: '5m', ttlMs: '1h' }));
+  expect(runAt).toBeGreaterThanOrEqual(before + 300_000);
+  expect(ttlMs).toBe(3_600_000);
+  expect(JSON.parse(taskText('mail', 1, { runAt: new Date(7) })).runAt).toBe(7);
+});

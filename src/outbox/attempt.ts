@@ -1,0 +1,45 @@
+/**
+ * An attempt is one run of a handler of `once`. A commit records the task as complete for good, so the transaction may commit only
+ * if the queue would also complete the task. A handler that gives its task back, or whose signal is aborted, has not completed it.
+ */
+import type { Task } from '../client/task.ts';
+import { intercepted } from '../transaction/handle.ts';
+
+const GIVES_BACK: ReadonlySet<unknown> = new Set<keyof Task>(['fail', 'release', 'snooze']);
+/** The queue would keep the effects of these methods after a rollback. Each has its advice. */
+const REFUSED: ReadonlyMap<unknown, string> = new Map<keyof Task, string>([
+  ['success', 'return the result'],
+  ['saveProgress', 'publish a task for the next part'],
+]);
+
+/** Rolls back the transaction of a handler that has given its task back. */
+export class GivenBack extends Error {
+  /** The queue's answer to the handler's call. */
+  readonly settlement: unknown;
+
+  constructor(settlement: unknown) {
+    super('the handler has given its task back');
+    this.settlement = settlement;
+  }
+}
+
+/** Runs a handler. @throws GivenBack, or the reason of the task's signal, if the transaction must not commit */
+export async function attempt<K extends object, R>(task: K, handler: (task: K) => R): Promise<Awaited<R>> {
+  let givenBack = null as GivenBack | null;
+  const answer = await handler(
+    intercepted(task, (method, args, call) => {
+      const advice = REFUSED.get(method);
+      if (advice !== undefined) {
+        throw new Error(
+          `${String(method)}() is not allowed in once, because the transaction may still fail; ${advice}`,
+        );
+      }
+      const settlement = call(...args);
+      if (GIVES_BACK.has(method)) givenBack ??= new GivenBack(settlement);
+      return settlement;
+    }),
+  );
+  if (givenBack !== null) throw givenBack;
+  (task as Partial<Task>).signal?.throwIfAborted();
+  return answer;
+}
