@@ -4,7 +4,8 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
 import { describe, expect, test } from 'vitest';
-import { files, ndjson, type QueuePort, type Reader, topic } from '../../src/ingest/index.ts';
+import { copyOf } from '../../src/ingest/copies.ts';
+import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
 import { counting, environment, hasCounted, named, never, range, startWorld } from './support/world.ts';
@@ -250,6 +251,39 @@ describe('an address that cannot be opened', () => {
     void make({ messages: named, read, commitTimeoutMs: 100 }).run();
     await eventually(() => queue.status().dead === 1);
   });
+});
+
+test('a write that changes its records gets them unchanged in each attempt', async () => {
+  const { database, texts, publish, pipeline } = await startWorld();
+  const path = join(directory, 'prices');
+  await writeFile(path, [1, 2, 0, 4].map((price) => `{"__proto__":{"a":1},"items":[{"price":${price}}]}\n`).join(''));
+  await publish(path);
+  const running = pipeline({
+    messages: 'raw-uri',
+    read: files({ format: ndjson() }),
+    badRecords: 'reject',
+    write(records, transaction) {
+      const items = (records as { items: { price: number }[] }[]).map((record) => record.items.pop()!);
+      for (const item of items) item.price *= 100;
+      if (items.some(({ price }) => price === 0)) throw new UnrecoverableError('no price');
+      for (const record of records) insert(transaction, `${Object.keys(record!)} ${items.shift()!.price}`);
+    },
+    retryMs: 0,
+  });
+  void running.run();
+  await eventually(() => running.counts.done === 1);
+  expect(texts()).toEqual([100, 200, 400].map((price) => `__proto__,items ${price}`));
+  expect(rejectsIn(database)).toEqual(['{"__proto__":{"a":1},"items":[{"price":0}]}']);
+});
+
+test('the copy of a record keeps its types and cycles', () => {
+  const record = { at: new Date(1), bytes: Buffer.from('a'), url: new URL('http://a/'), id: 1n, self: {} };
+  record.self = record;
+  const copy = copyOf(record);
+  expect(copy).toStrictEqual(record);
+  copy.at.setTime(2);
+  copy.bytes.fill(0);
+  expect([record.at.getTime(), String(record.bytes), copy.self === copy]).toEqual([1, 'a', true]);
 });
 
 describe('a file with a bad line', () => {

@@ -213,8 +213,13 @@ describe('a bad record is reported with its place, and reading goes on after it'
 
 describe('encodings and compressions', () => {
   test('a byte order mark overrides latin1 at every position', async () => {
-    for (const bytes of [Buffer.from('\ufeffa\nZoë\nÅsa'), Buffer.from('a\nZoë\nÅsa', 'latin1')]) {
+    for (const bytes of [
+      Buffer.from('\ufeffa\nZoë\nÅsa'),
+      Buffer.from('\ufeffa\nZoë\nÅsa', 'utf16le'),
+      Buffer.from('a\nZoë\nÅsa', 'latin1'),
+    ]) {
       expect((await readEverywhere(csv({ encoding: 'latin1' }), bytes)).records).toEqual([{ a: 'Zoë' }, { a: 'Åsa' }]);
+      expect((await readEverywhere(lines({ encoding: 'latin1' }), bytes)).records).toEqual(['a', 'Zoë', 'Åsa']);
     }
   });
 

@@ -3,13 +3,15 @@ import { appendFile, writeFile } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { csv } from '../../src/ingest/formats/csv.ts';
 import { lines, ndjson } from '../../src/ingest/formats/lines.ts';
 import { rawUri } from '../../src/ingest/messages/raw-uri.ts';
 import { keyOf, type Reader, SkippedError, type Step } from '../../src/ingest/ports.ts';
 import { files } from '../../src/ingest/readers/files.ts';
 import { http } from '../../src/ingest/readers/http.ts';
+import { s3Objects } from '../../src/ingest/readers/s3-objects.ts';
+import { s3Of } from '../support/aws.ts';
 import { tempDirForFile } from '../support/temp.ts';
 import { stepsOf } from './support/steps.ts';
 
@@ -70,6 +72,7 @@ describe('http', () => {
   let url: string;
   let etag = '"one"';
   let isRanged = true;
+  let rangeBytes = Infinity;
   let exports = 0;
   let body = Buffer.from('1\n2\n3\n');
   beforeAll(async () => {
@@ -79,10 +82,12 @@ describe('http', () => {
         const headers = { 'last-modified': new Date(1_000 * exports++).toUTCString(), 'cache-control': 'no-store' };
         return void response.writeHead(200, headers).end('1\n');
       }
-      if (request.url !== '/data') return void response.writeHead(404).end('no');
+      if (!/^(\/bucket)?\/data/.test(request.url!)) return void response.writeHead(404).end('no');
       const start = isRanged ? Number(/bytes=(\d+)-/.exec(request.headers.range ?? '')?.[1] ?? 0) : 0;
       if (start >= body.length) return void response.writeHead(416).end();
-      response.writeHead(start > 0 ? 206 : 200, etag === '' ? {} : { etag }).end(body.subarray(start));
+      const end = start > 0 ? Math.min(body.length, start + rangeBytes) : body.length;
+      if (start > 0) response.setHeader('content-range', `bytes ${start}-${end - 1}/${body.length}`);
+      response.writeHead(start > 0 ? 206 : 200, etag === '' ? {} : { etag }).end(body.subarray(start, end));
     }).listen(0, '127.0.0.1');
     await new Promise((resolve) => server.once('listening', resolve));
     url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -96,6 +101,24 @@ describe('http', () => {
     for (const [i, { next }] of steps.entries()) {
       expect(await read(http({ format: lines() }), `${url}/data`, next)).toEqual(steps.slice(i + 1));
     }
+  });
+
+  it('reads to the end, where the server limits the size of a range', async () => {
+    [isRanged, rangeBytes] = [true, 2];
+    onTestFinished(() => {
+      rangeBytes = Infinity;
+    });
+    const [first, ...others] = await read(http({ format: lines() }), `${url}/data`);
+    expect(await read(http({ format: lines() }), `${url}/data`, first!.next)).toEqual(others);
+  });
+
+  it('reads no record of an object twice, where a server with the API of S3 ignores the range', async () => {
+    isRanged = false;
+    const client = s3Of({ url, stop: async () => {} });
+    onTestFinished(() => client.destroy());
+    const reader = s3Objects({ client, format: lines() });
+    const [first, ...others] = await read(reader, 's3://bucket/data');
+    expect(await read(reader, 's3://bucket/data', first!.next)).toEqual(others);
   });
 
   it('reports the status of a failed request', async () => {

@@ -1,11 +1,12 @@
 /** Formats in which each line is a record. */
 import { checkFields } from '../../core/fields.ts';
-import { checkEncoding, checkUtf8, type Encoding, type Format } from './format.ts';
+import type { Content } from '../readers/content.ts';
+import { checkEncoding, checkUtf8, type Encoding, type Format, markLength } from './format.ts';
 import { framed } from './frames.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
 
 export interface LinesOptions {
-  /** Default: `utf8`. `latin1` accepts any bytes, for example in access logs. */
+  /** The encoding of a file without a byte order mark. Default: `utf8`. `latin1` accepts any bytes, for example in access logs. */
   readonly encoding?: Encoding;
 }
 
@@ -17,7 +18,15 @@ const RETURN = 13;
 /** Lines as strings. A line ends with LF or CR LF, which is no part of the record. */
 export function lines(options: LinesOptions = {}): Format<string> {
   checkFields(options, '', 'options of lines', new Set(['encoding']), '{"encoding": "latin1"}');
-  return byLine((line) => line, checkEncoding(options.encoding));
+  const encoding = checkEncoding(options.encoding);
+  return async function* (content) {
+    yield* byLine((line) => line, encoding === 'utf8' || (await hasMark(content)) ? 'utf8' : encoding)(content);
+  };
+}
+
+async function hasMark(content: Content): Promise<boolean> {
+  for await (const chunk of content.bytes(0)) return markLength(chunk) > 0;
+  return false;
 }
 
 /** A JSON value on each line, also called JSON Lines. Empty lines are skipped. */

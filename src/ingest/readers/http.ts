@@ -19,20 +19,27 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     if (!/^https?:/i.test(uri) || !URL.canParse(uri)) {
       throw new UnrecoverableError(`${uri} is not an http address; for example: https://example.org/a.csv`);
     }
+    const get = (from: number): Promise<Dispatcher.ResponseData> =>
+      request(uri, {
+        dispatcher,
+        signal,
+        headers: {
+          ...options.headers,
+          // Offsets count stored bytes, so the server must not compress the response.
+          'accept-encoding': 'identity',
+          ...(from > 0 && { range: `bytes=${from}-` }),
+        },
+      });
     // Asks for one byte more, because a range that begins at the end of the content would be refused.
     const start = Math.max(0, offset - 1);
-    const answer = await request(uri, {
-      dispatcher,
-      signal,
-      headers: {
-        ...options.headers,
-        // Offsets count stored bytes, so the server must not compress the response.
-        'accept-encoding': 'identity',
-        ...(start > 0 && { range: `bytes=${start}-` }),
-      },
-    });
+    let answer = await get(start);
+    // Some servers limit the size of a range. Its end would look like the end of the content.
+    if (answer.statusCode === 206 && !isRest(answer, start)) {
+      await answer.body.dump();
+      answer = await get(0);
+    }
     const found = versionOf(answer);
-    const error = errorOf(uri, answer.statusCode, tag !== '' && tag !== found);
+    const error = errorOf(uri, answer, start, tag !== '' && tag !== found);
     // A server may ignore the range, and send the whole content with status 200.
     if (error === null) return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found };
     await answer.body.dump();
@@ -40,10 +47,18 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
   });
 }
 
-function errorOf(uri: string, status: number, isChanged: boolean): Error | null {
+/** Whether a partial response has all bytes from `start` to the end of the content. */
+function isRest({ headers }: Dispatcher.ResponseData, start: number): boolean {
+  const [, first, last, length] = /^bytes (\d+)-(\d+)\/(\d+)$/i.exec(String(headers['content-range'])) ?? [];
+  return Number(first) === start && Number(last) + 1 === Number(length);
+}
+
+function errorOf(uri: string, answer: Dispatcher.ResponseData, start: number, isChanged: boolean): Error | null {
+  const status = answer.statusCode;
   if (status === 404 || status === 410) return new MissingError(`${uri} answers ${status}: it does not exist.`);
   if (status === 416) return new MissingError(`${uri} has become shorter since reading began.`);
-  if (status !== 200 && status !== 206) return new Error(`${uri} answers ${status}; 200 was expected.`);
+  if (status !== 200 && !(status === 206 && isRest(answer, start)))
+    return new Error(`${uri} answers ${status}; 200 was expected.`);
   return isChanged ? new MissingError(`${uri} has changed since reading began.`) : null;
 }
 

@@ -11,7 +11,7 @@ export interface S3Calls {
   getObject(
     request: { Bucket: string; Key: string; VersionId?: string; IfMatch?: string; Range?: string },
     options: { abortSignal: AbortSignal },
-  ): Promise<{ Body?: unknown; ETag?: string | undefined }>;
+  ): Promise<{ Body?: unknown; ETag?: string | undefined; ContentRange?: string | undefined }>;
   listObjectVersions(
     request: {
       Bucket: string;
@@ -77,14 +77,15 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
         )
         .catch((error: unknown) => {
           // Status 416 means that no bytes are left after the offset.
-          if (statusOf(error) === 416) return { Body: Readable.from([]), ETag: tag };
+          if (statusOf(error) === 416) return { Body: Readable.from([]), ETag: tag, ContentRange: `bytes */${offset}` };
           throw missing(error, location) ?? error;
         });
       if (!(answer.Body instanceof Readable))
         throw new TypeError(`${location.uri}: the client returned no Node.js stream.`);
       return {
         stream: addAbortSignal(signal, answer.Body),
-        start: offset,
+        // A server may ignore the range. Google Cloud Storage does so for objects that it decompresses.
+        start: answer.ContentRange === undefined ? 0 : offset,
         tag: answer.ETag?.replaceAll('"', '') ?? '',
       };
     };
