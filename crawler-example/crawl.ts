@@ -59,7 +59,7 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
     }
     await crawl(queue, results, newGet(flags), { ...flags, seeds, onPage, signal: stop.signal, log: console.log });
     const progress = await readProgress(queue);
-    const faults = seeds.map((url) => faultOf(results.find(url)));
+    const faults = seeds.map((url) => faultOf(results, results.find(url)));
     if (progress.waiting === 0 && faults.every(Boolean)) throw new Error(`${seeds[0]}: ${faults[0]}`);
     console.log(summarise(progress));
     if (progress.failed > 0) process.exitCode = INCOMPLETE;
@@ -71,9 +71,12 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
 }
 
 /** Why a start page leads nowhere. */
-function faultOf(row: PageRow | undefined): string | null | undefined {
+function faultOf(results: Results, row: PageRow | undefined): string | null | undefined {
   if (!row?.status) return row?.error;
-  return row.status >= 400 ? `status ${row.status}` : null;
+  if (row.status < 300) return null;
+  if (row.status >= 400) return `status ${row.status}`;
+  const faults = results.startPages().map((target) => faultOf(results, target));
+  return faults.every(Boolean) ? faults[0] : null;
 }
 
 await new Command('npm run crawl --')

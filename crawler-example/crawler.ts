@@ -67,7 +67,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     const text = await fetchRobots(get, origin, task.signal);
     const robots = parseRobots(origin, text);
     await slowDown(task.topic, robots);
-    await Promise.all(scope.sitemapsOf(link, robots.sitemaps).map(add));
+    // The sitemaps of a start page wait for its redirects, which decide the host of the crawl.
+    if (link.depth > 0 || !robots.allows(link.url)) await Promise.all(scope.sitemapsOf(link, robots.sitemaps).map(add));
     results.saveRobots(origin, text);
     // The host needs its pause after robots.txt, too. A release counts no attempt.
     await task.release();
@@ -88,7 +89,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     if (++fetches >= maxPages) subscriber.startDraining();
     const page = await visit(link, get, options.onPage, task.signal);
     // First the links, then the page, then the acknowledgement. A crash in between repeats the task and loses nothing.
-    await Promise.all(scope.linksOf(link, page).map(add));
+    const sitemaps = depth === 0 && page.location === null ? scope.sitemapsOf(link, robots.sitemaps) : [];
+    await Promise.all([...sitemaps, ...scope.linksOf(link, page)].map(add));
     results.save({ ...page, depth, bytes: page.body.length }, warcRecord(url, page));
     log(`${page.status} ${url}${page.error === null ? '' : ` is incomplete: ${page.error}`}`);
     if (page.error !== null) await task.fail(new UnrecoverableError(page.error));

@@ -12,8 +12,8 @@ const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
 const SNIFFED_BYTES = 1024;
 /** Comments, such as a licence, can come before the root element. */
 const PROLOG_BYTES = 16 * 1024;
-/** The group is the prefix of the sitemap's namespace. */
-const SITEMAP_ROOT = /<((?:\w+:)?)(?:urlset|sitemapindex)[\s>]/;
+/** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
+const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s>]/;
 const FEED_ROOT = /<(?:rss|feed)[\s>]/;
 
 export interface PageLinks {
@@ -21,12 +21,14 @@ export interface PageLinks {
   /** Normalised URLs, each once. */
   readonly links: readonly string[];
   readonly isSitemap: boolean;
+  /** Whether the links are further sitemaps. */
+  readonly isIndex: boolean;
   /** Why links may be missing. Null: the whole document was read. */
   readonly error: string | null;
 }
 
 /**
- * @param isNamedSitemap whether robots.txt names the URL as a sitemap
+ * @param isNamedSitemap whether robots.txt or an index names the URL as a sitemap
  * @throws if a compressed sitemap is damaged or too large
  */
 export function readLinks(
@@ -39,10 +41,8 @@ export function readLinks(
   // Browsers also take a response without a type as HTML, if it begins with a tag.
   const type = String(headers['content-type'] || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : ''));
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
-  const readSitemap = sitemapReader(
-    start.replace(/<!--[\s\S]*?(?:-->|$)/g, '').slice(0, SNIFFED_BYTES),
-    isNamedSitemap,
-  );
+  const sniffed = start.replace(/<!--[\s\S]*?(?:-->|$)/g, '').slice(0, SNIFFED_BYTES);
+  const readSitemap = sitemapReader(sniffed, isNamedSitemap);
   const isSitemap = readSitemap !== null;
   const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
   let parsed: Parsed = { hrefs: [] };
@@ -58,6 +58,7 @@ export function readLinks(
     title: parsed.title ?? null,
     links: [...new Set(hrefs.slice(0, MAX_LINKS).flatMap((href) => normaliseUrl(href, base) ?? []))],
     isSitemap,
+    isIndex: SITEMAP_ROOT.exec(sniffed)?.[2] === 'sitemapindex',
     error: parsed.error ?? (hrefs.length > MAX_LINKS ? `more than ${MAX_LINKS} links` : null),
   };
 }

@@ -43,6 +43,12 @@ export class Results {
     return this.#db.prepare<string, PageRow>('SELECT * FROM pages WHERE url = ?').get(url);
   }
 
+  /** The start pages at which redirects have ended. */
+  startPages(): readonly PageRow[] {
+    const sql = 'SELECT * FROM pages WHERE depth = 0 AND (status IS NULL OR status NOT BETWEEN 300 AND 399)';
+    return this.#db.prepare<[], PageRow>(sql).all();
+  }
+
   /** Stores a row, and appends the page's record to the archive. Both are on disk when this returns. */
   save({ url, depth, status, title, bytes, error }: PageRow, record?: Buffer): void {
     const write = (): void => {

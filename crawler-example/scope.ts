@@ -11,8 +11,8 @@ export type Link = {
   readonly depth: number;
   /** The redirects and sitemaps in a row that led here. */
   readonly via: readonly string[];
-  /** True if robots.txt names this URL as a sitemap. Such a sitemap can also be a text or a feed. */
-  readonly isSitemap?: boolean;
+  /** The file that names this URL as a sitemap. Such a sitemap can also be a text or a feed. */
+  readonly namedBy?: 'robots' | 'index';
   /** The host of the start page, after its redirects: example.org often leads to www.example.org. */
   readonly site: string;
 };
@@ -38,14 +38,18 @@ export class Scope {
   }
 
   /** The links of a page that belong to the crawl. A redirect is a link, so that robots.txt and the pause apply to it. */
-  linksOf(from: Link, { links, location, isSitemap }: Answer & PageLinks): Link[] {
+  linksOf(from: Link, { links, location, isSitemap, isIndex }: Answer & PageLinks): Link[] {
     const { depth, site } = from;
     const via = [...from.via, from.url];
     const step = isSitemap ? { depth: Math.max(1, depth), via } : { depth: depth + 1, via: [] };
-    const next: Link[] = links.map((url) => ({ url, ...step, site }));
+    // An index on a foreign host, such as a CDN, has its sitemaps there too. Only one level counts, or they would not end.
+    const isNamed = (url: string): boolean =>
+      isIndex && (this.#hasHost(url, site) || (from.namedBy === 'robots' && hostOf(url) === hostOf(from.url)));
+    const next: Link[] = links.map((url) => ({ url, ...step, site, ...(isNamed(url) && { namedBy: 'index' }) }));
     if (location !== null) next.push({ ...from, url: location, via, site: depth === 0 ? hostOf(location) : site });
     return next.filter(
-      (link) => link.depth <= this.#maxDepth && !isTrap(link.url) && (link.isSitemap || this.#hasHostOf(link)),
+      (link) =>
+        link.depth <= this.#maxDepth && !isTrap(link.url) && (link.namedBy || this.#hasHost(link.url, link.site)),
     );
   }
 
@@ -54,11 +58,11 @@ export class Scope {
    * The sitemaps of other hosts do not count: each could name a further host, without end.
    */
   sitemapsOf(link: Link, urls: readonly string[]): Link[] {
-    if (this.#maxDepth < 1 || !this.#hasHostOf(link)) return [];
-    return urls.map((url) => ({ url, depth: 1, via: [], isSitemap: true, site: link.site }));
+    if (this.#maxDepth < 1 || !this.#hasHost(link.url, link.site)) return [];
+    return urls.map((url) => ({ url, depth: 1, via: [], namedBy: 'robots', site: link.site }));
   }
 
-  #hasHostOf({ url, site }: Link): boolean {
+  #hasHost(url: string, site: string): boolean {
     const host = hostOf(url);
     return this.#hosts === null || host === site || this.#hosts.has(host);
   }

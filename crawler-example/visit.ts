@@ -20,14 +20,14 @@ const HOOK_TIMEOUT_MS = 300_000;
 
 /** @throws PageError */
 export async function visit(link: Link, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
-  const { url, via, isSitemap } = link;
+  const { url, via, namedBy } = link;
   const answer = await get(url, { signal: lost });
   // The queue would drop the target as a duplicate, and the page would be missing without a failure.
   if (answer.location !== null && [url, ...via].includes(answer.location)) {
     throw new PageError('redirects in a loop; the site may want cookies', 'none');
   }
   try {
-    const found = readLinks(url, answer, isSitemap);
+    const found = readLinks(url, answer, namedBy !== undefined);
     const error = answer.isTruncated ? `larger than ${answer.body.length} bytes; raise --max-bytes` : found.error;
     const page = { url, ...answer, ...found, error };
     if (onPage) await callHook(onPage, page, lost);

@@ -6,7 +6,7 @@ import { newGet } from '../../crawler-example/fetch.ts';
 import { Results } from '../../crawler-example/results.ts';
 import { openQueue } from '../../src/index.ts';
 import { readArchive, readPages, startCrawler } from '../crawler/support/crawling.ts';
-import { type Answer, links, send, serve, site } from '../crawler/support/web.ts';
+import { type Answer, links, send, serve, site, type Web } from '../crawler/support/web.ts';
 import { tempDir } from '../support/temp.ts';
 
 const QUICK = { concurrency: 8, delayMs: 0, backoffMs: 10, maxAttempts: 7, leaseMs: 30_000, log: () => {} };
@@ -145,10 +145,13 @@ describe('a crawl', () => {
     const sitemap = (root: string, ...urls: string[]): Answer => ({
       body: `<${root}>${urls.map((url) => `<loc>${url}</loc>`).join('')}</${root}>`,
     });
-    const cdn = await serve(
+    const cdn: Web = await serve(
       site({
         '/robots.txt': { body: 'Sitemap: /foreign.xml' },
-        '/index.xml': () => sitemap('sitemapindex', `${web.origin}/pages.xml`, '/no'),
+        '/index.xml': () =>
+          sitemap('sitemapindex', `${web.origin}/pages.xml`, '/more.txt', '/nested.xml', 'http://elsewhere.invalid/'),
+        '/more.txt': () => ({ body: `${web.origin}/listed\n${cdn.origin}/no` }),
+        '/nested.xml': sitemap('sitemapindex', '/no'),
       }),
     );
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
@@ -159,8 +162,23 @@ describe('a crawl', () => {
         '/unlinked': links('/too-deep'),
       }),
     );
-    const expected = { '/': 200, [`${cdn.origin}/index.xml`]: 200, '/pages.xml': 200, '/unlinked': 200 };
+    const foreign = Object.fromEntries(
+      ['index.xml', 'more.txt', 'nested.xml'].map((name) => [`${cdn.origin}/${name}`, 200]),
+    );
+    const expected = { '/': 200, ...foreign, '/pages.xml': 200, '/unlinked': 200, '/listed': 404 };
     expect(await web.run({ maxDepth: 1 })).toEqual(expected);
+  });
+
+  it('reads the sitemap of a site whose start page redirects to another host, as example.org does to www', async () => {
+    const www: Web = await serve(
+      site({
+        '/robots.txt': () => ({ body: `Sitemap: ${www.origin}/map.xml` }),
+        '/map.xml': () => ({ body: `<urlset><loc>${www.origin}/unlinked</loc></urlset>` }),
+        '/': links(),
+      }),
+    );
+    const { run } = await newCrawl(({ url }, r) => send(r, moved(www.origin + url)));
+    expect(await run()).toHaveProperty([`${www.origin}/unlinked`], 404);
   });
 
   it('stores a page only after its hook has succeeded', async () => {
@@ -212,6 +230,12 @@ describe('the command', () => {
     expect((await startCrawler([...args, '--retry-failed'])).stdout).toContain(
       '2 done, 0 waiting, 0 failed. The crawl',
     );
+  });
+
+  it('fails if its start page redirects to an error', async () => {
+    const { origin } = await serve(site({ '/': moved('/en/'), '/en/': { status: 403 } }));
+    const args = [origin, '--data', tempDir(), '--delay-ms', '0', '--allow-private'];
+    await expect(startCrawler(args)).rejects.toThrow(`failed to crawl: ${origin}/: status 403`);
   });
 
   it('calls a hook, and shows its progress, its dashboard and its cursors', async () => {
