@@ -195,7 +195,10 @@ export class EngineQueue extends QueueBase implements Queue {
   /** Like `lease`, but an interrupt only ends the wait. The call keeps the tasks that it has leased. */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
-      return readLarge(this.#engine, await leaseOrWait(this.#engine, checkLease(request), interrupt));
+      const tasks = await leaseOrWait(this.#engine, checkLease(request), interrupt);
+      // A fenced engine does not wait. An empty answer would make the caller ask again at once, for ever.
+      if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
+      return readLarge(this.#engine, tasks);
     });
   }
 

@@ -1,5 +1,5 @@
 /** A server that hands over a shard stops serving its topics at once, and evicts them in steps (Q10). */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
@@ -54,4 +54,15 @@ test("a call on several shards caches no row of another server's shard", async (
   owned.add(1);
   await first.queue.loadShards([1]);
   expect(await first.queue.enqueueMany([task(1)])).toMatchObject([{ deduplicated: true }]);
+});
+
+test('a fenced engine refuses a long poll, so that its caller does not spin', async () => {
+  const server = new Server();
+  const fenced = await server.start();
+  const { store } = server;
+  await server.start();
+  await expect(fenced.enqueue('a', { payload: 1 })).rejects.toThrow();
+  // On Cassandra, an empty lease makes no commit that could fail.
+  vi.spyOn(store, 'commit').mockResolvedValue();
+  await expect(fenced.leaseUntil({ waitMs: 1_000 }, undefined)).rejects.toMatchObject({ code: 'shutting-down' });
 });
