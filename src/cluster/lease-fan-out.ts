@@ -7,6 +7,7 @@
  * attempt.
  */
 
+import { LRUCache } from 'lru-cache';
 import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
@@ -39,6 +40,8 @@ export interface LeaseHere {
 const TRUSTED_WAIT_MS = 1_000;
 /** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
 const FAN_OUT_SHARE = 0.25;
+/** The memory for the rotations of recent selections. */
+const ROTATION_BYTES = 4 * 1024 * 1024;
 /** The `Source.name` of the local server. */
 const HERE = '';
 
@@ -62,7 +65,13 @@ export class Leasing {
   readonly #selections: Selections;
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
-  #rotation = 0;
+  /** The source that each selection asks first. With one counter for all, two alternating selections would each keep theirs. */
+  readonly #rotations = new LRUCache<string, number>({
+    maxSize: ROTATION_BYTES,
+    sizeCalculation: (_, key) => 100 + key.length,
+  });
+
+  #newRotations = 0;
 
   /** @param sourcesOf returns the owners of these topics, or all owners if `topics` is undefined */
   constructor(env: Env, here: LeaseHere, sourcesOf: (topics: readonly string[] | undefined) => Sources) {
@@ -96,7 +105,7 @@ export class Leasing {
       const asksAll = waitMs < TRUSTED_WAIT_MS && this.#env.monotonic() >= deadline;
       const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
       const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
-      if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate);
+      if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate, selection.key);
       const { tasks: found, errors } = round;
       if (found.length > 0 || signal?.aborted || isStopped()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
@@ -119,13 +128,14 @@ export class Leasing {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest): Promise<void> {
+  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest, key: string): Promise<void> {
     const { ready } = this.#here;
     const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
     if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, sources, request);
-    const first = this.#rotation++;
+    const first = this.#rotations.get(key) ?? this.#newRotations++;
+    this.#rotations.set(key, first + 1);
     for (let index = 0; index < sources.length; index++) {
       if (await this.#takeFrom(round, sources[(first + index) % sources.length]!, request)) return;
     }

@@ -19,7 +19,7 @@ const REPOLL_MS = 250;
 export const IDLE_SELECTIONS = 16;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
-type Filter = Pick<LeaseRequest, 'topics' | 'priorities'>;
+type Filter = Pick<LeaseRequest, 'topics' | 'priorities' | 'order'>;
 
 export interface WatchedPeer {
   /** Unique among the peers. */
@@ -153,8 +153,12 @@ export class Selections {
   }
 
   /** Registers a call. It must `leave` when it ends. */
-  enter({ topics, priorities }: Filter): Selection {
-    const filter = { ...(topics && { topics: [...topics] }), ...(priorities && { priorities: [...priorities] }) };
+  enter({ topics, priorities, order }: Filter): Selection {
+    const filter = {
+      ...(topics && { topics: [...topics] }),
+      ...(priorities && { priorities: [...priorities] }),
+      ...(order === 'priority' && { order }),
+    };
     const key = JSON.stringify(filter);
     const selection = this.#all.get(key) ?? new Selection(this.#env, key, filter);
     this.#all.set(key, selection);

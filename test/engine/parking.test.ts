@@ -321,13 +321,16 @@ test('a small tenant whose task waited at a restart is served at once when it ge
 
 test('a search through topics that are held back goes on after a restart, and ends with its last worker', async () => {
   const server = await started();
-  await fill(server.queue, namesOf('t/', 2_500));
+  await fill(server.queue, namesOf('t/', 4_000));
   await server.queue.configure('t/*', { blockedUntil: server.clock.now + 600 * MINUTE });
-  const queue = await restart(server);
+  let late = 0;
+  const queue = await restart(server, { ...NO_ROOM, monotonic: () => server.clock.environment.monotonic() + late });
   const ending = new AbortController();
   const { readActive } = server.store;
   vi.spyOn(server.store, 'readActive').mockImplementation((shard, lanes, from, limit) => {
     if (from > 't/1800') ending.abort();
+    // Time passes during the search.
+    late += 100;
     return readActive.call(server.store, shard, lanes, from, limit);
   });
   await queue.lease({ waitMs: MINUTE, signal: ending.signal });
@@ -371,4 +374,22 @@ test('the completion scanner moves parked topics that a crash has left in their 
   await server.pass(MINUTE);
   expect(await work(queue, 3, { priorities: [5] })).toHaveLength(3);
   expect(queue.status().repairs).toBe(0);
+});
+
+test("a peer's watch hears only of tasks that exist, also when its topics are evicted", async () => {
+  const server = await started(NO_ROOM);
+  const { queue } = server;
+  await fill(queue, namesOf('t/', 3));
+  expect(await queue.ready({ order: 'priority', max: 3 })).toEqual([0, 0, 0, 0, 0, 3, 0, 0, 0, 0]);
+  await queue.ready({});
+  await work(queue, 3, { order: 'priority' });
+  const watches = [queue.ready({ waitMs: MINUTE }), queue.ready({ topics: ['empty'], waitMs: MINUTE })];
+  await server.pass(1_000);
+  await queue.configure('unrelated/*', { weight: 2 });
+  await server.pass(MINUTE);
+  expect(await Promise.all(watches)).toEqual([[], []]);
+  const named = queue.ready({ topics: ['empty'], waitMs: MINUTE });
+  await fill(queue, ['empty'], 1, { delayMs: 1_000 });
+  await server.pass(2_000);
+  expect(await named).toHaveLength(10);
 });

@@ -10,8 +10,10 @@ import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
-/** How long a call may keep ending purged and expired tasks, or searching parked topics, even with `waitMs: 0`. */
+/** How long a call may keep ending purged and expired tasks, or waiting for the feeder, even with `waitMs: 0`. */
 const CLEANUP_MS = 500;
+/** A report to a peer counts the tasks of this many parked topics, because it may have to load them. */
+const PARKED_REPORTED = 16;
 /** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
 const PEER_OFFER_MS = 50;
 
@@ -195,50 +197,60 @@ export async function untilReady(
   request: CheckedLease,
   signal: AbortSignal | undefined,
 ): Promise<readonly number[]> {
-  const { scheduler, env, feeder } = engine;
-  if (!engine.hasLoadedAll) {
-    await feeder.fill(request);
-    await engine.execute(
-      () => feeder.parkedByName(request),
-      () => false,
-    );
-  }
-  let counts = readyByTier(engine, request);
-  if (counts.length > 0 || request.waitMs === 0) return counts;
+  const { state, scheduler, env, feeder } = engine;
+  const deadline = env.monotonic() + request.waitMs;
+  let counts: readonly number[] = [];
+  let lacksTopics = false;
   const serve = (): boolean => {
-    counts = readyByTier(engine, request);
-    if (counts.length === 0) return false;
+    const report = state.attempt(() => readyByTier(engine, request));
+    lacksTopics = report instanceof CacheMiss;
+    if (report instanceof CacheMiss || report.counts.length === 0) return lacksTopics;
+    counts = report.counts;
     env.timer(PEER_OFFER_MS, () => {
-      const topics = [...scheduler.readyTopics.first(request, request.max)];
+      const parked = report.parked.filter(({ group }) => group !== null);
+      const topics = [...scheduler.readyTopics.first(request, request.max), ...parked];
       // Each offer tells one more peer. Two offers double their number each time, so 64 peers know after six times.
       for (const topic of [...topics, ...topics]) scheduler.offer(topic);
-      // Parked topics cannot be offered without a load, so all calls search again.
-      if (topics.length === 0 && readyByTier(engine, request).length > 0) scheduler.waiters.wakeAll();
     });
     return true;
   };
-  const wait = addWaiter(engine, { request, isPeer: true, serve }, request.waitMs, signal);
-  await wait.ended.finally(wait.close);
+  const countOrWait = (): { wait?: Wait } => {
+    const outcome: { wait?: Wait } = {};
+    counts = readyByTier(engine, request).counts;
+    const ms = Math.ceil(deadline - env.monotonic());
+    // The call becomes a waiter in the same synchronous step, so no task can arrive in between.
+    if (counts.length === 0 && ms > 0)
+      state.undo.afterDecision(() => (outcome.wait = addWaiter(engine, { request, isPeer: true, serve }, ms, signal)));
+    return outcome;
+  };
+  do {
+    lacksTopics = false;
+    // The feeder logs and repeats a failed read. The peer must still hear of resident topics.
+    await feeder.fill(request)?.catch(() => {});
+    const { wait } = await engine.execute(countOrWait, () => false);
+    await wait?.ended.finally(wait.close);
+  } while (lacksTopics);
   return counts;
 }
 
-/** Counts the ready tasks of a request. A parked topic counts as one task, and so does a named topic that may have been evicted. */
-function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
-  const { scheduler, feeder } = engine;
-  void feeder.fill(request);
+/** Counts the ready tasks of a request by tier, and lists the parked topics among them. @throws CacheMiss */
+function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease) {
+  state.undo.afterDecision(() => void feeder.fill(request));
   const counts = new Array<number>(TIERS).fill(0);
+  const isByTier = request.order === 'priority';
+  const parked = isByTier ? [] : [...feeder.parked(request, PARKED_REPORTED)];
   let left = request.max;
-  // Only a lease by priority looks at the tiers of an answer. For other leases, all parked topics count in the first tier.
-  let parked = request.order === 'priority' ? 0 : feeder.countParked(request);
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
-    const tiers = new Set([tier]);
-    let ready = request.order === 'priority' ? feeder.countParked({ ...request, tiers }) : parked;
-    parked = 0;
-    for (const topic of scheduler.readyTopics.first({ ...request, tiers }, left))
-      ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
+    const selection = { ...request, tiers: new Set([tier]) };
+    if (isByTier) parked.push(...feeder.parked(selection, PARKED_REPORTED));
+    let ready = 0;
+    for (const topic of new Set([...scheduler.readyTopics.first(selection, left), ...parked]))
+      if (topic.hasReady(selection.tiers)) ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
+    // The peer must not go on to a lower tier while this one has more parked topics than were counted.
+    if (isByTier && ready > 0 && feeder.hasMore(selection, PARKED_REPORTED)) ready = left;
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);
   }
-  return left < request.max ? counts : [];
+  return { counts: left < request.max ? counts : [], parked };
 }

@@ -48,6 +48,8 @@ export class Feed {
   room = 0;
   /** When a topic of the line last had a turn, by the feeder's count of turns. */
   servedAt = 0;
+  /** When a call last needed more topics, in monotonic time. */
+  wantedAt = 0;
   /** The number of steps in a row that have found no topic. */
   emptySteps = 0;
   /** Settles when the running step has ended. Null: no step is running. */

@@ -28,6 +28,10 @@ const RETRY_MS = 500;
 
 /** After this many steps without a result, a feed no longer holds back leases of lower priorities. */
 const PRIORITY_STEPS = 4;
+/** After this many, a lease no longer waits for the feed before it answers without a task. */
+const SEARCH_STEPS = 8;
+/** A feed reads on for this long after a call that did not wait, for the caller's next one. */
+const READ_ON_MS = 500;
 /** A new task admits a parked topic that has at most this many ready tasks, or that has changed this often since its load. */
 const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
@@ -63,6 +67,7 @@ export class Feeder {
     const share = (topics: number): number => Math.ceil(topics / request.prefixes.length);
     for (const feed of this.#feedsOf(request)) {
       if (feed.line.size >= share(Math.min(request.max, KNOBS.indexPageTopics)) || feed.isComplete) continue;
+      feed.wantedAt = this.#engine.env.monotonic();
       const step = this.#step(feed, share(KNOBS.indexPageTopics / 2));
       if (feed.line.size === 0) steps.push(step);
     }
@@ -72,9 +77,11 @@ export class Feeder {
     return all;
   }
 
-  /** Whether a feed of a request may still find a topic, although its line is empty. */
+  /** Whether a feed of a request may soon find a topic, although its line is empty. */
   isSearching(request: Request): boolean {
-    return this.#feedsOf(request).some((feed) => feed.line.size === 0 && !feed.isComplete);
+    return this.#feedsOf(request).some(
+      (feed) => feed.line.size === 0 && feed.emptySteps < SEARCH_STEPS && !feed.isComplete,
+    );
   }
 
   /** Whether the feeder is likely to find more topics of a selection soon. A lease by priority then takes no lower tier. */
@@ -83,44 +90,40 @@ export class Feeder {
     return this.#feedsOfTiers(selection).some((feed) => feed.emptySteps < PRIORITY_STEPS && !feed.isComplete);
   }
 
-  /** Counts the parked topics of a selection that may give a task, without loading any. */
-  countParked(selection: Selection): number {
-    const engine = this.#engine;
-    if (engine.hasLoadedAll) return 0;
-    const feeds = engine.shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
-    let count = feeds.reduce((sum, { line }) => sum + line.size, 0);
-    for (const name of selection.names ?? []) {
-      const topic = engine.state.topics.get(name);
-      if (topic === undefined) count += Number(engine.owns('topic', { topic: name }) && !engine.hasNoTasks(name));
-      else count += Number(topic.isParked && engine.scheduler.canGive(topic, selection.tiers));
-    }
-    return count;
+  /** Whether a selection may have more parked topics than `parked` returns for this count. */
+  hasMore(selection: Selection, count: number): boolean {
+    if (this.#engine.shards.areAllLoaded) return false;
+    const inLine = this.#feedsOfTiers(selection).reduce((sum, { line }) => sum + line.size, 0);
+    return inLine > count || this.expectsMore(selection);
+  }
+
+  /** Returns the parked topics that a selection names, and about `count` from its lines. All can give a task. @throws CacheMiss */
+  parked(selection: Selection, count: number): readonly Topic[] {
+    const feeds = this.#engine.shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
+    return [...this.#parkedByName(selection), ...this.#frontOfLines(feeds, selection, count)];
   }
 
   /** Returns the next `count` topics of a selection that can give a task, ready and parked ones. @throws CacheMiss */
   first(selection: Selection, count: number): readonly Topic[] {
     const { state, scheduler, shards } = this.#engine;
     let topics = scheduler.readyTopics.first(selection, count);
-    const named = this.parkedByName(selection);
+    const named = this.#parkedByName(selection);
     if (named.length > 0) topics = [...topics, ...named].sort((a, b) => a.leasedAt - b.leasedAt).slice(0, count);
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return topics;
     const isShort = topics.length < count;
-    const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
-    const share = Math.ceil(count / waiting.length);
-    const lines = forAll(waiting.slice(0, count), (feed) => this.#frontOf(feed, selection, share));
+    const parked = this.#frontOfLines(feeds, selection, count);
     const name = feeds.map((feed) => feed.name).join('\n');
     const isLineNext = this.#isLineNext.get(name) ?? true;
     state.undo.afterDecision(() => {
       this.#isLineNext.set(name, !isLineNext);
       if (isShort) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
     });
-    const parked = inTurns(lines, count);
     return inTurns(isLineNext ? [parked, topics] : [topics, parked], count);
   }
 
   /** Loads the topics that a selection names, and returns the parked ones that can give a task. @throws CacheMiss */
-  parkedByName(selection: Selection): readonly Topic[] {
+  #parkedByName(selection: Selection): readonly Topic[] {
     const engine = this.#engine;
     if (selection.names === null || engine.hasLoadedAll) return [];
     const names = selection.names.filter((topic) => engine.owns('topic', { topic }) && !engine.hasNoTasks(topic));
@@ -199,6 +202,16 @@ export class Feeder {
     );
   }
 
+  /** Takes `count` topics from the fronts of several lines in turn. The line that has waited longest comes first. */
+  #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
+    const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
+    const share = Math.ceil(count / waiting.length);
+    return inTurns(
+      forAll(waiting.slice(0, count), (feed) => this.#frontOf(feed, selection, share)),
+      count,
+    );
+  }
+
   /** Returns the first `count` topics of a line that suit a selection. Topics without a task to give leave the line. */
   #frontOf(feed: Feed, selection: Selection, count: number): readonly Topic[] {
     const { state, scheduler } = this.#engine;
@@ -221,7 +234,8 @@ export class Feeder {
     feed.stepping = this.#steps.run(() => feed.step(topics)).finally(() => (feed.stepping = null));
     const goOn = async (): Promise<void> => {
       await topicScan.pause();
-      if (feed.line.size === 0 && !feed.isComplete && scheduler.waiters.selectAll(feed.prefix))
+      const isWanted = env.monotonic() < feed.wantedAt + READ_ON_MS || scheduler.waiters.selectAll(feed.prefix);
+      if (feed.line.size === 0 && !feed.isComplete && isWanted && !scheduler.waiters.isStopped)
         void this.#step(feed, topics);
     };
     feed.stepping.then(goOn, (error: unknown) => {
