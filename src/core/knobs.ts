@@ -37,7 +37,7 @@ export const KNOBS = {
   /** The number of topics that one step loads through an index. */
   indexPageTopics: 200,
   /** The number of parked topics that a selection may add to the ready topics after a lease has found too few. */
-  admittedTopics: 100,
+  admittedTopics: 20,
   /** The maximum number of selections for which the feeder keeps its place in memory. */
   selections: 2_000,
   /** The index entries of a loaded topic are exact for this many commits. A busier topic keeps stale entries longer. */
