@@ -1,4 +1,5 @@
 /** Formats numbers, durations and the names of tasks. */
+import type { TopTopics } from '../api/queue.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import { isFiringId } from '../core/schedule.ts';
 import { shortIdOf } from '../core/short-id.ts';
@@ -8,6 +9,20 @@ export { count, size } from '../core/text.ts';
 
 /** `1 task`, `1,200 tasks`. */
 export const counted = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+
+/** The words before a number that may be too low. */
+export const atLeast = (isLowerBound: boolean): string => (isLowerBound ? 'at least ' : '');
+
+/** `202 of 500,603 topics`. Null: the answer covers all topics. @param total the number of active topics */
+export const sampleOf = (
+  answer: Pick<TopTopics, 'isSampled' | 'isLowerBound' | 'sampledTopics'>,
+  total: number,
+): string | null =>
+  answer.isLowerBound
+    ? `a sample of ${counted(answer.sampledTopics, 'topic')}`
+    : answer.isSampled && answer.sampledTopics < total
+      ? `${count(answer.sampledTopics)} of ${counted(total, 'topic')}`
+      : null;
 
 /** Formats a duration in at most two units. It omits fractions, which would flicker. */
 export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);

@@ -97,7 +97,9 @@ function Frame({ route }: { readonly route: Route }) {
   return (
     <MeContext.Provider value={caller}>
       <div class="frame">
-        <Brand />
+        <nav aria-label="Home">
+          <Brand />
+        </nav>
         <header>
           <SearchBox route={route} />
           {name !== null && (

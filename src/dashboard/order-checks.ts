@@ -61,5 +61,12 @@ export async function checkRedrive(scope: string): Promise<string | null> {
   if (!scope.endsWith('*')) return checkOrder('redrive', [scope]);
   const ranking = withQuery(path('admin', 'topics'), { prefix: scope.slice(0, -1), sort: 'dead', limit: CHECKED + 1 });
   const top = await call<TopTopics>('GET', ranking).catch(() => null);
-  return checkOrder('redrive', top?.topics.map(({ topic }) => topic) ?? [], top !== null);
+  if (top === null) return checkOrder('redrive', [], false);
+  const listed = top.topics.reduce((sum, { counts }) => sum + counts.dead, 0);
+  const isAll = !top.isSampled || (!top.isLowerBound && listed >= top.counts.dead);
+  return checkOrder(
+    'redrive',
+    top.topics.map(({ topic }) => topic),
+    isAll,
+  );
 }

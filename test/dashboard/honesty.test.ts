@@ -4,6 +4,8 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
+import { createServer } from '../../src/http/server.ts';
+import { started } from '../engine/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { addCrawl, startFilled } from './support/scene.ts';
@@ -145,4 +147,28 @@ it('long names push no button out of the window', async () => {
 it('a chart cuts off a past burst, but not a rise that still lasts', () => {
   const usual = Array.from({ length: 100 }, () => 10);
   expect([cutAt([[500, ...usual]]), cutAt([[...usual, 500]])]).toEqual([16, null]);
+});
+
+it('says which lists and numbers come from a sample', async () => {
+  const engine = await started();
+  await Promise.all(Array.from({ length: 300 }, (_, host) => engine.queue.enqueue(`crawl/www${host}`, { payload: 1 })));
+  await engine.queue.stop();
+  const server = await createServer(await engine.start({ topicBytes: 0, spareTopics: 0 }));
+  const url = await server.listen('127.0.0.1', 0);
+  const { page } = await openPage(browser, 'about:blank');
+  onTestFinished(() =>
+    page
+      .context()
+      .close()
+      .then(() => server.stop(0)),
+  );
+  for (const [hash, text] of [
+    ['#/', 'Among 200 of 300 topics, none is stuck.'],
+    ['#/topics?sort=paused', 'No match among 200 of 300 topics'],
+    ['#/topics?prefix=crawl%2Fwww', 'At least 200 active topics'],
+    ['#/search?q=zz', 'Searched the names of 200 of 300 topics'],
+  ] as const) {
+    await page.goto(`${url}/ui/${hash}`);
+    await page.getByText(text).waitFor();
+  }
 });

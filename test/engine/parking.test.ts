@@ -40,7 +40,13 @@ test('a start loads no waiting topic, and knows the exact counts', async () => {
   const queue = await restart(server);
   expect(queue.status()).toMatchObject({ loads: 0, activeTopics: 400, ready: 600, delayed: 100 });
   expect((await queue.topic('b/*')).counts).toEqual({ ready: 0, delayed: 100, leased: 0, dead: 0 });
-  expect(await queue.topTopics({})).toMatchObject({ count: 400, prefixes: [{ prefix: 'a/', topics: 300 }] });
+  expect(await queue.topTopics({})).toMatchObject({
+    count: 400,
+    prefixes: [
+      { prefix: 'a/', topics: 300 },
+      { prefix: 'b/', topics: 100 },
+    ],
+  });
 });
 
 test('topics stay within their budget, and all their tasks are delivered and deleted', async () => {

@@ -86,7 +86,7 @@ export const TOPIC_OPERATIONS = {
   },
   search: {
     summary: 'Find a task by its id or message id without knowing its topic, and topics by a part of their names',
-    description: 'Each server looks for the id in its 5,000 largest topics with the prefix.',
+    description: 'Each server looks for the id in the 5,000 largest topics of its sample of the prefix.',
     http: 'GET /v1/admin/search', tag: 'admin', roles: OBSERVERS,
     query: S.SearchQuery, output: S.SearchResult,
     route: 'all', scope: 'filter', writes: false,
@@ -113,7 +113,7 @@ export const TOPIC_OPERATIONS = {
   },
   topTopics: {
     summary: 'Rank topics by their counts or their waiting time, and sum them up by prefix',
-    description: 'With very many topics, the ranking is a few seconds old.',
+    description: 'With very many topics, the ranking is a few seconds old, and may cover only a sample: see `isSampled`.',
     http: 'GET /v1/admin/topics', tag: 'admin', roles: OBSERVERS,
     query: S.TopTopicsRequest, output: S.TopTopics,
     route: 'all', scope: 'filter', writes: false,

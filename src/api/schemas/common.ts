@@ -1,6 +1,6 @@
 /** Fields and path parameters that several operations share. */
 import { TOPIC_BYTES } from '../../core/bounds.ts';
-import { Count, Nullable, Optional, type Schema, Strict, Text, Within } from './schema.ts';
+import { Count, Flag, Nullable, Optional, type Schema, Strict, Text, Within } from './schema.ts';
 
 /** A path parameter. It is also a leading argument of the operation's method. */
 export interface Param {
@@ -50,3 +50,9 @@ export const Refusal = Strict({ id: Text(), code: Text(), detail: Text() });
 export const OldestReadyMs = Nullable(
   Count('How long the oldest ready task has waited, in milliseconds. Null: no task is ready.'),
 );
+
+/** Marks the sums of a sample. */
+export const lowerBound = (fields: string) =>
+  Flag(
+    `True: only a sample is counted in ${fields}. That happens among many topics, unless the prefix ends with a slash.`,
+  );

@@ -1,5 +1,5 @@
 /** The schemas of the operators' queries: top topics, dead letters, workers, cursors and blockers. */
-import { OldestReadyMs, PrefixFilter, TaskId } from './common.ts';
+import { lowerBound, OldestReadyMs, PrefixFilter, TaskId } from './common.ts';
 import {
   Component,
   Count,
@@ -73,11 +73,19 @@ export const RankedTopic = Strict({
   blocker: Nullable(Strict(blocker, 'The first reason why workers cannot lease its ready tasks. Null: they can.')),
 });
 
-export const TopicPrefix = Strict({ prefix: Text(), topics: Count(), counts: TopicCounts });
+export const TopicPrefix = Strict({
+  prefix: Text(),
+  topics: Count(),
+  counts: TopicCounts,
+  isLowerBound: lowerBound('`topics` and `counts`'),
+});
 
 const sums = {
   count: Count('The number of active topics with the prefix.'),
   counts: TopicCounts,
+  isLowerBound: lowerBound('`count` and `counts`'),
+  sampledTopics: Count('The number of topics that the servers have ranked.'),
+  isSampled: Flag('True: the servers have ranked only a sample, so `topics` and `prefixes` may lack any other topic.'),
   prefixes: List(
     TopicPrefix,
     'Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics.',
@@ -118,7 +126,8 @@ export const DeadLetterGroup = Strict({
 
 export const DeadLetterSummary = Strict({
   dead: Count('The number of all dead letters.'),
-  read: Count('The size of the sample: the newest dead letters of the topics that have the most.'),
+  isLowerBound: lowerBound('`dead`'),
+  read: Count('The size of the sample: the newest dead letters of some topics with many or recent failures.'),
   groups: List(DeadLetterGroup, 'The sample, grouped by reason. At most 100 groups, the largest first.'),
 });
 

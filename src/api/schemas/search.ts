@@ -1,6 +1,6 @@
 /** The schemas of searches across topics. */
 import { MESSAGE_ID_BYTES, TOPIC_BYTES } from '../../core/bounds.ts';
-import { NextPage, PrefixFilter } from './common.ts';
+import { lowerBound, NextPage, PrefixFilter } from './common.ts';
 import { Count, Flag, List, Optional, Strict, Text, Within } from './schema.ts';
 import { TaskInfo, taskFilters } from './tasks.ts';
 import { TopicSummary } from './topics.ts';
@@ -19,9 +19,14 @@ export const SearchQuery = Strict({
 
 export const SearchResult = Strict({
   tasks: List(TaskInfo, 'At most 20 tasks with this id or message id, as previews.'),
-  topics: List(TopicSummary, 'The first 20 active topics whose names contain the text, in any case.'),
-  matchingTopics: Count('The number of all such topics.'),
+  topics: List(TopicSummary, 'At most 20 active topics whose names contain the text, in any case.'),
+  matchingTopics: Count('The number of such topics. With `isSampled`, it is a lower bound.'),
   activeTopics: ActiveTopics,
+  isLowerBound: lowerBound('`activeTopics`'),
+  sampledTopics: Count('The number of topics in whose names the servers have looked for the text.'),
+  isSampled: Flag(
+    'True: these are only a sample. Names that begin with the text, in the same case, are found among all topics.',
+  ),
   searchedTopics: Count('The number of topics in which the servers have looked for the id.'),
 });
 
@@ -34,6 +39,7 @@ export const FindTasksRequest = Strict({
 export const FoundTasks = Strict({
   tasks: List(TaskInfo, 'Previews of the tasks, the most recently changed first.'),
   matchingTopics: Count('The number of topics with the prefix that have tasks in this state.'),
+  isSampled: Flag('True: only a sample is counted in `matchingTopics`.'),
   searchedTopics: Count('The number of these topics that the servers have read.'),
   searchedTasks: Count('The number of tasks that they have read.'),
   isComplete: Flag('False: there may be more tasks. `scanTasks` finds them all.'),

@@ -72,7 +72,7 @@ export const QueueStatus = Strict({
   dead: Count(),
   oldestReadyMs: Nullable(
     Count(
-      'An upper bound for how long the oldest ready task has waited, in milliseconds. Null: no task is ready. With more than 1,000 active topics, it comes from the last scan for the busiest topics.',
+      'An upper bound for how long the oldest ready task of the topics in memory has waited, in milliseconds. Null: they have none. With more than 1,000 active topics, it comes from the last scan for the busiest topics.',
     ),
   ),
   waiting: Count('Lease calls that wait for a task.'),
@@ -116,7 +116,7 @@ export const StatusAnswer = Strict({
   version: Text(),
   uptimeMs: Count(),
   queue: QueueStatus,
-  topics: List(BusyTopic, 'The busiest topics that this server owns.'),
+  topics: List(BusyTopic, 'The busiest topics in the memory of this server.'),
   budgets: Optional(
     Strict({
       connections: Usage,

@@ -3,7 +3,7 @@ import { CircleCheck, RotateCcw, Trash2 } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { call, path, queryText, withQuery } from '../api.ts';
-import { count, counted } from '../format.ts';
+import { atLeast, capitalized, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
 import { checkOrder } from '../order-checks.ts';
 import { Action } from '../parts/action.tsx';
@@ -16,19 +16,29 @@ import { to, toTopic } from '../route.ts';
 const TOPICS_SHOWN = 2;
 const titleOf = (reason: string): string => reason || 'No reason given';
 
+const lettersOf = (group: DeadLetterGroup, isAll: boolean): string =>
+  `${atLeast(!isAll)}${counted(group.count, 'task')} in ${atLeast(!isAll)}${counted(group.topicCount, 'topic')}`;
+
 export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
   const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), 10_000);
   if (live.data === null || !live.isCurrent) return <Missing live={live} />;
-  const { dead, read, groups } = live.data;
-  const buttons = (group: DeadLetterGroup) => <Buttons prefix={prefix} group={group} isAll={read === dead} />;
+  const { dead, read, groups, isLowerBound } = live.data;
+  const isAll = read >= dead && !isLowerBound;
+  const grouped = groups.reduce((sum, group) => sum + group.count, 0);
+  const coverage = !isAll
+    ? ` The groups count a sample of ${count(grouped)}: the newest in some topics with many or recent failures.`
+    : grouped < read
+      ? ` The ${groups.length} largest groups cover ${count(grouped)}.`
+      : '';
+  const buttons = (group: DeadLetterGroup) => <Buttons prefix={prefix} group={group} isAll={isAll} />;
   if (query.has('group')) {
     const reason = query.get('reason') ?? '';
     const group = groups.find((one) => one.reason === reason);
     const about = (
       <>
-        {group && `${counted(group.count, 'task')} in ${counted(group.topicCount, 'topic')} · `}
+        {group && capitalized(`${lettersOf(group, isAll)} · `)}
         <a href={to(['dead'], { prefix })}>All dead letters</a>
       </>
     );
@@ -45,14 +55,11 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
     <>
       <PageTitle
         title={prefix === '' ? 'Dead letters' : `Dead letters of ${prefix}`}
-        about={
-          dead > 0 &&
-          `${counted(dead, 'task')} failed for good.${read < dead ? ` The groups cover the newest ${count(read)}.` : ''}`
-        }
+        about={dead > 0 && capitalized(`${atLeast(isLowerBound)}${counted(dead, 'task')} failed for good.${coverage}`)}
       />
       <Card>
         {groups.length === 0 ? (
-          <Empty icon={CircleCheck} title="No dead letters">
+          <Empty icon={CircleCheck} title={isAll ? 'No dead letters' : 'No dead letters in the sample'}>
             A task that fails too often is kept here, by default for two weeks.
           </Empty>
         ) : (
@@ -67,7 +74,12 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
                 </th>
                 <NumberCell label="Tasks" of={group.count} />
                 <td class="share">
-                  <progress class="dead" max={read} value={group.count} aria-label="Share of all dead letters" />
+                  <progress
+                    class="dead"
+                    max={read}
+                    value={group.count}
+                    aria-label={isAll ? 'Share of all dead letters' : 'Share of the sample'}
+                  />
                 </td>
                 <td class="chips">
                   {group.topics.slice(0, TOPICS_SHOWN).map(({ topic }) => (
@@ -129,7 +141,9 @@ function Buttons({
     });
     return `Discarded ${counted(discarded, 'task')}.`;
   };
-  const letters = `${isAll ? '' : 'at least '}${counted(group.count, 'task')} of ${topicCount === 1 ? topics[0]!.topic : counted(topicCount, 'topic')}`;
+  const letters = isAll
+    ? `${counted(group.count, 'task')} of ${topicCount === 1 ? topics[0]!.topic : counted(topicCount, 'topic')}`
+    : lettersOf(group, false);
   const ask = (question: string) => (
     <>
       <p>{question}</p>

@@ -3,7 +3,7 @@ import { OctagonAlert, Waves } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
 import type { RankedTopic, Overview as Rankings, TopicSort } from '../../api/queue.ts';
 import { path, serverNow, withQuery } from '../api.ts';
-import { brief, count, counted } from '../format.ts';
+import { atLeast, brief, capitalized, count, counted, sampleOf } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Callout, Card, Empty, Missing, PageTitle, Tiles, TopicLink } from '../parts/basics.tsx';
 import { Charts } from '../parts/history.tsx';
@@ -32,14 +32,17 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
         <Missing live={live} />
       </>
     );
-  const { counts, count: active, topics } = live.data;
+  const { counts, count: active, topics, isLowerBound } = live.data;
+  const sample = sampleOf(live.data, active);
+  const isEmpty = active === 0 && !isLowerBound;
   const { oldest, ready, dead, paused } = topics;
   const late = topics.stuck.filter(isStuck);
   const missing = cluster === null ? 0 : countMissing(cluster);
+  const noneStuck = late.length > 0 ? '' : sample === null ? ', none is stuck' : `. Among ${sample}, none is stuck`;
   const summary = [
     missing > 0 && `${are(missing, 'server')} missing.`,
-    active === 0 ? 'All is quiet.' : `${are(active, 'topic')} active${late.length === 0 ? ', none is stuck' : ''}.`,
-    paused.length > 0 && `${listed(paused.length)} paused.`,
+    isEmpty ? 'All is quiet.' : capitalized(`${atLeast(isLowerBound)}${are(active, 'topic')} active${noneStuck}.`),
+    paused.length > 0 && `${listed(paused.length, sample)} paused.`,
   ];
   const scope =
     prefixes === null ? '*' : prefixes.length === 1 && prefixes[0]!.endsWith('/') ? `${prefixes[0]}*` : null;
@@ -47,18 +50,23 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
     <>
       <PageTitle title="Overview" about={summary.filter(Boolean).join(' ')} />
       {outages}
-      {late.length > 0 && <Stuck topics={late} />}
-      {active === 0 ? (
+      {late.length > 0 && <Stuck topics={late} sample={sample} />}
+      {isEmpty ? (
         <Card>
           <Empty icon={Waves} title="No topic has tasks" command={FIRST_TASK}>
             A topic comes into being with its first task. This command enqueues one:
           </Empty>
         </Card>
       ) : (
-        <Tiles counts={counts} linkTo={(state) => (state === 'dead' ? to(['dead']) : to(['tasks'], { state }))} />
+        <Tiles
+          counts={counts}
+          isLowerBound={isLowerBound}
+          linkTo={(state) => (state === 'dead' ? to(['dead']) : to(['tasks'], { state }))}
+        />
       )}
       {scope !== null && <Charts scope={scope} query={query} />}
       <Slower />
+      {sample !== null && <p class="quiet">These lists rank {sample}.</p>}
       <div class="columns">
         <Top title="Longest wait" sort="oldest" topics={oldest} show={(one) => brief(one.oldestReadyMs ?? 0)} />
         <Top title="Most ready tasks" sort="ready" topics={ready} show={(one) => count(one.counts.ready)} />
@@ -70,11 +78,12 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
 }
 
 const are = (number: number, noun: string): string => `${counted(number, noun)} ${number === 1 ? 'is' : 'are'}`;
-/** Formats a count of topics. A full list may be truncated, so its count is a lower bound. */
-const listed = (topics: number): string => `${topics === SHOWN ? 'At least ' : ''}${are(topics, 'topic')}`;
+/** Formats a count of topics. It is a lower bound if the list is full, or comes from a sample. */
+const listed = (topics: number, sample: string | null): string =>
+  `${topics === SHOWN || sample !== null ? 'At least ' : ''}${are(topics, 'topic')}`;
 
-const Stuck = ({ topics }: { readonly topics: readonly RankedTopic[] }) => (
-  <Callout tone="dead" icon={OctagonAlert} title={`${listed(topics.length)} stuck`}>
+const Stuck = ({ topics, sample }: { readonly topics: readonly RankedTopic[]; readonly sample: string | null }) => (
+  <Callout tone="dead" icon={OctagonAlert} title={`${listed(topics.length, sample)} stuck`}>
     {topics.map(({ topic, counts, stuckMs, blocker }) => (
       <p key={topic}>
         <TopicLink topic={topic} /> has {counted(counts.ready, 'ready task')}, but workers got none for{' '}

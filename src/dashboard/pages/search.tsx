@@ -3,7 +3,7 @@ import { Search as SearchIcon, SearchX } from 'lucide-preact';
 import type { SearchResult, TopicPage } from '../../api/queue.ts';
 import { TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, queryText, withQuery } from '../api.ts';
-import { count, counted } from '../format.ts';
+import { atLeast, count, counted, sampleOf } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Card, Empty, Filter, Missing, PageTitle } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';
@@ -21,6 +21,15 @@ const NOTHING = (
     A completed task is deleted after its topic's retention, by default an hour.
   </Empty>
 );
+
+/** Says what the search has covered. */
+function coverage(found: SearchResult): string {
+  const { activeTopics, sampledTopics, searchedTopics } = found;
+  const sample = sampleOf(found, activeTopics);
+  const ids = searchedTopics < sampledTopics ? `of the largest ${count(searchedTopics)}` : 'in them';
+  const others = sample === null ? '' : ' To find any other topic, type the beginning of its name.';
+  return `Searched the names of ${sample ?? counted(activeTopics, 'active topic')}, and the task ids and message ids ${ids}.${others}`;
+}
 
 export function Search({ query }: { readonly query: URLSearchParams }) {
   const [text, prefix] = [query.get('q') ?? '', query.get('prefix') ?? ''];
@@ -41,7 +50,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
       aside={
         found && (
           <small>
-            {count(topics.length)} of {count(found.matchingTopics)}
+            {count(topics.length)} of {atLeast(found.isSampled) + count(found.matchingTopics)}
           </small>
         )
       }
@@ -67,10 +76,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
         </>
       ) : (
         <>
-          <p class="quiet">
-            Searched the names of {counted(found.activeTopics, 'active topic')}, and the task ids and message ids{' '}
-            {found.searchedTopics < found.activeTopics ? `of the largest ${count(found.searchedTopics)}.` : 'in them.'}
-          </p>
+          <p class="quiet">{coverage(found)}</p>
           {found.tasks.length > 0 && (
             <Card title="Tasks with this id">
               <TaskTable key={text} tasks={found.tasks} showsTopics />
@@ -90,7 +96,9 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
           {isInContent && found.tasks.length > 0 && (
             <a href={to(['tasks'], { prefix, find: text })}>Find other tasks that contain this text</a>
           )}
-          {!isInContent && found.tasks.length + topics.length === 0 && <Card>{NOTHING}</Card>}
+          {!isInContent && found.tasks.length + topics.length === 0 && (
+            <Card>{found.isSampled ? <Empty icon={SearchX} title="Nothing found in these topics" /> : NOTHING}</Card>
+          )}
         </>
       )}
     </>

@@ -2,7 +2,7 @@
 import { Folder, Layers } from 'lucide-preact';
 import type { Overview, TopicInfo, TopicPage, TopicSort, TopicSummary } from '../../api/queue.ts';
 import { path, withQuery } from '../api.ts';
-import { capitalized, count, counted } from '../format.ts';
+import { atLeast, capitalized, count, counted, sampleOf } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
 import { Breadcrumbs, Card, Empty, Icon, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
@@ -71,7 +71,10 @@ function Ranked({ prefix, query }: Props) {
   // Other topics fill it up: first those with leased, dead or delayed tasks, then the rest by name.
   const named = useLive<TopicPage>(sort === 'ready' ? withQuery(path('topics'), { prefix, limit: LIMIT }) : null).data;
   if (live.data === null) return <Missing live={live} />;
-  const { count: total, counts, prefixes } = live.data;
+  const { count: total, counts, prefixes, isLowerBound } = live.data;
+  const sample = sampleOf(live.data, total);
+  const active = activeTopics(live.data);
+  const hasTopics = total > 0 || isLowerBound;
   const { ready, stuck, leased, dead, delayed } = live.data.topics;
   const lists: Readonly<Record<string, readonly TopicSummary[]>> = {
     ...live.data.topics,
@@ -81,6 +84,11 @@ function Ranked({ prefix, query }: Props) {
   const topics = (Object.hasOwn(lists, sort) ? lists[sort]! : [])
     .filter(({ topic }, index, all) => all.findIndex((one) => one.topic === topic) === index)
     .slice(0, LIMIT);
+  const notes = [
+    topics.length === LIMIT && `These are the first ${LIMIT}.`,
+    sample !== null && `The order covers ${sample}.`,
+    (topics.length === LIMIT || sample !== null) && 'The search box finds any other by the beginning of its name.',
+  ];
   const sections = ['topics', 'charts', 'settings'].map((one) => ({
     title: capitalized(one),
     href: toPrefix(prefix, { tab: one }),
@@ -93,38 +101,37 @@ function Ranked({ prefix, query }: Props) {
   }));
   return (
     <>
-      <PageTitle title={<Breadcrumbs name={prefix} />} about={counted(total, 'active topic')}>
+      <PageTitle title={<Breadcrumbs name={prefix} />} about={capitalized(active)}>
         {info !== null && total > 0 && <Buttons prefix={prefix} top={live.data} info={info} />}
       </PageTitle>
       <Tiles
         counts={counts}
+        isLowerBound={isLowerBound}
         linkTo={(state) => (state === 'dead' ? to(['dead'], { prefix }) : to(['tasks'], { prefix, state }))}
       />
       {isPrefix && <Tabs label="Section" tabs={sections} />}
       {tab === 'charts' && isPrefix && <Charts scope={`${prefix}*`} query={query} />}
-      {tab === 'settings' && info !== null && <Settings info={info} topics={total} />}
+      {tab === 'settings' && info !== null && <Settings info={info} topics={active} />}
       {tab === 'topics' && prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
-        <Folders prefix={prefix} prefixes={prefixes} />
+        <Folders prefix={prefix} prefixes={prefixes} isSampled={sample !== null} />
       )}
       {tab === 'topics' && (
-        <Card
-          note={
-            sort !== 'name' &&
-            topics.length === LIMIT &&
-            `These are the first ${LIMIT}. The search box finds any other.`
-          }
-        >
+        <Card note={sort !== 'name' && topics.length > 0 && notes.filter(Boolean).join(' ')}>
           <div class="toolbar">
             <Tabs label="Order" kind="segments" tabs={sorts} />
           </div>
-          {total === 0 ? (
+          {!hasTopics ? (
             <Empty icon={Layers} title="No topic has tasks" command={FIRST_TASK} />
           ) : sort === 'name' ? (
             <ByName prefix={prefix} query={query} />
           ) : topics.length > 0 ? (
             <TopicTable topics={topics} />
-          ) : (
+          ) : sample === null ? (
             <Empty icon={Layers} title="No topic matches" />
+          ) : (
+            <Empty icon={Layers} title={`No match among ${sample}`}>
+              Other topics may match. A longer prefix narrows the sample, and “By name” lists all topics.
+            </Empty>
           )}
         </Card>
       )}
@@ -132,42 +139,53 @@ function Ranked({ prefix, query }: Props) {
   );
 }
 
+const activeTopics = (top: Overview): string => atLeast(top.isLowerBound) + counted(top.count, 'active topic');
+
 const FOLDERS = 12;
 
-const Folders = ({ prefix, prefixes }: { readonly prefix: string } & Pick<Overview, 'prefixes'>) => (
-  <ul class="folders">
-    {prefixes.slice(0, FOLDERS).map((child) => (
-      <li key={child.prefix}>
-        <a href={toPrefix(child.prefix)}>
-          <Icon of={Folder} />
-          <b>{child.prefix.slice(prefix.length)}</b>
-          <small>
-            {counted(child.topics, 'topic')} · {count(child.counts.ready)} ready
-          </small>
-        </a>
-      </li>
-    ))}
-  </ul>
+const Folders = ({
+  prefix,
+  prefixes,
+  isSampled,
+}: { readonly prefix: string } & Pick<Overview, 'prefixes' | 'isSampled'>) => (
+  <>
+    <ul class="folders">
+      {prefixes.slice(0, FOLDERS).map((child) => (
+        <li key={child.prefix}>
+          <a href={toPrefix(child.prefix)}>
+            <Icon of={Folder} />
+            <b>{child.prefix.slice(prefix.length)}</b>
+            <small>
+              {atLeast(child.isLowerBound) + counted(child.topics, 'topic')} · {count(child.counts.ready)} ready
+            </small>
+          </a>
+        </li>
+      ))}
+    </ul>
+    {(isSampled || prefixes.length > FOLDERS) && (
+      <p class="quiet">There {prefixes.length > FOLDERS ? 'are' : 'may be'} more prefixes.</p>
+    )}
+  </>
 );
 
 /** The actions on all topics below a prefix. Each dialog shows how many it affects. */
 function Buttons({ prefix, top, info }: { readonly prefix: string; readonly top: Overview; readonly info: TopicInfo }) {
-  const { counts } = top;
+  const { counts, isLowerBound } = top;
   const below = `${prefix}*`;
-  const topics = counted(top.count, 'active topic');
+  const topics = activeTopics(top);
   const question = (
     <p>
-      Pause <b>{prefix === '' ? 'all topics' : below}</b>? Workers get none of the {count(counts.ready)} ready tasks of{' '}
-      {topics}. New topics with this prefix are paused too.
+      Pause <b>{prefix === '' ? 'all topics' : below}</b>? Workers get none of the{' '}
+      {atLeast(isLowerBound) + count(counts.ready)} ready tasks of {topics}. New topics with this prefix are paused too.
     </p>
   );
   return (
     <>
       {info.settings.paused ? <Resume topic={info.sources?.paused ?? below} /> : <Pause topic={below} ask={question} />}
-      {prefix !== '' && counts.dead > 0 && <Redrive topic={below} dead={counts.dead} />}
+      {prefix !== '' && counts.dead > 0 && <Redrive topic={below} dead={counts.dead} isLowerBound={isLowerBound} />}
       {/* No button purges the whole queue. */}
       {prefix !== '' && counts.ready + counts.delayed > 0 && (
-        <Purge topic={below} counts={counts} of={`${topics}, all of ${below}`} />
+        <Purge topic={below} counts={counts} isLowerBound={isLowerBound} of={`${topics}, all of ${below}`} />
       )}
     </>
   );

@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import type { SettingName } from '../../core/settings.ts';
 import { call, path, withQuery } from '../api.ts';
-import { count, counted } from '../format.ts';
+import { atLeast, count, counted } from '../format.ts';
 import { checkOrder, checkRedrive } from '../order-checks.ts';
 import { Action } from './action.tsx';
 import type { Outcome } from './toast.tsx';
@@ -43,11 +43,17 @@ export async function redrive(topic: string, filter: { readonly reason?: string 
   return { text: `${text} ${count(refused.length)} refused: ${refused[0]!.detail}`, isFailure: true };
 }
 
-export function Redrive({ topic, dead }: { readonly topic: string; readonly dead: number }) {
+interface OfTopics {
+  readonly topic: string;
+  /** Whether the counts are those of a sample. The user must then type the name, however low they are. */
+  readonly isLowerBound?: boolean;
+}
+
+export function Redrive({ topic, dead, isLowerBound = false }: OfTopics & { readonly dead: number }) {
   const run = () => redrive(topic, {});
   const ask = (
     <p>
-      Give {letters(dead)} of <b>{topic}</b> another try, with new attempts?
+      Give {atLeast(isLowerBound) + letters(dead)} of <b>{topic}</b> another try, with new attempts?
     </p>
   );
   return (
@@ -55,16 +61,16 @@ export function Redrive({ topic, dead }: { readonly topic: string; readonly dead
       run={run}
       ask={ask}
       check={() => checkRedrive(topic)}
-      typed={dead > MANY ? topic : undefined}
+      typed={isLowerBound || dead > MANY ? topic : undefined}
       icon={RotateCcw}
     >
-      {`Redrive ${letters(dead)}…`}
+      {`Redrive ${atLeast(isLowerBound)}${letters(dead)}…`}
     </Action>
   );
 }
 
-export function Purge(props: { readonly topic: string; readonly counts: TopicCounts; readonly of?: string }) {
-  const { topic, counts, of = topic } = props;
+export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly of?: string }) {
+  const { topic, counts, of = topic, isLowerBound = false } = props;
   const waiting = counts.ready + counts.delayed;
   const run = () => call('DELETE', path('topics', topic)).then(() => `Purged ${topic}.`);
   const parts = [
@@ -74,11 +80,18 @@ export function Purge(props: { readonly topic: string; readonly counts: TopicCou
   ];
   const ask = (
     <p>
-      Cancel <b>{new Intl.ListFormat('en-GB').format(parts)}</b> of <b>{of}</b>? They do not come back.
+      Cancel <b>{atLeast(isLowerBound) + new Intl.ListFormat('en-GB').format(parts)}</b> of <b>{of}</b>? They do not
+      come back.
     </p>
   );
   return (
-    <Action run={run} ask={ask} kind="danger" icon={Trash2} typed={waiting + counts.dead > MANY ? topic : undefined}>
+    <Action
+      run={run}
+      ask={ask}
+      kind="danger"
+      icon={Trash2}
+      typed={isLowerBound || waiting + counts.dead > MANY ? topic : undefined}
+    >
       Purge…
     </Action>
   );
@@ -135,8 +148,11 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
   const ask = (
     <>
       <p>
-        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried. This also applies to running
-        tasks.
+        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried.
+      </p>
+      <p>
+        A running attempt gets the time-out only when its worker next extends the lease. To stop it now, use “End this
+        attempt” on the page of its task.
       </p>
       <label>
         Time-out in minutes

@@ -118,12 +118,16 @@ const MEANINGS = {
 };
 
 /** The number of tasks in each state, each with a link to its list. */
-export const Tiles = (props: { readonly counts: TopicCounts; readonly linkTo: (state: TaskState) => string }) => (
+export const Tiles = (props: {
+  readonly counts: TopicCounts;
+  readonly isLowerBound?: boolean;
+  readonly linkTo: (state: TaskState) => string;
+}) => (
   <div class="tiles">
     {COUNTED.map((state) => (
       <a key={state} class={`tile ${state}`} href={props.linkTo(state)}>
         <span class="key">{capitalized(state)}</span>
-        <b>{count(props.counts[state])}</b>
+        <b>{`${props.isLowerBound ? '≥ ' : ''}${count(props.counts[state])}`}</b>
         <small>{MEANINGS[state]}</small>
       </a>
     ))}
@@ -154,6 +158,8 @@ export const Table = ({ heads, children }: Parent & { readonly heads: readonly C
             <th key={index} class="number">
               {head.slice(0, -1)}
             </th>
+          ) : head === '' ? (
+            <td key={index} />
           ) : (
             <th key={index}>{head}</th>
           ),

@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FoundTasks, ScannedTasks, TaskInfo } from '../../api/queue.ts';
 import { type CallError, call, path } from '../api.ts';
-import { count, counted } from '../format.ts';
+import { atLeast, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Empty, Missing, Problem } from './basics.tsx';
 import { TaskTable } from './task-table.tsx';
@@ -111,7 +111,7 @@ function List({ query, everyMs, empty, isEager = true }: Props) {
         isEager && <Empty icon={ScanSearch} title={scan.stage === 'paused' ? 'Nothing found so far' : 'Searching…'} />
       )}
       {scan.error && <Problem error={scan.error} />}
-      {quick.matchingTopics > 0 && (
+      {(quick.matchingTopics > 0 || !quick.isComplete) && (
         <footer>
           <span>{coverage(quick, scan)}</span>
           {isComplete ? null : scan.stage === 'running' ? (
@@ -132,13 +132,16 @@ function List({ query, everyMs, empty, isEager = true }: Props) {
 }
 
 /** Says what the list has covered. */
-function coverage({ searchedTasks, searchedTopics, matchingTopics, isComplete }: FoundTasks, scan: Scan): string {
+function coverage(
+  { searchedTasks, searchedTopics, matchingTopics, isSampled, isComplete }: FoundTasks,
+  scan: Scan,
+): string {
   const rest = isComplete || scan.stage === 'done' ? 'There are no others.' : 'There may be more.';
   if (!isComplete && scan.stage !== 'idle')
     return `Read ${counted(scan.searchedTasks, 'task')}, topic by topic. ${rest}`;
   const topics =
     searchedTopics < matchingTopics
-      ? `${count(searchedTopics)} of ${count(matchingTopics)} topics: the latest and the largest`
+      ? `${count(searchedTopics)} of ${atLeast(isSampled)}${count(matchingTopics)} topics: the latest and the largest`
       : counted(searchedTopics, 'topic');
   return `Read ${counted(searchedTasks, 'task')} in ${topics}. ${rest}`;
 }

@@ -87,8 +87,8 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
   );
 }
 
-/** @param props.topics for a prefix: how many active topics a change concerns */
-export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: number }) {
+/** @param props.topics for a prefix: the active topics that a change concerns, in words */
+export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: string }) {
   const { topic, settings, sources = {} } = info;
   const mayChange = useMay('admin');
   const [edits, setEdits] = useState<Partial<Record<SettingName, Value>>>({});
@@ -100,8 +100,7 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
   const question = (patch: SettingsPatch) => (
     <>
       <p>
-        Change the settings of <b>{topic}</b>?
-        {topics !== undefined && ` This concerns ${counted(topics, 'active topic')}, each by itself.`}
+        Change the settings of <b>{topic}</b>?{topics !== undefined && ` This concerns ${topics}, each by itself.`}
       </p>
       <Consequences info={info} patch={patch} />
     </>

@@ -3,7 +3,7 @@ import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterName, compareNames } from '../../core/names.ts';
-import { type ActivePage, lanesIn, mergeActivePages } from '../../storage/indexes.ts';
+import { type ActiveEntry, type ActivePage, lanesIn, mergeActivePages } from '../../storage/indexes.ts';
 import type { ParkingContext } from './context.ts';
 
 export interface NameRange {
@@ -11,6 +11,8 @@ export interface NameRange {
   readonly begin: string;
   /** The name after which the range starts. */
   readonly after?: string;
+  /** Instead of `after`: the first name of the range, which need not exist. */
+  readonly first?: string;
   /** The lanes to read, as a bit set. Default: all. */
   readonly lanes?: number;
   /** Default: all shards that this server serves. */
@@ -18,22 +20,27 @@ export interface NameRange {
 }
 
 /** Yields the names of active topics from the active index, sorted, in pages. A name may be stale, and a page may be empty. */
-export async function* activeNames(
+export async function* activeNames(engine: ParkingContext, range: NameRange): AsyncGenerator<readonly string[], void> {
+  for await (const entries of activeEntries(engine, range)) yield entries.map(({ topic }) => topic);
+}
+
+/** Like `activeNames`, but yields the entries of the index. */
+export async function* activeEntries(
   engine: ParkingContext,
-  { begin, after = '', lanes = -1, shards = [...engine.shards.served] }: NameRange,
-): AsyncGenerator<readonly string[]> {
+  { begin, first, after = '', lanes = -1, shards = [...engine.shards.served] }: NameRange,
+): AsyncGenerator<readonly ActiveEntry[]> {
   const { store, state, commits, topicScan } = engine;
   const limit = Math.max(Math.ceil(KNOBS.indexPageTopics / 10), Math.ceil(KNOBS.indexPageTopics / shards.length));
-  let from: string | null = compareNames(after, begin) < 0 ? begin : afterName(after);
+  let from: string | null = first ?? (compareNames(after, begin) < 0 ? begin : afterName(after));
   commits.flush();
   while (from?.startsWith(begin)) {
     const start: string = from;
     const read = (shard: number) =>
       store.readActive(shard, lanesIn(lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0)), start, limit);
     const { entries, next }: ActivePage = mergeActivePages(await Promise.all(shards.map(read)));
-    const names: readonly string[] = entries.map(({ topic }) => topic).filter((name) => name.startsWith(begin));
-    yield names.slice(0, KNOBS.indexPageTopics);
-    from = names[KNOBS.indexPageTopics] ?? next;
+    const inRange: readonly ActiveEntry[] = entries.filter(({ topic }) => topic.startsWith(begin));
+    yield inRange.slice(0, KNOBS.indexPageTopics);
+    from = inRange[KNOBS.indexPageTopics]?.topic ?? next;
     if (from?.startsWith(begin)) await topicScan.pause();
   }
 }

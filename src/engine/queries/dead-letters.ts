@@ -9,9 +9,11 @@ import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { rankingBelow } from './rank-by-prefix.ts';
 
-/** A summary reads at most this many dead letters in all, and `READ_OF_TOPIC` of one topic. */
+/** A summary reads about this many dead letters of the topics that have the most, and at most `READ_OF_TOPIC` of one topic. */
 const READ = 5_000;
 const READ_OF_TOPIC = 1_000;
+/** It also reads at least this many of each topic that has failed recently. So a large old failure cannot hide a new one. */
+const READ_OF_RECENT = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
 
@@ -20,24 +22,28 @@ export async function deadLetterSummary(
   prefix: string,
   only: readonly string[] | null,
 ): Promise<DeadLetterSummary> {
-  const { counts, first } = await rankingBelow(engine, prefix, only);
+  const { sums, first, lastFailed } = await rankingBelow(engine, prefix, only);
   const scan = async (): Promise<DeadLetterSummary> => {
     const summaries: DeadLetterSummary[] = [];
-    for (const topic of first.dead) {
-      if (summaries.reduce((sum, { read }) => sum + read, 0) < READ) summaries.push(await lettersOf(engine, topic));
+    let unspent = READ;
+    for (const topic of new Set([...first.dead, ...lastFailed])) {
+      if (unspent <= 0 && !lastFailed.includes(topic)) continue;
+      const summary = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT);
+      summaries.push(summary);
+      unspent -= summary.read;
     }
-    return { ...joinLetters(summaries), dead: counts.dead };
+    return { ...joinLetters(summaries), dead: sums.counts.dead, isLowerBound: sums.isLowerBound };
   };
   return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
 
 /** Groups the newest dead letters of a topic by their reason. */
-async function lettersOf({ loader, topicScan }: Engine, topic: Topic): Promise<DeadLetterSummary> {
+async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: number): Promise<DeadLetterSummary> {
   const log = topic.log(DEAD_TIER).toRow();
   const { completionCursor, nextId, ready, purgedReady } = log;
   const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
-  for (let id = Math.max(completionCursor, nextId - READ_OF_TOPIC); id < nextId; ) {
+  for (let id = Math.max(completionCursor, nextId - limit); id < nextId; ) {
     await topicScan.pause();
     const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, nextId - id));
     id = to;
@@ -49,7 +55,7 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic): Promise<D
       read++;
     }
   }
-  return { dead: ready - purgedReady, read, groups: [...groups.values()] };
+  return { dead: ready - purgedReady, isLowerBound: false, read, groups: [...groups.values()] };
 }
 
 /** Merges summaries that cover different topics. */
@@ -61,6 +67,7 @@ export function joinLetters(summaries: readonly DeadLetterSummary[]): DeadLetter
   }
   return {
     dead: summaries.reduce((sum, { dead }) => sum + dead, 0),
+    isLowerBound: summaries.some(({ isLowerBound }) => isLowerBound),
     read: summaries.reduce((sum, { read }) => sum + read, 0),
     groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
   };

@@ -113,12 +113,13 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
   }
   const searchedTopics = topics.length - unread.size;
   isComplete &&=
-    largest.isWhole &&
+    !largest.isSampled &&
     largest.count === largest.topics.length &&
     largest.topics.every((topic) => topics.includes(topic));
   const matchingTopics = Math.max(largest.count, searchedTopics);
   const tasks = [...found.tasks.values()];
-  return mergeFoundTasks([{ tasks, matchingTopics, searchedTopics, searchedTasks: found.rows, isComplete }], found);
+  const coverage = { matchingTopics, searchedTopics, searchedTasks: found.rows, isSampled: largest.isSampled };
+  return mergeFoundTasks([{ tasks, ...coverage, isComplete }], found);
 }
 
 export async function scanTasks(engine: Engine, request: ScanTasksRequest, only: Only): Promise<ScannedTasks> {

@@ -53,19 +53,27 @@ export function mergeTopTopics(
   { sort = 'ready', limit = 20 }: TopTopicsRequest,
 ): TopTopics {
   const keyOf = SORT_KEYS[sort];
+  const topics = answers.flatMap(({ topics }) => topics).sort((a, b) => keyOf(b) - keyOf(a));
+  return { ...mergeSums(answers), topics: topics.slice(0, limit) };
+}
+
+/** Adds up the sums of rankings that cover different topics. */
+export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<TopTopics, 'topics'> {
   const prefixes = new Map<string, TopicPrefix>();
-  for (const { prefix, topics, counts } of answers.flatMap((answer) => answer.prefixes)) {
-    const known = prefixes.get(prefix);
-    const sums = known === undefined ? counts : sumOf([known.counts, counts]);
-    prefixes.set(prefix, { prefix, topics: topics + (known?.topics ?? 0), counts: sums });
+  for (const child of answers.flatMap((answer) => answer.prefixes)) {
+    const known = prefixes.get(child.prefix);
+    const both = known === undefined ? [child] : [known, child];
+    prefixes.set(child.prefix, {
+      prefix: child.prefix,
+      ...sums(both, ['topics']),
+      counts: sumOf(both.map(({ counts }) => counts)),
+      ...anyOf(both, ['isLowerBound']),
+    });
   }
   return {
-    count: answers.reduce((sum, { count }) => sum + count, 0),
+    ...sums(answers, ['count', 'sampledTopics']),
     counts: sumOf(answers.map(({ counts }) => counts)),
-    topics: answers
-      .flatMap(({ topics }) => topics)
-      .sort((a, b) => keyOf(b) - keyOf(a))
-      .slice(0, limit),
+    ...anyOf(answers, ['isSampled', 'isLowerBound']),
     prefixes: [...prefixes.values()]
       .sort((a, b) => b.topics - a.topics || (a.prefix < b.prefix ? -1 : 1))
       .slice(0, PREFIXES),
@@ -99,7 +107,8 @@ export const mergeSearches = (answers: readonly SearchResult[]): SearchResult =>
     .flatMap(({ topics }) => topics)
     .sort((a, b) => (a.topic < b.topic ? -1 : 1))
     .slice(0, SEARCH_RESULTS),
-  ...sums(answers, ['matchingTopics', 'activeTopics', 'searchedTopics']),
+  ...sums(answers, ['matchingTopics', 'activeTopics', 'sampledTopics', 'searchedTopics']),
+  ...anyOf(answers, ['isSampled', 'isLowerBound']),
 });
 
 export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: FindTasksRequest): FoundTasks {
@@ -107,6 +116,7 @@ export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: 
   return {
     tasks: tasks.slice(0, limit),
     ...sums(answers, ['matchingTopics', 'searchedTopics', 'searchedTasks']),
+    ...anyOf(answers, ['isSampled']),
     isComplete: tasks.length <= limit && answers.every(({ isComplete }) => isComplete),
   };
 }
@@ -133,3 +143,6 @@ export const changedAt = ({ settledAt, attempts, enqueuedAt }: TaskInfo): number
 
 const sums = <K extends string>(all: readonly Readonly<Record<NoInfer<K>, number>>[], names: readonly K[]) =>
   Object.fromEntries(names.map((name) => [name, all.reduce((sum, one) => sum + one[name], 0)])) as Record<K, number>;
+
+const anyOf = <K extends string>(all: readonly Readonly<Record<NoInfer<K>, boolean>>[], names: readonly K[]) =>
+  Object.fromEntries(names.map((name) => [name, all.some((one) => one[name])])) as Record<K, boolean>;

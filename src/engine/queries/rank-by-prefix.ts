@@ -1,25 +1,25 @@
 /** A ranking lists the top-k topics below a prefix in each order: most tasks, longest wait, and so on. One scan fills all orders. */
 
-import { TOPIC_SORTS, type TopicCounts, type TopicPrefix, type TopicSort } from '../../api/queue.ts';
+import { TOPIC_SORTS, type TopicPrefix, type TopicSort, type TopTopics } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
-import { prefixesOf, sumOfShards } from '../state/prefixes.ts';
+import { rangesOf } from '../parking/active-names.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
-import { sampleTopics } from './sample-topics.ts';
-import { readSums } from './topic-info.ts';
+import { mergeSums } from './merge-answers.ts';
+import { childOf, sampleRange, storedSums } from './sample-topics.ts';
 
 /** A ranking keeps this many topics for each order. */
 export const RANKED = 100;
 const CHILD_PREFIXES = 100;
 
+type Totals = Omit<TopTopics, 'topics'>;
+
 export interface Ranking {
-  /** The number of active topics below the prefix. */
-  readonly count: number;
-  readonly counts: TopicCounts;
+  readonly sums: Totals;
   readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
-  /** The child prefixes with the most topics. */
-  readonly prefixes: readonly TopicPrefix[];
+  /** The topics that probably have the newest dead letters. No checkpoint has the time of its newest one. */
+  readonly lastFailed: readonly Topic[];
 }
 
 /** Returns the cached ranking of a prefix. @param only the prefixes of the caller's API key. Null: all topics */
@@ -31,49 +31,68 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   // Without this pause, a series of short scans would block the event loop.
   await topicScan.pause();
   const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
-  const prefixes = new TopK<TopicPrefix>(CHILD_PREFIXES);
-  const sum = emptyPrefix('');
-  // The scan goes by name, so the topics of one child prefix are adjacent.
-  let child = emptyPrefix('');
+  const [byFirstFailure, byLastLease] = [new TopK<Topic>(RANKED), new TopK<Topic>(RANKED)];
   let since = Number.POSITIVE_INFINITY;
-  const stats = emptyStats();
   const areWorkersThere = scheduler.workers.inOrder(env.now());
   /** A topic is stuck if a limit holds it back or no worker asks for it. A mere backlog does not count. */
   const isStuck = (topic: Topic): boolean => topic.allowance(env).allowed === 0 || !areWorkersThere(topic.name);
-  const visit = (topic: Topic): void => {
-    const { name } = topic;
-    readStats(topic, stats);
+  const visit = (topic: Topic, stats: TopicStats): void => {
     if (stats.readySince < since) since = stats.readySince;
-    addTo(sum, stats);
     for (const { order, rankOf, best } of first) {
       const rank = rankOf(stats, topic);
       if (rank > 0 && best.accepts(rank) && (order !== 'stuck' || isStuck(topic))) best.add(topic, rank);
     }
-    if (child.prefix === '' || !name.startsWith(child.prefix)) {
-      if (child.topics > 0) prefixes.add(child, child.topics);
-      child = emptyPrefix(name.slice(0, name.indexOf('/', prefix.length) + 1));
-    }
-    if (child.prefix !== '') addTo(child, stats);
+    if (stats.dead === 0) return;
+    byFirstFailure.add(topic, topic.log(DEAD_TIER).listedAt ?? 0);
+    byLastLease.add(topic, stats.leasedAt);
   };
-  await sampleTopics(engine, prefix, only, visit);
-  if (child.topics > 0) prefixes.add(child, child.topics);
+  const ranges: Totals[] = [];
+  for (const begin of rangesOf(prefix, only)) ranges.push(await sumUpRange(engine, prefix, begin, visit));
   if (prefix === '' && only === null) topicScan.noteReadySince(since);
-  const isSampled = !engine.shards.areAllLoaded && only === null;
-  const exact = (sampled: TopicPrefix) => (isSampled ? withStoredSums(engine, sampled) : sampled);
-  const [{ topics: count, counts }, children] = await Promise.all([
-    exact({ ...sum, prefix }),
-    Promise.all(prefixes.take().map(exact)),
-  ]);
   const ranked = first.map(({ order, best }) => [order, best.take()]);
-  return { count, counts, prefixes: children, first: Object.fromEntries(ranked) as Ranking['first'] };
+  return {
+    sums: mergeSums(ranges),
+    first: Object.fromEntries(ranked) as Ranking['first'],
+    lastFailed: [...new Set([...byFirstFailure.take(), ...byLastLease.take()])],
+  };
 }
 
-/** Replaces the sums of a sample with those of all topics. The store has them only for prefixes that end with a slash. */
-async function withStoredSums(engine: Engine, sampled: TopicPrefix): Promise<TopicPrefix> {
-  const name = `${sampled.prefix}*`;
-  if (!prefixesOf(sampled.prefix).includes(name)) return sampled;
-  const { topics, ...counts } = sumOfShards((await readSums(engine, name))());
-  return { prefix: sampled.prefix, topics, counts };
+/** Visits and sums up the names that start with `begin`. It is longer than the prefix if the caller's API key narrows that. */
+async function sumUpRange(
+  engine: Engine,
+  prefix: string,
+  begin: string,
+  visit: (topic: Topic, stats: TopicStats) => void,
+): Promise<Totals> {
+  const children = new TopK<TopicPrefix>(CHILD_PREFIXES);
+  const sum = emptyPrefix(begin);
+  // The scan goes by name, so the topics of one child prefix are adjacent.
+  let child = emptyPrefix('');
+  const stats = emptyStats();
+  const isWhole = await sampleRange(engine, begin, (topic) => {
+    readStats(topic, stats);
+    visit(topic, stats);
+    addTo(sum, stats);
+    if (child.prefix === '' || !topic.name.startsWith(child.prefix)) {
+      if (child.topics > 0) children.add(child, child.topics);
+      child = emptyPrefix(childOf(topic.name, prefix));
+    }
+    if (child.prefix !== '') addTo(child, stats);
+  });
+  if (child.topics > 0) children.add(child, child.topics);
+  const exact = async (sampled: TopicPrefix): Promise<TopicPrefix> => {
+    if (isWhole) return sampled;
+    // A child that is shorter than the range also has topics that the API key must not count.
+    const stored = await storedSums(engine, sampled.prefix.startsWith(begin) ? sampled.prefix : begin);
+    if (stored === null) return { ...sampled, isLowerBound: true };
+    const { topics, ...counts } = stored;
+    return { ...sampled, topics, counts };
+  };
+  const [{ topics: count, counts, isLowerBound }, prefixes] = await Promise.all([
+    exact(sum),
+    Promise.all(children.take().map(exact)),
+  ]);
+  return { count, counts, isLowerBound, prefixes, sampledTopics: sum.topics, isSampled: !isWhole };
 }
 
 /** The numbers that rank a topic. A scan reuses one object, because there may be a million topics. */
@@ -116,7 +135,12 @@ function readStats({ logs }: Topic, stats: TopicStats): void {
   }
 }
 
-const emptyPrefix = (prefix: string) => ({ prefix, topics: 0, counts: { ready: 0, delayed: 0, leased: 0, dead: 0 } });
+const emptyPrefix = (prefix: string) => ({
+  prefix,
+  topics: 0,
+  counts: { ready: 0, delayed: 0, leased: 0, dead: 0 },
+  isLowerBound: false,
+});
 
 function addTo(child: ReturnType<typeof emptyPrefix>, { ready, delayed, leased, dead }: TopicStats): void {
   child.topics++;

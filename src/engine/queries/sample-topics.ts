@@ -1,54 +1,130 @@
 /**
  * Rankings and searches cannot read a hundred million topics. They use a sample: the resident topics, which are the busy ones,
- * and the first topics of the active index. The sample of a small prefix has all its topics.
+ * the first topics of the active index, a few of each child prefix, and those that began to fail last. The sample of a small
+ * prefix has all its topics. Each answer that is built on a sample says so.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
-import { activeNames, rangesOf } from '../parking/active-names.ts';
+import { activeEntries, activeNames, rangesOf } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
+import { prefixesOf, type Sums, sumOfShards } from '../state/prefixes.ts';
 import type { Topic } from '../state/topic.ts';
+import { TopK } from '../util/top-k.ts';
+import { readSums } from './topic-info.ts';
 
-/** A sample loads about this many topics, and as many with dead letters. */
+/** A sample loads about this many topics of each kind. */
 const LOADED_TOPICS = 200;
+const TOPICS_OF_CHILD = 20;
+/** A sample reads at most this many pages of the index for each kind. */
+const PAGES = 25;
+
+export interface Coverage {
+  readonly sampledTopics: number;
+  readonly activeTopics: number;
+  /** Whether the sample may lack some topics. */
+  readonly isSampled: boolean;
+  /** Whether `activeTopics` may lack some too. */
+  readonly isLowerBound: boolean;
+}
 
 /**
  * Visits the sample of a prefix, in the order of names.
  * @param only the prefixes of the caller's API key. Null: all topics
- * @returns whether the sample had all topics
  */
 export async function sampleTopics(
   engine: Engine,
   prefix: string,
   only: readonly string[] | null,
   visit: (topic: Topic) => void,
-): Promise<boolean> {
-  let isWhole = true;
+): Promise<Coverage> {
+  const coverage = { sampledTopics: 0, activeTopics: 0, isSampled: false, isLowerBound: false };
   for (const begin of rangesOf(prefix, only)) {
-    const loaded: Topic[] = [];
-    if (!engine.shards.areAllLoaded) {
-      const names = new Set([
-        ...(await firstNames(engine, begin, -1)),
-        ...(await firstNames(engine, begin, 1 << DEAD_TIER)),
-      ]);
-      isWhole &&= names.size < LOADED_TOPICS;
-      loaded.push(...(await withTopics(engine, [...names], (topics) => topics.filter(({ isIdle }) => !isIdle))));
-    }
-    // The scan may not meet a loaded topic, because it can be evicted meanwhile.
-    loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
-    await engine.topicScan.each((topic) => {
-      while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {
-        const earlier = loaded.pop()!;
-        if (earlier.name !== topic.name) visit(earlier);
-      }
+    let visited = 0;
+    const isWhole = await sampleRange(engine, begin, (topic) => {
+      visited++;
       visit(topic);
-    }, begin);
-    for (const topic of loaded.reverse()) visit(topic);
+    });
+    const stored = isWhole ? null : await storedSums(engine, begin);
+    coverage.sampledTopics += visited;
+    coverage.activeTopics += stored?.topics ?? visited;
+    coverage.isSampled ||= !isWhole;
+    coverage.isLowerBound ||= !isWhole && stored === null;
   }
+  return coverage;
+}
+
+/** The exact sums of the names that start with `begin`. Null: the store has sums only for prefixes that end with a slash. */
+export async function storedSums(engine: Engine, begin: string): Promise<Sums | null> {
+  const name = `${begin}*`;
+  return prefixesOf(begin).includes(name) ? sumOfShards((await readSums(engine, name))()) : null;
+}
+
+/** Visits the sample of the names that start with `begin`, in order. @returns whether the sample had all topics */
+export async function sampleRange(engine: Engine, begin: string, visit: (topic: Topic) => void): Promise<boolean> {
+  if (engine.shards.areAllLoaded) {
+    await engine.topicScan.each(visit, begin);
+    // An eviction during the scan hides its topic.
+    return engine.shards.areAllLoaded;
+  }
+  const { names, isWhole } = await firstNames(engine, begin);
+  const others = isWhole ? [] : await Promise.all([namesOfChildren(engine, begin), lastFailed(engine, begin)]);
+  const all = [...new Set([...names, ...others.flat()])];
+  const loaded = await withTopics(engine, all, (topics) => topics.filter(({ isIdle }) => !isIdle));
+  // The scan may not meet a loaded topic, because it can be evicted meanwhile.
+  loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
+  await engine.topicScan.each((topic) => {
+    while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {
+      const earlier = loaded.pop()!;
+      if (earlier.name !== topic.name) visit(earlier);
+    }
+    visit(topic);
+  }, begin);
+  for (const topic of loaded.reverse()) visit(topic);
   return isWhole;
 }
 
-async function firstNames(engine: Engine, begin: string, lanes: number): Promise<readonly string[]> {
+/** A name up to its first slash after a prefix: `crawl/` for `crawl/a/b` and `cr`. Empty: it has no such slash. */
+export const childOf = (name: string, prefix: string): string => name.slice(0, name.indexOf('/', prefix.length) + 1);
+
+async function firstNames(engine: Engine, begin: string) {
+  const names: string[] = [];
+  let pages = 0;
+  for await (const page of activeNames(engine, { begin })) {
+    if (names.push(...page) >= LOADED_TOPICS || ++pages === PAGES) return { names, isWhole: false };
+  }
+  return { names, isWhole: true };
+}
+
+/** A skip scan: takes a few names of each child prefix, and then jumps past it. So a huge child cannot hide the others. */
+async function namesOfChildren(engine: Engine, begin: string): Promise<readonly string[]> {
   const found: string[] = [];
-  for await (const names of activeNames(engine, { begin, lanes })) if (found.push(...names) >= LOADED_TOPICS) break;
+  const seen = new Map<string, number>();
+  let pages = activeNames(engine, { begin });
+  for (let page = 0; page < PAGES && found.length < 2 * LOADED_TOPICS; page++) {
+    const { done, value: names } = await pages.next();
+    if (done) break;
+    let child = '';
+    for (const name of names) {
+      child = childOf(name, begin);
+      const earlier = seen.get(child) ?? 0;
+      seen.set(child, earlier + 1);
+      const hasRoom = found.length < LOADED_TOPICS && (child === '' || earlier < TOPICS_OF_CHILD);
+      if (hasRoom || earlier === 0) found.push(name);
+    }
+    // In the order of names, `0` follows `/`.
+    if (child !== '' && seen.get(child)! >= TOPICS_OF_CHILD)
+      pages = activeNames(engine, { begin, first: `${child.slice(0, -1)}0` });
+  }
   return found;
+}
+
+/** The topics with dead letters that got their first one last. */
+async function lastFailed(engine: Engine, begin: string): Promise<readonly string[]> {
+  const latest = new TopK<string>(LOADED_TOPICS);
+  let pages = 0;
+  for await (const entries of activeEntries(engine, { begin, lanes: 1 << DEAD_TIER })) {
+    for (const { topic, listedAt } of entries) latest.add(topic, listedAt);
+    if (++pages === PAGES) break;
+  }
+  return latest.take();
 }

@@ -39,40 +39,52 @@ function weightOf(topic: Topic, state: TaskState | undefined): number {
     : rows - counts.ready - counts.leased - counts.dead;
 }
 
-/** The topics with the most tasks in a state, and the number of all topics with such tasks. */
+/** The topics with the most tasks in a state, and the number of sampled topics with such tasks. */
 export const largestTopics = (engine: Engine, prefix: string, only: Only, state: TaskState | undefined) =>
   shared(engine, ['largest', prefix, state], only, async () => {
     const best = new TopK<Topic>(state === undefined ? TOPICS.lookUp : TOPICS.filter);
     let count = 0;
-    const isWhole = await sampleTopics(engine, prefix, only, (topic) => {
+    const { isSampled } = await sampleTopics(engine, prefix, only, (topic) => {
       const weight = weightOf(topic, state);
       if (weight <= 0) return;
       count++;
       best.add(topic, weight);
     });
-    return { count, isWhole, topics: best.take() };
+    return { count, isSampled, topics: best.take() };
   });
+
+/** The topics whose names contain a text. Those that begin with it come from the index, so a sample cannot miss them. */
+async function topicsNamed(engine: Engine, prefix: string, only: Only, text: string) {
+  const topics: Topic[] = [];
+  const keep = (topic: Topic): void => {
+    if (topics.length < SEARCH_RESULTS) topics.push(topic);
+  };
+  const begin = text.startsWith(prefix) ? text : prefix + text;
+  const usesIndex = text !== '' && !engine.shards.areAllLoaded;
+  let count = usesIndex ? (await sampleTopics(engine, begin, only, keep)).activeTopics : 0;
+  const part = text.toLowerCase();
+  const coverage = await sampleTopics(engine, prefix, only, (topic) => {
+    if (part === '' || !topic.name.toLowerCase().includes(part) || (usesIndex && topic.name.startsWith(begin))) return;
+    count++;
+    keep(topic);
+  });
+  return { topics, count, coverage };
+}
 
 export async function search(
   engine: Engine,
   { text = '', prefix = '' }: { readonly text?: string; readonly prefix?: string },
   only: Only,
 ): Promise<SearchResult> {
-  const part = String(text).toLowerCase();
-  const named = await shared(engine, ['named', prefix, part], only, async () => {
-    const found = { topics: [] as Topic[], count: 0 };
-    await sampleTopics(engine, prefix, only, (topic) => {
-      if (part !== '' && topic.name.toLowerCase().includes(part) && found.count++ < SEARCH_RESULTS)
-        found.topics.push(topic);
-    });
-    return found;
-  });
+  const named = await shared(engine, ['named', prefix, text], only, () =>
+    topicsNamed(engine, prefix, only, String(text)),
+  );
   const largest = await largestTopics(engine, prefix, only, undefined);
   // `execute` waits for earlier commits, so the answer is as new as any earlier one.
   await engine.execute(() => null);
   const tasks: TaskInfo[] = [];
   let searchedTopics = 0;
-  while (part !== '' && searchedTopics < largest.topics.length && tasks.length < SEARCH_RESULTS) {
+  while (text !== '' && searchedTopics < largest.topics.length && tasks.length < SEARCH_RESULTS) {
     const some = largest.topics.slice(searchedTopics, searchedTopics + KNOBS.stepRows);
     const hits = await topicsWithId(
       engine,
@@ -85,7 +97,7 @@ export async function search(
     await engine.topicScan.pause();
   }
   const topics = named.topics.map(summaryOf);
-  return { tasks, topics, matchingTopics: named.count, activeTopics: largest.count, searchedTopics };
+  return { tasks, topics, matchingTopics: named.count, ...named.coverage, searchedTopics };
 }
 
 /** The topics that have a row for a task id or a message id. It reads the store, so that the cache keeps its rows. */

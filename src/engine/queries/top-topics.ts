@@ -17,13 +17,8 @@ export async function topTopics(
 ): Promise<TopTopics> {
   if (!TOPIC_SORTS.includes(sort)) throw invalid('/sort', sort, `one of ${TOPIC_SORTS.join(', ')}`, 'oldest');
   const shown = optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
-  const { count, counts, first, prefixes } = await rankingBelow(engine, prefix, only);
-  return {
-    count,
-    counts,
-    topics: first[sort].slice(0, shown).map((topic) => describe(engine, topic)),
-    prefixes,
-  };
+  const { sums, first } = await rankingBelow(engine, prefix, only);
+  return { ...sums, topics: first[sort].slice(0, shown).map((topic) => describe(engine, topic)) };
 }
 
 function describe(engine: Engine, topic: Topic): RankedTopic {

@@ -80,7 +80,10 @@ export function statusText(status: Status): string {
     `Ebbmark ${version}, up ${duration(uptimeMs)}, store ${safeText(queue.store)}${space}`,
     ...(server === '' ? [] : [server]),
     now,
-    topics.length === 0 ? 'No topic is active.\n' : `${busiest}\n`,
+    ...(queue.residentTopics < queue.activeTopics
+      ? ['Only topics in memory are ranked. `ebbmark topics` lists all.']
+      : []),
+    topics.length > 0 ? `${busiest}\n` : `No topic ${queue.activeTopics > 0 ? 'in memory ' : ''}is active.\n`,
   ].join('\n\n');
 }
 

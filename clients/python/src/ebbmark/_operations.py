@@ -482,7 +482,7 @@ class Operations(ABC):
     ) -> models.SearchResult:
         """Find a task by its id or message id without knowing its topic, and topics by a part of their names.
 
-        Each server looks for the id in its 5,000 largest topics with the prefix.
+        Each server looks for the id in the 5,000 largest topics of its sample of the prefix.
 
         text: A task id, a message id, or a part of the name of a topic. Default: finds nothing.
         prefix: Selects only topics whose names begin with this text.
@@ -598,7 +598,7 @@ class Operations(ABC):
     ) -> models.TopTopics:
         """Rank topics by their counts or their waiting time, and sum them up by prefix.
 
-        With very many topics, the ranking is a few seconds old.
+        With very many topics, the ranking is a few seconds old, and may cover only a sample: see `is_sampled`.
 
         prefix: Selects only topics whose names begin with this text.
         sort: The sort key: `stuck`, `oldest_ready`, one of the counts, or `waiting_bytes`. Topics with a key of zero

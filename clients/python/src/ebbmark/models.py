@@ -332,11 +332,19 @@ class SearchResult(Model):
     tasks: list[TaskInfo]
     """At most 20 tasks with this id or message id, as previews."""
     topics: list[TopicSummary]
-    """The first 20 active topics whose names contain the text, in any case."""
+    """At most 20 active topics whose names contain the text, in any case."""
     matching_topics: int
-    """The number of all such topics."""
+    """The number of such topics. With `is_sampled`, it is a lower bound."""
     active_topics: int
     """The number of active topics with the prefix."""
+    is_lower_bound: bool
+    """True: only a sample is counted in `active_topics`. That happens among many topics, unless the prefix ends with a
+    slash.
+    """
+    sampled_topics: int
+    """The number of topics in whose names the servers have looked for the text."""
+    is_sampled: bool
+    """True: these are only a sample. Names that begin with the text, in the same case, are found among all topics."""
     searched_topics: int
     """The number of topics in which the servers have looked for the id."""
 
@@ -347,6 +355,8 @@ class FoundTasks(Model):
     """Previews of the tasks, the most recently changed first."""
     matching_topics: int
     """The number of topics with the prefix that have tasks in this state."""
+    is_sampled: bool
+    """True: only a sample is counted in `matching_topics`."""
     searched_topics: int
     """The number of these topics that the servers have read."""
     searched_tasks: int
@@ -370,6 +380,10 @@ class TopicPrefix(Model):
     prefix: str
     topics: int
     counts: TopicCounts
+    is_lower_bound: bool
+    """True: only a sample is counted in `topics` and `counts`. That happens among many topics, unless the prefix ends
+    with a slash.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -415,6 +429,14 @@ class Overview(Model):
     count: int
     """The number of active topics with the prefix."""
     counts: TopicCounts
+    is_lower_bound: bool
+    """True: only a sample is counted in `count` and `counts`. That happens among many topics, unless the prefix ends
+    with a slash.
+    """
+    sampled_topics: int
+    """The number of topics that the servers have ranked."""
+    is_sampled: bool
+    """True: the servers have ranked only a sample, so `topics` and `prefixes` may lack any other topic."""
     prefixes: list[TopicPrefix]
     """Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics."""
     topics: Rankings
@@ -426,6 +448,14 @@ class TopTopics(Model):
     count: int
     """The number of active topics with the prefix."""
     counts: TopicCounts
+    is_lower_bound: bool
+    """True: only a sample is counted in `count` and `counts`. That happens among many topics, unless the prefix ends
+    with a slash.
+    """
+    sampled_topics: int
+    """The number of topics that the servers have ranked."""
+    is_sampled: bool
+    """True: the servers have ranked only a sample, so `topics` and `prefixes` may lack any other topic."""
     prefixes: list[TopicPrefix]
     """Sums for each longer prefix, up to the next `/`. The 100 prefixes with the most topics."""
     topics: list[RankedTopic]
@@ -463,8 +493,10 @@ class DeadLetterGroup(Model):
 class DeadLetterSummary(Model):
     dead: int
     """The number of all dead letters."""
+    is_lower_bound: bool
+    """True: only a sample is counted in `dead`. That happens among many topics, unless the prefix ends with a slash."""
     read: int
-    """The size of the sample: the newest dead letters of the topics that have the most."""
+    """The size of the sample: the newest dead letters of some topics with many or recent failures."""
     groups: list[DeadLetterGroup]
     """The sample, grouped by reason. At most 100 groups, the largest first."""
 
@@ -637,8 +669,8 @@ class QueueStatus(Model):
     leased: int
     dead: int
     oldest_ready: timedelta | None
-    """An upper bound for how long the oldest ready task has waited. None: no task is ready. With more than 1,000 active
-    topics, it comes from the last scan for the busiest topics.
+    """An upper bound for how long the oldest ready task of the topics in memory has waited. None: they have none. With
+    more than 1,000 active topics, it comes from the last scan for the busiest topics.
     """
     waiting: int
     """Lease calls that wait for a task."""
