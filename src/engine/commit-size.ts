@@ -1,8 +1,11 @@
-/** A remote store limits the size of a commit. This file estimates the part of that size which the store cannot write ahead. */
+/**
+ * A remote store limits the size of a commit. This file estimates that size, without the large content that is written
+ * ahead.
+ */
 import { KNOBS } from '../core/knobs.ts';
 import type { Change } from '../storage/store.ts';
 
-/** The short columns of a row, and its key. */
+/** The estimated size of a row's key and short columns. */
 const ROW_BYTES = 300;
 const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'key'] as const;
 const CONTENTS = ['payload', 'result', 'progress'] as const;

@@ -81,7 +81,8 @@ export class DerivedState implements StateObserver {
   }
 
   onTopicChanged(topic: Topic): void {
-    // New index entries matter only to the feeder, which may have read the old ones.
+    // An update of index entries changes no task. It matters only for a parked topic, because the feeder may have read
+    // the old entries.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -115,7 +116,7 @@ export class DerivedState implements StateObserver {
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }
-    // A load must not let a topic jump the feeder's round.
+    // A loaded topic starts parked. Otherwise any load would let it overtake the topics that wait for the feeder.
     topic.isParked = topic.hasReady(null);
     state.residents.update(topic);
     scheduler.restore(topic);

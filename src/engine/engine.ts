@@ -43,7 +43,10 @@ import { STEP_BYTES } from './state/steps.ts';
 import type { Repairs, Suspect } from './suspect.ts';
 import { timedStore } from './timed-store.ts';
 
-/** The number of read rounds that most decisions stay within (topic, message ids, tasks, content). Later rounds yield. */
+/**
+ * Most decisions need at most this many rounds of reads: topic, message ids, tasks, content. Each later round yields to
+ * the event loop.
+ */
 const USUAL_LOADS = 4;
 /** The maximum bytes of large rows that one decision may load. Only a bug reaches it, and then fails one call instead of the heap. */
 const MAX_DECISION_BYTES = 32 * STEP_BYTES;
@@ -175,7 +178,8 @@ export class Engine {
           unpin?.();
           this.writeAhead.end(decide);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
-          // Eviction runs only after commits.
+          // The caller does not wait, but a commit is still triggered: it stores any changes, and eviction runs only
+          // after commits.
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
@@ -190,7 +194,8 @@ export class Engine {
           throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
         const neededBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
         if (neededBytes >= MIN_RESERVED_BYTES && neededBytes > reservedBytes) {
-          // Holds nothing while waiting. Otherwise two calls could wait for each other, and the cache could evict no row.
+          // Releases the pin and the reservation before waiting. Otherwise two calls could deadlock, and the cache
+          // could evict no row.
           unpin?.();
           releaseMemory?.();
           [unpin, releaseMemory] = [null, null];
@@ -302,7 +307,7 @@ export class Engine {
     const { waiters } = this.scheduler;
     waiters.serve();
     this.indexEntries.update();
-    // That update may have woken calls, which must wait for the next commit.
+    // Updating the index entries may have woken more calls. They are served before the next commit.
     if (waiters.hasWoken) this.env.soon(() => void this.commits.join());
   }
 

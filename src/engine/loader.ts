@@ -71,7 +71,10 @@ export class Loader {
     while (owns('prefixCount', key) && state.prefixes.find(key) === undefined) await this.#loadPrefix(key);
   }
 
-  /** Reads the tasks of a log from an id on, past the cache. It reads at most `count` ids, and fewer if their rows are large. */
+  /**
+   * Reads the tasks of a log from an id on, bypassing the cache. It reads at most `count` ids, and fewer if their rows
+   * are large.
+   */
   readTasks(log: CheckpointRow, from: number, count: number, pool = this.budget.rows): Promise<TaskRange> {
     const { topic, tier } = log;
     const to = from + Math.min(count, rowsWithinBytes(log, from));
@@ -81,7 +84,7 @@ export class Loader {
     });
   }
 
-  /** Reads at most `count` delayed tasks of a topic, past the cache. It reads fewer if their rows are large. */
+  /** Reads at most `count` delayed tasks of a topic, bypassing the cache. It reads fewer if their rows are large. */
   readDelayed(log: Log, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
     const read = () => delayedPage(this.#context.store, from, limit);
@@ -183,7 +186,7 @@ export class Loader {
     const { cache, usedCount } = this.#context.state.residents;
     const rowBytes = ROW_BYTES + (log.largeBytesAt(from) || log.bytes / (log.ready + 1));
     const share = Math.floor(cache.maxBytes / 2 / Math.max(1, usedCount) / rowBytes);
-    // A parked topic is usually evicted before its next turn.
+    // No read-ahead for a parked topic, because it is usually evicted before its next turn.
     const readAhead = log.topic.isParked ? 0 : Math.min(KNOBS.readAheadTasks, share);
     return Math.min(Math.max(limit, readAhead), rowsWithinBytes(log, from), log.nextId - from);
   }

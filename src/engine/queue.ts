@@ -192,7 +192,10 @@ export class EngineQueue extends QueueBase implements Queue {
     );
   }
 
-  /** Like `lease`, but an interrupt only ends the wait. The call keeps the tasks that it has leased. */
+  /**
+   * Like `lease`, but `interrupt` only ends the wait. Tasks that the call has already leased are returned, not
+   * released.
+   */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
       const tasks = await leaseOrWait(this.#engine, checkLease(request), interrupt);

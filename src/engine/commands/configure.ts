@@ -35,13 +35,17 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   return prefix(engine, name);
 }
 
-/** Makes the topics below a prefix follow its new settings. @param before the prefix's own settings until now */
+/**
+ * Applies the new settings of a prefix to its topics: their timers, readiness and index entries.
+ * @param before the prefix's own settings before the change
+ */
 export async function reschedulePrefix(engine: Engine, name: string, before: Own): Promise<void> {
   const { state, feeder, topicScan } = engine;
   feeder.onSettingsChanged(name);
   await topicScan.offer(name);
   const after = state.prefixes.ownOf(name);
-  // The lane of a log depends on `ordered`, and its timer on `retentionMs`. If this walk fails, each topic follows at its next load.
+  // A log's index lane depends on `ordered`, and its timer on `retentionMs`. If this walk fails, each topic's entries
+  // are corrected at its next load.
   if (after.ordered !== before.ordered || after.retentionMs !== before.retentionMs)
     correctEntries(engine, name).catch(() => {});
 }

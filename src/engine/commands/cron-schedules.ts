@@ -54,7 +54,7 @@ export async function setSchedule(
     if (before !== null && isSame(before, definition)) return before;
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
-    // The commit can succeed although this call ends with `outcome-unknown`.
+    // Sets the timer here too, because the commit can succeed although this call ends with `outcome-unknown`.
     state.undo.afterDecision(() => setTimer(engine, after));
     return after;
   });
@@ -97,7 +97,7 @@ export async function schedules(
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
   await engine.execute(() => engine.state.put('schedule', known(engine, name), null));
-  // A later call may recreate the schedule. It resumes after this call, so this line cannot clear its timer.
+  // A later call may recreate the schedule. That call continues only after this one, so its timer is not cleared here.
   engine.schedules.clear(name);
 }
 

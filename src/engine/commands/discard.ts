@@ -1,4 +1,4 @@
-/** Discards the dead letters of one kind. It works in steps, so that other calls go on in between. */
+/** Discards the dead letters that have one failure reason. It works in steps, so that other calls run in between. */
 
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';

@@ -1,4 +1,7 @@
-/** Ends the running attempt of a task, for an operator. The attempt counts as failed, so the task gets its next one. */
+/**
+ * Lets an operator end the running attempt of a task. The attempt counts as failed, so the task is retried or
+ * dead-lettered.
+ */
 import type { TaskInfo } from '../../api/queue.ts';
 import { checkReason } from '../../api/validate.ts';
 import { backoffMs } from '../../core/backoff.ts';

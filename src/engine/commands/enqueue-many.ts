@@ -1,4 +1,6 @@
-/** Enqueues tasks into many topics. With a producer, a receipt for each shard makes the call repeatable. */
+/**
+ * Enqueues tasks into many topics. If the caller names a producer, a receipt in each shard makes the call idempotent.
+ */
 import { checkTaskList, refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueResult, TaskInput, TopicTask } from '../../api/queue.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
@@ -18,11 +20,11 @@ interface Item {
   readonly topic: string;
   readonly shard: number;
   readonly input: TaskInput;
-  /** The task's position in the producer's call, of which this call may be a part. */
+  /** The task's position in the producer's original call, which the cluster may have split by owner. */
   readonly position: number;
   /** The index of the task's result. */
   readonly index: number;
-  /** Set by the first run that has the topic's settings. */
+  /** The validated task. Null until a run of the decision has loaded the topic's settings. */
   checked: Checked | null;
 }
 
@@ -43,7 +45,7 @@ export async function enqueueMany(
     if (item instanceof QueueError) results[index] = refusal(item);
     else items.push(item);
   }
-  // As in `enqueue`, these stay the same if the decision reruns.
+  // As in `enqueue`, these values must not change when the decision reruns.
   const now = env.now();
   const uids: string[] = [];
   let isStoreFull: boolean | undefined;
@@ -113,7 +115,10 @@ function load({ state }: Engine, items: readonly Item[], name: string | null, no
   return receipts;
 }
 
-/** The stored form of the payload of an invalid task. A retry may be valid, if the settings have changed meanwhile. */
+/**
+ * Serializes the payload of an invalid task as a valid one would be. The checksum then matches a retry that new
+ * settings have made valid.
+ */
 function textOf({ payload }: TaskInput): Payload {
   try {
     return payload instanceof Uint8Array ? payload : (JSON.stringify(payload) ?? '');

@@ -217,13 +217,15 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // A purge has freed the id, so a new task will take its row. A held task that has survived the purge must not wait for ever.
+  // A purge has freed the message id, so a new task will overwrite this row. First release the task that the row holds
+  // back, or it would wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
-  // The earlier task may be expired or purged although its row is still ready. The other modes must see it as ended.
+  // The earlier task may be expired or purged although its row is still ready. End it now, so that the other
+  // `onDuplicate` modes see it as ended.
   const task = resolvePointer(state, topic, row.key, row.uid);
   if (task?.status !== 'ready') return row;
   const shown = stateOf(topic, task, now);

@@ -58,14 +58,14 @@ interface Call {
   readonly misses: LoadRequest[];
   /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
   expected: number;
-  /** Whether the call has left out lower tiers, because a higher one may have parked topics. */
+  /** Whether the call has skipped lower tiers, because the feeder may still find parked topics in a higher tier. */
   awaitsFeeder: boolean;
 }
 
 /**
  * Decides which tasks a call gets.
- * @returns null if the call has only cleared away purged, expired or settled tasks, or awaits the feeder. The caller must decide
- * again
+ * @returns null if the call has only cleaned up purged, expired or settled tasks, or waits for the feeder. The caller
+ * must then decide again
  */
 export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
   const request = withinKeyShare(engine, asked);
@@ -137,7 +137,7 @@ function checkNotAllDamaged({ topics }: State, { names, prefixes }: CheckedLease
 const isFull = ({ tasks, expected, bytes, ended, skipped, request }: Call): boolean =>
   tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + skipped >= KNOBS.stepRows;
 
-/** Throws all misses so far together, so that one round of reads serves all topics. @throws CacheMiss */
+/** Throws the collected cache misses together, so that one round of reads serves all topics. @throws CacheMiss */
 function throwMisses({ misses }: Call): void {
   if (misses.length > 0) throw new CacheMiss(misses);
 }
@@ -212,7 +212,8 @@ function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
   const known = call.shares.get(topic);
   if (known !== undefined) return known;
   const { maxPerTopic } = call.request;
-  // A worker may run the tasks of one lease in parallel. So an ordered topic gives several only if `maxPerTopic` asks for it.
+  // A worker may run the tasks of one lease call in parallel. So the call takes only one task of an ordered topic,
+  // unless it sets `maxPerTopic`.
   const limit = topic.settings.ordered && maxPerTopic === Number.POSITIVE_INFINITY ? 1 : maxPerTopic;
   const allowed = Math.min(limit, topic.allowance(env).allowed);
   const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0 };
@@ -265,7 +266,8 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
 }
 
 /**
- * Returns the next task of a log. A retry queues by the time at which it became ready, so a failing task cannot block others.
+ * Returns the next task of a log. Retries and new tasks are ordered by the time at which they became ready, so a
+ * failing task cannot block others.
  * @param wanted how many tasks the call may still take from the log
  * @returns null: the log has no task, or the call has used up its step. Undefined: a cache miss, added to `call.misses`
  */
@@ -279,8 +281,8 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // A cache miss would roll the scan cursor back. So the call first commits a long advance, and the cache can evict the
-    // skipped rows.
+    // A cache miss would roll the scan cursor back. So the call commits a long advance first, which also lets the cache
+    // evict the skipped rows.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;

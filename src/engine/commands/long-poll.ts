@@ -12,7 +12,7 @@ import { settle } from './settle.ts';
 
 /** How long a call may keep ending purged and expired tasks, or waiting for the feeder, even with `waitMs: 0`. */
 const CLEANUP_MS = 500;
-/** A report to a peer counts the tasks of this many parked topics, because it may have to load them. */
+/** The maximum number of parked topics that a readiness report to a peer counts. Each may have to be loaded. */
 const PARKED_REPORTED = 16;
 /** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
 const PEER_OFFER_MS = 50;
@@ -103,12 +103,12 @@ class LongPoll {
     if (previous.name === 'waiting') previous.wait.close();
   }
 
-  /** Waits for one step of the feeder if it has no topic in line, and decides. */
+  /** Runs the lease decision. If a feed of the request has an empty line, first waits for one step of the feeder. */
   async #lease(): Promise<void> {
     const filling = this.#engine.feeder.fill(this.#request);
     if (filling !== null) await filling.catch(() => {});
     await this.#engine.execute(this.#decide, () => false);
-    // A failed read matters only to a call that has found no task, and would search again.
+    // Rethrows a failed read of the feeder, but only if the call has found no task and would search again.
     if (this.#state.name === 'leasing') await filling;
   }
 
@@ -130,7 +130,10 @@ class LongPoll {
     }
   }
 
-  /** Whether a call with little time to wait gives the feeder more time. A call that waits longer is woken by the feeder. */
+  /**
+   * Whether a call with a short `waitMs` keeps waiting for the feeder's search. A call with a longer one becomes a
+   * waiter, and the feeder wakes it.
+   */
   #keepsSearching(): boolean {
     const request = this.#request;
     return request.waitMs < CLEANUP_MS && this.#timeLeft(CLEANUP_MS) > 0 && this.#engine.feeder.isSearching(request);
@@ -209,7 +212,8 @@ export async function untilReady(
     env.timer(PEER_OFFER_MS, () => {
       const parked = report.parked.filter(({ group }) => group !== null);
       const topics = [...scheduler.readyTopics.first(request, request.max), ...parked];
-      // Each offer tells one more peer. Two offers double their number each time, so 64 peers know after six times.
+      // Each offer wakes one more peer. Offering twice doubles the woken peers in each round, so six rounds reach 64
+      // peers.
       for (const topic of [...topics, ...topics]) scheduler.offer(topic);
     });
     return true;
@@ -225,7 +229,7 @@ export async function untilReady(
   };
   do {
     lacksTopics = false;
-    // The feeder logs and repeats a failed read. The peer must still hear of resident topics.
+    // The feeder itself logs and retries a failed read. The peer must still learn of the resident topics.
     await feeder.fill(request)?.catch(() => {});
     const { wait } = await engine.execute(countOrWait, () => false);
     await wait?.ended.finally(wait.close);
@@ -247,7 +251,7 @@ function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease
     let ready = 0;
     for (const topic of new Set([...scheduler.readyTopics.first(selection, left), ...parked]))
       if (topic.hasReady(selection.tiers)) ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
-    // The peer must not go on to a lower tier while this one has more parked topics than were counted.
+    // Reports this tier as full if it has uncounted parked topics. Otherwise the peer would move on to a lower tier.
     if (isByTier && ready > 0 && feeder.hasMore(selection, PARKED_REPORTED)) ready = left;
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);

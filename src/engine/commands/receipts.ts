@@ -21,7 +21,7 @@ import type { KeyOf, ProducerRow } from '../../storage/tables.ts';
 import type { State } from '../state/state.ts';
 import { idWithMessage } from '../state/task-id.ts';
 
-/** One task of a call, as a receipt knows it. */
+/** The part of a task that a receipt needs to recognize a retry. */
 export interface Numbered {
   readonly sequence: number;
   readonly checksum: number;
@@ -49,7 +49,10 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
     .slice(0, 22);
 }
 
-/** Tells tasks apart that have the same number. Without it, a forked producer would lose its tasks silently. */
+/**
+ * Distinguishes different tasks with the same sequence number. Without it, a forked producer would lose its tasks
+ * silently.
+ */
 export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
   crc32(payload, crc32(`${topic}\n${String(messageId)}`));
 
@@ -59,7 +62,7 @@ export class Receipt {
   readonly #key: KeyOf<'producer'>;
   readonly #now: number;
   readonly #row: ProducerRow | null;
-  /** The highest number that the producer has used. */
+  /** The highest sequence number that the producer has used. -1: none. */
   readonly #highest: number;
   #stored: ReadonlyMap<number, Entry> | null = null;
   readonly #entries: Entry[] = [];
@@ -75,7 +78,8 @@ export class Receipt {
   }
 
   /**
-   * Returns the recorded result of a task, or records the result of `enqueue`. Call it in the order of the numbers.
+   * Returns the recorded result of a task, or records the result of `enqueue`. Call it in the order of the sequence
+   * numbers.
    * @throws QueueError `sequence-reused`
    */
   once(task: Numbered, enqueue: () => EnqueueResult): { readonly result: EnqueueResult; readonly isRepeat: boolean } {
@@ -93,7 +97,7 @@ export class Receipt {
     return { result: resultOf(entry[2], task), isRepeat: true };
   }
 
-  /** Replaces the stored receipt, if the call had new numbers. */
+  /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(): void {
     const sequence = this.#entries.at(-1)?.[0] ?? -1;
     // A call that has changed nothing creates no row. Otherwise refused calls could fill the store (Q10).

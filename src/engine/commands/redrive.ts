@@ -22,7 +22,6 @@ import { find, isByUid, isPastRetention, move, pointersOf, stateOf, tierIn } fro
 type Refusal = RedriveResult['refused'][number];
 type Letter = AnyTask | Refusal;
 
-/** The result so far. */
 interface Tally {
   redriven: number;
   readonly refused: Refusal[];

@@ -1,4 +1,7 @@
-/** A replacement gives a waiting task the content of a later enqueue with the same message id: `replace` and `debounce`. */
+/**
+ * A replacement gives a waiting task the content of a later enqueue with the same message id. It implements
+ * `onDuplicate: 'replace'` and `'debounce'`.
+ */
 import { type CheckedTask, dueWithin, ttlTooShort } from '../../api/validate.ts';
 import { QueueError } from '../../core/errors.ts';
 import { refusalOf } from '../../core/quota.ts';
@@ -51,7 +54,10 @@ function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedT
   return task.maxDelayMs !== null && dueAt !== null && dueAt <= now ? null : dueAt;
 }
 
-/** Whether a ready task stays in its row. At the end of a long log, a task that is replaced often would never reach a worker. */
+/**
+ * Whether a replaced task keeps its position in the log. If each replacement moved it to the end, it might never reach
+ * a worker.
+ */
 const keepsTurn = (known: AnyTask, { priority, onDuplicate, maxDelayMs }: CheckedTask): known is TaskRow =>
   (onDuplicate === 'debounce' || maxDelayMs !== null) &&
   !isDelayed(known) &&

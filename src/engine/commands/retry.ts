@@ -89,7 +89,10 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   requeue(engine, row, { history: historyWith(row, failure, now), leaseId, ...change }, dueAt, now);
 }
 
-/** When a wait ends. Null: at once. It ends no later than the time to live, so that the task expires on time. */
+/**
+ * When a back-off or snooze ends. Null: at once. The time is capped at the task's expiry, so that the task expires on
+ * time.
+ */
 const dueAfter = (row: TaskRow, waitMs: number, now: number): number | null =>
   waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
 
@@ -135,8 +138,8 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
 }
 
 /**
- * The leases of an ordered topic. They come from one call, so there are at most `LEASE_TASKS`. More leases are older than the
- * setting `ordered`, and have no order to keep. Comparing those for each failure would take quadratic time (Q10).
+ * The leases of an ordered topic. They come from one call, so there are at most `LEASE_TASKS`. A topic with more got
+ * them before it became ordered, so they are ignored: comparing them at each failure would take quadratic time (Q10).
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
   topic.counts().leased > LEASE_TASKS ? [] : [...leases.of(topic)];

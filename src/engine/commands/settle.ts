@@ -93,7 +93,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   return results;
 }
 
-/** The most that a nack or a release writes besides large rows: a new attempt with its error, after a short history. */
+/** An upper bound for the bytes that a nack or a release adds to a task's attempt history. */
 const HISTORY_BYTES = 10 * 1024;
 
 /** Applies as many items as one decision may load. That is all of them, unless their tasks are large. */
@@ -112,13 +112,16 @@ function settleStep(engine: Engine, items: readonly Item[]) {
   return { sorted, answers: forAll(step, (item) => settleOne(engine, item, now)) };
 }
 
-/** An upper bound for the large rows of an item: its task, and the stored payload that the item replaces. */
+/** An upper bound for the bytes of large rows that an item loads: its task, and the stored payload that it replaces. */
 function bytesToLoad(state: State, { token: { place }, input }: Item): number {
   const replaced = 'payload' in input ? (state.peek('task', place)?.payload ?? null) : null;
   return largeBytesOf(state.topics, place) + (isContentRef(replaced) ? contentBytes(replaced) : 0);
 }
 
-/** Sorts the items of ordered topics by their tasks. So a call never completes a task after failing an earlier one. */
+/**
+ * Sorts the items of ordered topics into the order of their tasks. So a call never completes a task after failing an
+ * earlier one.
+ */
 function inTopicOrder(state: State, items: readonly Item[]): readonly Item[] {
   const isOrdered = ({ token }: Item): boolean => state.topic(token.place.topic).settings.ordered;
   if (!forAll(items, isOrdered).includes(true)) return items;
@@ -156,7 +159,9 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   }
 }
 
-/** Refuses an item whose lease has ended. The worker of an extension is still running, so it learns the cause. */
+/**
+ * Refuses an item whose lease has ended. A refused extension also names the cause, because its worker is still running.
+ */
 const lost = (state: State, { kind, input: { leaseId } }: Item, row: TaskRow | null): SettleItem =>
   kind === 'extend'
     ? { leaseId, ok: false, code: 'lease-lost', ...whyEnded(state, row) }

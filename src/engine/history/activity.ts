@@ -1,9 +1,10 @@
 /**
- * The activity is what has happened on this server in the last minute, by scope and by worker, in intervals of ten seconds.
- * `services/history-recorder.ts` collects it from all servers.
+ * Activity counts this server's events of the last minute, by scope (topic or prefix) and by worker, in intervals of
+ * ten seconds. `services/history-recorder.ts` collects it from all servers.
  *
- * An interval has room for a fixed number of scopes (Q10). It begins with the busiest scopes of the interval before, and admits
- * others at their first event. So the counts of a scope in an interval are complete or absent.
+ * An interval tracks a fixed number of scopes (Q10). It begins with the busiest scopes of the previous interval, and
+ * adds others at their first event while it has room. So the counts of a scope in an interval are either complete or
+ * absent.
  */
 import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -18,7 +19,10 @@ export const INTERVAL_MS = 10_000;
 const KEPT_MS = 60_000;
 /** The maximum number of topics, of prefixes and of workers in an interval. */
 const TRACKED = 1_000;
-/** The number of topics, and of prefixes, that an interval reports and passes on to the next one. */
+/**
+ * The number of busiest topics, and of busiest prefixes, that an interval reports and carries over to the next
+ * interval.
+ */
 const REPORTED = 100;
 export const TOPICS_OF_WORKER = 5;
 
@@ -61,7 +65,7 @@ export class Activity {
     return { intervals: ended.map((interval) => ({ at: interval.at, scopes: busiestOf(interval) })) };
   }
 
-  /** The topics with the latest events. Those of the latest interval come first. */
+  /** The names of the topics with recent events, the latest interval first. */
   recentTopics(): readonly string[] {
     const events = this.#intervals.flatMap(({ topics }) => [...topics.values()].filter(countEvents));
     return [...new Set(events.map(({ scope }) => scope).reverse())];
@@ -85,7 +89,8 @@ export class Activity {
 
   #intervalAt(now: number): Interval {
     const last = this.#intervals.at(-1);
-    // A slow call can bring a time of the interval before. Only a much earlier time means that the clock was set back.
+    // A slow call can carry a time from the previous interval. Only a much earlier time means that the clock was set
+    // back.
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {
       at: now - (now % INTERVAL_MS),
@@ -106,7 +111,7 @@ const busiestOf = ({ topics, prefixes }: Interval): readonly Events[] =>
 function changeOf(before: TaskRow | null, after: Task): Change | null {
   if (before === null) {
     if ((after as TaskRow).tier === DEAD_TIER) return 'deadLettered';
-    // A task that moves gets a new row too, but later than its enqueue or after an attempt.
+    // A moved task gets a new row too. It differs from a new task by a later `changedAt`, or by its attempt history.
     return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
   }
   if (before.status !== 'leased') return after.status === 'leased' ? 'leased' : null;

@@ -13,10 +13,13 @@ export const RINGS: Readonly<Record<HistorySpan, { readonly stepMs: number; read
   '7d': { stepMs: 3_600_000, steps: 168 },
 };
 
-/** An idle queue records one interval in this time. A longer gap means that no server was running. */
+/** An idle queue still records one interval this often. A longer gap means that no server was running. */
 export const HEARTBEAT_MS = 300_000;
 
-/** The number of rows in a ring. The extra rows tell the state at the start of the span. */
+/**
+ * The number of rows in a ring. The extra rows reach back to the last heartbeat before the span, which gives its
+ * initial counts.
+ */
 export const slotsOf = (span: HistorySpan): number =>
   RINGS[span].steps + Math.ceil(HEARTBEAT_MS / RINGS[span].stepMs) + 1;
 

@@ -1,4 +1,7 @@
-/** A scope is a topic, or a prefix such as `crawl/*`. The history has room for few scopes, and this file chooses them. */
+/**
+ * A scope is a topic, or a prefix such as `crawl/*`. The history records only the busiest scopes, and this file selects
+ * them.
+ */
 import type { ScopeEvents } from '../../api/queue.ts';
 import { addHistograms } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';

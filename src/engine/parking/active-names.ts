@@ -1,4 +1,4 @@
-/** Lists topics by name from the active index, for calls on a prefix. They must reach topics that are not resident too. */
+/** Lists topics by name from the active index. Calls on a prefix use it to reach topics that are not resident. */
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -13,7 +13,7 @@ export interface NameRange {
   readonly after?: string;
   /** Instead of `after`: the first name of the range, which need not exist. */
   readonly first?: string;
-  /** The lanes to read, as a bit set. Default: all. */
+  /** The lanes of the index to read (`storage/indexes.ts`), as a bit set. Default: all. */
   readonly lanes?: number;
   /** Default: all shards that this server serves. */
   readonly shards?: readonly number[];
@@ -56,6 +56,6 @@ export async function* topicsWithDeadLetters(
   }
 }
 
-/** The beginnings of the names below a prefix that an API key may see. @param only the key's prefixes. Null: all topics */
+/** Intersects a prefix with the prefixes of an API key. @param only the key's prefixes. Null: all topics */
 export const rangesOf = (prefix: string, only: readonly string[] | null): readonly string[] =>
   only === null ? [prefix] : minimalPrefixes(narrowPrefix(only, prefix));

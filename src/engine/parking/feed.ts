@@ -1,9 +1,10 @@
 /**
- * A feed finds the parked topics of one selection: a prefix of names, and some tiers. It goes round the active index of each
- * shard in the order of names, and puts each topic that can give a task into its *line*. Leases empty the line.
+ * A feed finds the parked topics of one selection: a prefix of names, and some tiers. It scans the active index of each
+ * shard in name order; one such scan is a *round*. Each leasable topic joins the feed's *line*, a FIFO queue that
+ * leases consume.
  *
- * A round is *complete* if it has passed all names, and no topic was parked with a task to give meanwhile. Then the feed reads
- * no more, until `invalidate` says that a topic was parked.
+ * A round is *complete* if it has reached the last name, and no leasable topic was parked meanwhile. The feed then
+ * stops reading until `invalidate` reports a newly parked topic.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -14,12 +15,15 @@ import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
 import { withTopics } from './with-topics.ts';
 
-/** The number of selections whose place a shard stores. */
+/** The number of rows in which a shard stores the positions of rounds. Each selection hashes to one of them. */
 const SLOTS = 1_000;
-/** A round leaves topics to the next round if they were listed this long after it began. Else rising names would prolong it. */
+/**
+ * A topic that entered the index this long after a round began waits for the next round. Otherwise new topics with
+ * ascending names could prolong a round for ever.
+ */
 const LISTED_LATER_MS = 10_000;
 
-/** While a feed finds nothing, it stores its place once in this many steps. */
+/** While a feed finds nothing, it stores the position of its round once in this many steps. */
 const STEPS_PER_PLACE = 8;
 
 interface Round {
@@ -44,9 +48,9 @@ export class Feed {
   readonly tiers: ReadonlySet<number> | null;
   /** The names of the topics that wait for their turn. They may have been evicted since. */
   readonly line = new Map<string, Place>();
-  /** How many more parked topics may join the ready topics. See `Feeder.admits`. */
+  /** How many more parked topics the feed may admit to the ready topics. See `Feeder.admits`. */
   room = 0;
-  /** When a topic of the line last had a turn, by the feeder's count of turns. */
+  /** The feeder's turn counter when a topic of this line last had a turn. */
   servedAt = 0;
   /** When a call last needed more topics, in monotonic time. */
   wantedAt = 0;
@@ -66,7 +70,7 @@ export class Feed {
     this.#lanes = tiers === null ? (1 << TIERS) - 1 : [...tiers].reduce((bits, tier) => bits | (1 << tier), 0);
   }
 
-  /** Whether the ready topics and the line have all topics of a shard that can give a task. */
+  /** Whether each leasable topic of a shard is already among the ready topics or in the line. */
   isCompleteIn(shard: number): boolean {
     const { shards, state } = this.#engine;
     if (shards.loaded.has(shard) || this.#rounds.get(shard)?.isComplete) return true;
@@ -79,7 +83,7 @@ export class Feed {
     return true;
   }
 
-  /** Notes that a parked topic of a shard may be able to give a task. */
+  /** Notes that a shard may have a leasable parked topic that the feed has missed. Another round will follow. */
   invalidate(shard: number): void {
     const round = this.#rounds.get(shard);
     if (round !== undefined) round.isStale = true;
@@ -119,7 +123,10 @@ export class Feed {
     });
   }
 
-  /** Reads one page of each shard whose round is not complete. @param topics how many to load. It doubles with each empty step */
+  /**
+   * Reads one index page of each shard whose round is not complete.
+   * @param topics the number of topics to load. The feed doubles it for each empty step
+   */
   async step(topics: number): Promise<void> {
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
@@ -129,7 +136,7 @@ export class Feed {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** @returns whether the page had a topic that can give a task */
+  /** Reads one index page, and adds its leasable topics to the line. @returns whether it had any */
   async #readPage(shard: number, limit: number): Promise<boolean> {
     const engine = this.#engine;
     const { state, store, env, scheduler, commits } = engine;
@@ -154,20 +161,23 @@ export class Feed {
       this.#advance(round, next);
     };
     await withTopics(engine, names, (topics) => {
-      // Without turns, nothing else stores the place. Each restart would then read the same stretch again.
+      // Normally each turn stores the position. Without turns, each restart would scan the same range again.
       const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_PLACE === STEPS_PER_PLACE - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePlace(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));
     });
-    // The next page must not be read before this one can be evicted.
+    // Waits for a commit, so that the topics of this page can be evicted before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
     return hasFound;
   }
 
-  /** @param next where the next page of the index begins. Null: the index has ended */
+  /**
+   * Moves a round forward, skipping paused prefixes.
+   * @param next where the next page of the index begins. Null: the index has ended
+   */
   #advance(round: Round, next: string | null): void {
     const paused = next === null ? null : this.#engine.state.prefixes.pausedPrefixOf(next);
-    // In the order of names, «0» follows the slash of a prefix.
+    // `0` follows `/` in name order, so `crawl0` is the first name after `crawl/*`.
     const from = paused === null ? next : paused === '*' ? null : `${paused.slice(0, -2)}0`;
     if (from?.startsWith(this.prefix)) {
       round.from = from;
@@ -182,7 +192,7 @@ export class Feed {
     Object.assign(round, { from: this.prefix, startedAt: this.#engine.env.now(), isStale: false, isComplete: false });
   }
 
-  /** Begins the first round of a shard where the last one has stopped, also on another server (Q8). */
+  /** Begins this server's first round of a shard at the stored position, which a former owner may have written (Q8). */
   async #resume(shard: number): Promise<Round> {
     const { state, env, shards } = this.#engine;
     const stored = await this.#engine.execute(

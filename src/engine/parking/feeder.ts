@@ -1,10 +1,10 @@
 /**
- * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not among the ready topics: it was
- * evicted, or a load has brought it back for another reason.
+ * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not among the ready topics.
+ * Either it was evicted, or it was loaded again for another purpose than a lease.
  *
- * A lease that names a topic loads it. For a prefix, a feed (`feed.ts`) walks the active index. Every second turn goes to the
- * lines of the feeds, and the others to the ready topics. So a new task of a small tenant is served at once beside ten million
- * parked topics, and none of those starves.
+ * A lease call that names a topic loads it. For a prefix, a feed (`feed.ts`) scans the active index. Turns alternate
+ * between the lines of the feeds and the ready topics. So a small tenant's new task is served at once beside ten
+ * million parked topics, and no parked topic starves.
  */
 import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
@@ -21,18 +21,20 @@ import { Feed } from './feed.ts';
 
 /** The maximum number of feeds that read at the same time. */
 const CONCURRENT_STEPS = 4;
-/** The memory for the names of recent selections. */
+/** The memory budget of `#isLineNext`. */
 const SELECTION_BYTES = 4 * 1024 * 1024;
 /** After a failed read, waiting calls try again this much later. */
 const RETRY_MS = 500;
 
-/** After this many steps without a result, a feed no longer holds back leases of lower priorities. */
+/** After this many empty steps, a feed no longer holds back leases of lower priorities. */
 const PRIORITY_STEPS = 4;
-/** After this many, a lease no longer waits for the feed before it answers without a task. */
+/** After this many empty steps, a lease call answers without a task instead of waiting for the feed. */
 const SEARCH_STEPS = 8;
-/** A feed reads on for this long after a call that did not wait, for the caller's next one. */
+/**
+ * A feed keeps reading for this long after the last call that needed it, so that the caller's next call finds a topic.
+ */
 const READ_ON_MS = 500;
-/** A new task admits a parked topic that has at most this many ready tasks, or that has changed this often since its load. */
+/** A parked topic counts as small up to `readyRows` ready tasks, and as busy from `commits` commits since its load. */
 const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
 type Request = Selection & Pick<CheckedLease, 'order'>;
@@ -58,8 +60,8 @@ export class Feeder {
   }
 
   /**
-   * Starts to read for each feed of a request whose line is short.
-   * @returns a promise of the next step of the feeds whose lines are empty. Null: the request has no such feed
+   * Starts a step for each feed of a request whose line is short.
+   * @returns a promise for the steps of the feeds whose lines are empty. Null: the request has no such feed
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
@@ -97,13 +99,16 @@ export class Feeder {
     return inLine > count || this.expectsMore(selection);
   }
 
-  /** Returns the parked topics that a selection names, and about `count` from its lines. All can give a task. @throws CacheMiss */
+  /**
+   * Returns leasable parked topics: those that a selection names, and about `count` from its lines.
+   * @throws CacheMiss
+   */
   parked(selection: Selection, count: number): readonly Topic[] {
     const feeds = this.#engine.shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     return [...this.#parkedByName(selection), ...this.#frontOfLines(feeds, selection, count)];
   }
 
-  /** Returns the next `count` topics of a selection that can give a task, ready and parked ones. @throws CacheMiss */
+  /** Returns the next `count` leasable topics of a selection, both ready and parked ones. @throws CacheMiss */
   first(selection: Selection, count: number): readonly Topic[] {
     const { state, scheduler, shards } = this.#engine;
     let topics = scheduler.readyTopics.first(selection, count);
@@ -122,7 +127,7 @@ export class Feeder {
     return inTurns(isLineNext ? [parked, topics] : [topics, parked], count);
   }
 
-  /** Loads the topics that a selection names, and returns the parked ones that can give a task. @throws CacheMiss */
+  /** Loads the topics that a selection names, and returns those that are parked and leasable. @throws CacheMiss */
   #parkedByName(selection: Selection): readonly Topic[] {
     const engine = this.#engine;
     if (selection.names === null || engine.hasLoadedAll) return [];
@@ -132,7 +137,7 @@ export class Feeder {
     );
   }
 
-  /** Counts turns of a topic in the running decision, in each order that has it. */
+  /** Counts turns of a topic in the running decision, both in the feeds' lines and among the ready topics. */
   countTurns(selection: Selection, topic: Topic, turns: number): void {
     const { state, scheduler, shards } = this.#engine;
     if (!shards.areAllLoaded) {
@@ -147,8 +152,8 @@ export class Feeder {
   }
 
   /**
-   * Decides whether a parked topic that can give a task joins the ready topics. It does if a feed is short of topics, or would
-   * otherwise need a whole round to find it. If it stays parked, the feeds will find it.
+   * Decides whether a leasable parked topic joins the ready topics. It joins if a feed is short of topics, or would
+   * need a whole new round to find it. Otherwise it stays parked until a feed reaches it.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic);
@@ -159,8 +164,8 @@ export class Feeder {
   }
 
   /**
-   * Treats a small or busy parked topic that gets a task like a new topic. Otherwise one task that waited at a restart would
-   * limit its tenant to one turn in each round. Call it inside the decision.
+   * Admits a small or busy parked topic to the ready topics when it gets a new task. Otherwise a single task left over
+   * from a restart would limit its tenant to one turn in each round. Call it inside the decision.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
@@ -168,7 +173,7 @@ export class Feeder {
       state.undo.afterDecision(() => scheduler.admit(topic));
   }
 
-  /** Makes sure that leases find a topic that was evicted while it could give a task. */
+  /** Tells the feeds and the waiting calls about an evicted topic that is still leasable. */
   onEvicted(topic: Topic): void {
     const { scheduler } = this.#engine;
     if (!scheduler.canGive(topic, null)) return;
@@ -176,7 +181,7 @@ export class Feeder {
     scheduler.waiters.offer(topic, topic.readyRows);
   }
 
-  /** Searches again for the topics below a prefix such as `crawl/*`, whose settings may let them give tasks now. */
+  /** Restarts the search below a prefix such as `crawl/*`, because its new settings may have made topics leasable. */
   onSettingsChanged(prefix: string): void {
     const { shards, scheduler } = this.#engine;
     const begin = prefix.slice(0, -1);
@@ -212,7 +217,9 @@ export class Feeder {
     );
   }
 
-  /** Returns the first `count` topics of a line that suit a selection. Topics without a task to give leave the line. */
+  /**
+   * Returns the first `count` topics of a line that a selection can use. It drops topics that are no longer leasable.
+   */
   #frontOf(feed: Feed, selection: Selection, count: number): readonly Topic[] {
     const { state, scheduler } = this.#engine;
     const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
@@ -282,7 +289,7 @@ export class Feeder {
   }
 }
 
-/** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits. */
+/** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */
 const suits = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
 
 const nameOfTiers = (tiers: Selection['tiers']): string => (tiers === null ? '' : [...tiers].sort().join(''));
@@ -290,7 +297,7 @@ const nameOfTiers = (tiers: Selection['tiers']): string => (tiers === null ? '' 
 const selects = ({ prefixes, tiers }: Selection, feed: Feed): boolean =>
   prefixes.includes(feed.prefix) && nameOfTiers(tiers) === nameOfTiers(feed.tiers);
 
-/** Takes up to `count` distinct topics from several lists in turn. */
+/** Interleaves several lists, and returns the first `count` distinct topics. */
 function inTurns(lists: readonly (readonly Topic[])[], count: number): readonly Topic[] {
   const topics = new Set<Topic>();
   for (let index = 0; lists.some(({ length }) => index < length); index++) {

@@ -1,12 +1,12 @@
 /**
- * The index entries of a log are two columns of its checkpoint: `lane` and `timerAt` (`storage/indexes.ts`). They let a server
- * find the log's work after a restart or an eviction.
+ * The index entries of a log are two columns of its checkpoint: `lane` and `timerAt` (`storage/indexes.ts`). They let a
+ * server find the log's work after a restart or an eviction.
  *
- * Right before each commit, this class updates the entries of all topics that the commit changes. So a change and the entry that
- * finds it are durable together. Commands need not know of the indexes.
+ * Right before each commit, this class updates the entries of all topics that the commit changes. So a change and its
+ * index entry become durable together. Commands need not know of the indexes.
  *
- * Exact entries would cost a busy topic several index writes in each commit. So an entry may be stale while its topic is
- * resident: a lane with ready tasks may outlast them, and a timer may be too early. It is never missing or too late.
+ * Exact entries would cost a busy topic several index writes in each commit. So an entry may be stale while its topic
+ * is resident: a lane with ready tasks may outlast them, and a timer may be too early. It is never missing or too late.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -22,7 +22,10 @@ import type { TimerReader } from './timer-reader.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** A topic stays resident if its next expiry is sooner than this for each waiting task. An eviction would make it read them all. */
+/**
+ * A topic stays resident if its next expiry is closer than this many milliseconds per waiting task. After an eviction,
+ * the expirer would have to read all those tasks again.
+ */
 const EXPIRY_MS_PER_TASK = 10;
 
 interface Context extends ParkingContext {
@@ -31,7 +34,7 @@ interface Context extends ParkingContext {
 
 type Counts = Pick<CheckpointRow, 'tier' | 'ready' | 'delayed' | 'nextId' | 'trimmed'>;
 
-/** The exact lane of a log. Leases select all logs of an ordered topic by one tier. */
+/** The lane of the active index in which a log belongs. All logs of an ordered topic use the lane of `ORDERED_TIER`. */
 export function laneOf(log: Counts, isOrdered: boolean): number | null {
   if (!isActive(log)) return null;
   if (log.tier === DELAYED_TIER) return DELAYED_TIER;
@@ -39,12 +42,12 @@ export function laneOf(log: Counts, isOrdered: boolean): number | null {
   return isOrdered && log.tier < TIERS ? ORDERED_TIER : log.tier;
 }
 
-/** Checks what a checkpoint alone can show: that its entries find its waiting tasks. @returns the fault, or null */
+/** Checks that the lane and the timer of a checkpoint would lead a server to its tasks. @returns the fault, or null */
 export function entryFault(log: CheckpointRow): string | null {
   const { lane, timerAt } = log;
   const exact = [laneOf(log, false), laneOf(log, true)];
   const isStale = exact[0] === OTHER_LANE && lane !== null;
-  // The setting `ordered` may have changed since the log was listed.
+  // Either lane is accepted, because the setting `ordered` may have changed since the entry was written.
   if (!isStale && !exact.includes(lane)) return `its lane is ${lane}, not ${exact[0]}`;
   const hasWork = log.leased + (log.tier === DELAYED_TIER ? 0 : log.delayed) > 0 || log.trimMarks !== null;
   const needsTimer = isActive(log) && (hasWork || waitingDueAt(log) !== NEVER);
@@ -74,7 +77,7 @@ export class IndexEntries {
     void this.#engine.commits.join();
   }
 
-  /** Whether a log lies in a lane in which leases would not find its waiting tasks. */
+  /** Whether a log's stored lane is wrong in a way that hides the log, not merely stale. */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);
     return lane !== log.lane && (lane !== OTHER_LANE || log.lane === null);
@@ -128,7 +131,10 @@ export class IndexEntries {
       this.#engine.state.editPrefixes(topic).add('topics', wasActive ? -1 : 1);
   }
 
-  /** Replaces times of a clock that was ahead. Each load would count them as now, so a limit or a retention would never end. */
+  /**
+   * Resets future times, left by a clock that was ahead, to now. Each load would treat them as now again, so a limit or
+   * a retention would never end.
+   */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;
     if (log.leasedAt !== null && log.leasedAt > now) state.edit(log).leasedAt = now;
@@ -157,10 +163,10 @@ export class IndexEntries {
   }
 
   /**
-   * The next time at which a log needs its topic in memory, without any call. A log with leases needs it now, so that the next
-   * owner of the shard knows all leases after its first reads.
-   * @param includesLimits whether the end of a limit counts. It matters only for an eviction, because a new owner's feeder
-   * loads all topics with ready tasks
+   * The next time at which a log has work that no call triggers. A log with leases is due now, so that the next owner
+   * of the shard loads all leases with its first reads.
+   * @param includesLimits whether the end of a limit counts. It matters only for an eviction, because a new owner's
+   * feeder loads all topics with ready tasks
    */
   #dueAt(log: Log, now: number, includesLimits: boolean): number {
     const { topic, tier } = log;

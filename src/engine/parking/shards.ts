@@ -1,8 +1,9 @@
 /**
- * The shards that a server serves. Entering a shard takes two reads, however many topics it has: its sums, and its first timers.
+ * The shards that a server serves. Entering a shard takes two reads, however many topics it has: its sums, and its
+ * first timers.
  *
- * If all active topics fit into memory, the server then loads them, which is the *warm-up*. A shard is *loaded* while all its
- * active topics are resident and none is parked. Calls on such a shard need no index.
+ * If all active topics fit into memory, the server then loads them; this is the *warm-up*. A shard is *loaded* while
+ * all its active topics are resident and none is parked. Calls on a loaded shard need no index.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Loader } from '../loader.ts';
@@ -25,7 +26,9 @@ interface Context extends ParkingContext {
 export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
-  /** The shards in a warm-up. An eviction removes its shard, which ends the warm-up. */
+  /**
+   * The shards that are warming up. Evicting an active topic removes its shard from this set, which ends the warm-up.
+   */
   readonly #warming = new Set<number>();
   readonly #engine: Context;
 
@@ -54,7 +57,8 @@ export class Shards {
       if (topics <= FEW_TOPICS) await warmUp;
     }
     scheduler.waiters.wakeAll();
-    // The service repeats a step that fails, and logs the error. A full disk must not prevent a start.
+    // Errors are ignored here, because a full disk must not prevent a start. The service retries the step, and logs
+    // them.
     const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard).catch(() => true)));
     return entered.filter((_, index) => areBehind[index]);
   }
@@ -91,7 +95,10 @@ export class Shards {
     await this.#sortByLastLease(ready);
   }
 
-  /** Continues the round of the former owner (Q8). In the order of names, each restart would begin with the same topics. */
+  /**
+   * Restores the round-robin order of the former owner (Q8). In name order, each restart would serve the same topics
+   * first.
+   */
   async #sortByLastLease(topics: readonly Topic[]): Promise<void> {
     const { scheduler, topicScan } = this.#engine;
     const leased = topics.map((topic) => ({ topic, at: topic.leasedAt })).filter(({ at }) => at > 0);

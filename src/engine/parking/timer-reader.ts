@@ -1,10 +1,11 @@
 /**
- * The timer reader loads topics when their timers in the store are due. A loaded topic sets its timers in memory, and the
- * services do the work. So the reader need not know why a timer was set.
+ * The timer reader loads topics when their timers in the store are due. A loaded topic sets its timers in memory, and
+ * the services do the work. So the reader need not know why a timer was set.
  *
- * It reads the timer index of each shard forwards. A timer has *fired* once the reader has asked for its time. The topic then
- * stays resident until a commit has replaced that timer. The stored position, `timersFrom`, never passes a fired timer. So a
- * crash loses none, and the reader writes nothing for a topic that finishes its work at once.
+ * It reads the timer index of each shard forwards. A timer has *fired* once the reader has started a read that covers
+ * its time. The topic then stays resident until a commit has replaced that timer. The stored position, `timersFrom`,
+ * never passes a fired timer. So a crash loses none, and the reader writes nothing for a topic that finishes its work
+ * at once.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
@@ -15,7 +16,7 @@ import { withTopics } from './with-topics.ts';
 
 /** The minimum time between two writes of a shard's position. */
 const STORE_EVERY_MS = 5_000;
-/** The size of a page after a page that was not used up. Most reads find only a few due timers. */
+/** The page size while the reader is not behind. Most reads find only a few due timers. */
 const SHORT_PAGE = 16;
 
 interface Context extends ParkingContext {
@@ -31,7 +32,7 @@ interface ShardTimers {
   readonly fired: Set<Topic>;
   /** Whether the last page ended with a due timer. */
   isBehind: boolean;
-  /** Whether timers have fired since the stored position caught up. */
+  /** Whether timers have fired since the position was last stored, or are still not replaced. */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
   storedAt: number;
@@ -77,7 +78,7 @@ export class TimerReader {
     return Math.max(0, ...behind.map(({ position }) => this.#engine.env.now() - position.timerAt));
   }
 
-  /** Whether the reader has passed a time of a shard, and so has loaded all topics with such a timer. */
+  /** Whether the reader has passed this time in a shard, and so has loaded all topics whose timers were set to it. */
   hasPassed(shard: number, timerAt: number): boolean {
     return timerAt < (this.#shards.get(shard)?.position.timerAt ?? 0);
   }
@@ -86,7 +87,10 @@ export class TimerReader {
     return this.#timersOf(topic.shard)?.fired.has(topic) ?? false;
   }
 
-  /** Notes the timers of a topic after a load, a commit or a rollback. */
+  /**
+   * Records whether a topic's stored timer has fired, and schedules the next step. Runs after a load, a commit or a
+   * rollback.
+   */
   track(topic: Topic): void {
     const timers = this.#timersOf(topic.shard);
     if (timers === undefined) return;
@@ -126,7 +130,7 @@ export class TimerReader {
     return timers.isBehind;
   }
 
-  /** Stores the position up to the oldest fired timer, and has old fired timers replaced. */
+  /** Stores the position, but never beyond the oldest fired timer. Then renews the timers that fired long ago. */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;
     const root = state.prefixes.rootOf(shard);

@@ -9,7 +9,7 @@ import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { rankingBelow } from './rank-by-prefix.ts';
 
-/** A summary reads about this many dead letters of the topics that have the most, and at most `READ_OF_TOPIC` of one topic. */
+/** A summary reads about `READ` dead letters in all, largest topics first, and at most `READ_OF_TOPIC` of one topic. */
 const READ = 5_000;
 const READ_OF_TOPIC = 1_000;
 /** It also reads at least this many of each topic that has failed recently. So a large old failure cannot hide a new one. */

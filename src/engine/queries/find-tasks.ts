@@ -1,6 +1,6 @@
 /**
- * Lists tasks across topics. `findTasks` reads the likeliest places once, and `scanTasks` reads every task, page by page. Each
- * call has the same budget (Q10). See docs/adr/0018-history-and-search.md.
+ * Lists tasks across topics. `findTasks` reads only the recently changed and the largest topics, and `scanTasks` reads
+ * every task, page by page. Each call has the same budget (Q10). See docs/adr/0018-history-and-search.md.
  */
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
@@ -19,7 +19,10 @@ import { topics as listTopics } from './topic-info.ts';
 
 type Only = readonly string[] | null;
 
-/** The number of topics that one call reads: recently changed ones, large ones with and without a filter, and those of a scan. */
+/**
+ * The number of topics that one call reads. `findTasks` reads `recent` recently changed topics, and the `filter` (with
+ * a filter) or `list` (without) largest ones. `scanTasks` reads `scan` topics.
+ */
 const TOPICS = { recent: 50, filter: 200, list: 50, scan: 500 };
 /** The number of rows, and of bytes, that one call reads. */
 const ROWS = 20_000;
@@ -55,7 +58,7 @@ class Collector {
     return page;
   }
 
-  /** When the oldest task of the answer has changed. Null: the answer has room for more tasks. */
+  /** The change time of the oldest task that fits into the answer. Null: the answer has room for more tasks. */
   cutoff(): number | null {
     return [...this.tasks.values()].map(changedAt).sort((a, b) => b - a)[this.limit - 1] ?? null;
   }
@@ -68,7 +71,7 @@ interface OpenLog {
   readonly topic: Topic;
   readonly tier: number;
   readonly after?: string;
-  /** When the oldest task of the last page has changed. Absent: the page was empty. */
+  /** The change time of the oldest task on the last page. Absent: the page was empty. */
   readonly reachedAt?: number;
 }
 
@@ -153,5 +156,5 @@ export async function scanTasks(engine: Engine, request: ScanTasksRequest, only:
   return answer(next.after && `~${next.after}`);
 }
 
-/** A topic counts only the states of unsettled tasks. */
+/** The counts of a topic by state. States of settled tasks have no count. */
 type Counts = Partial<Record<TaskInfo['state'], number>>;

@@ -20,7 +20,7 @@ import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** The recorder may be this late before a missing row counts as an idle interval. */
+/** How late the recorder may be. A row that is missing for longer counts as an idle interval. */
 const LATE_MS = 2 * INTERVAL_MS;
 /** The number of rows that are read and parsed in one turn of the event loop. */
 const ROWS_PER_READ = 25;

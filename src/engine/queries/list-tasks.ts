@@ -39,7 +39,7 @@ interface Page extends Pick<ListRequest, 'state'> {
   readonly topic: Topic;
   /** The text to search for, in lower case. */
   readonly text: string;
-  /** The text as a short id. Null: it is none. */
+  /** The search text parsed as a short task id. Null: it is not one. */
   readonly shortId: string | null;
   readonly reason: string | undefined;
   /** The only log to read. Undefined: all logs. */
@@ -131,9 +131,10 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   const isFiltered = page.reason !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= page.maxRows || page.readBytes >= BYTES_PER_PAGE) return at;
-    // While other lists wait for memory, a page ends after one read of a log. So long searches cannot hold them up.
+    // While other lists wait for memory, the page ends after one read of a log, so that a long search cannot block
+    // them.
     if (at !== from && engine.loader.budget.pages.waiting > 0) return at;
-    // Without a text to find, a list usually needs `limit` rows. If a filter has skipped many rows, the next read is larger.
+    // Without a filter, a list usually needs only `limit` rows. If it has skipped many rows, the next read is larger.
     const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());

@@ -80,7 +80,7 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
   };
 }
 
-/** Also merges several entries of one worker within an answer. */
+/** Merges the workers by name, also if one answer has several entries for a worker. */
 export function mergeWorkers(answers: readonly WorkerList[]): WorkerList {
   const workers = new Map<string | null, WorkerInfo>();
   for (const worker of answers.flatMap((answer) => answer.workers)) {
@@ -127,7 +127,10 @@ export function splitScanCursor(cursor: string): { readonly position: string | u
   return { position: cursor.slice(0, at) || undefined, topic: cursor.slice(at + 1) };
 }
 
-/** The next page begins where the slowest server has stopped. It finds the tasks behind that place again. */
+/**
+ * The next page begins where the slowest server has stopped. Tasks beyond that topic are dropped, because the next page
+ * finds them again.
+ */
 export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
   const topicOf = (cursor: string): string => splitScanCursor(cursor).topic;
   const [after] = answers.flatMap(({ after }) => after ?? []).sort((a, b) => (topicOf(a) < topicOf(b) ? -1 : 1));

@@ -12,7 +12,7 @@ export async function overview(
   // Calls that begin together share one ranking, and read its topics in the same turn of the event loop.
   const rankings = await Promise.all(TOPIC_SORTS.map((sort) => topTopics(engine, { ...request, sort }, only)));
   const all = joinOrders((sort) => rankings[TOPIC_SORTS.indexOf(sort)]!);
-  // The sums of a cached ranking are older than the counts of its topics.
+  // Prefers the live sums, because those of a cached ranking are older than the counts of its topics.
   const { topics: _, ...counts } = engine.state.prefixes.sums;
   return only === null && !request.prefix ? { ...all, counts } : all;
 }

@@ -18,7 +18,10 @@ type Totals = Omit<TopTopics, 'topics'>;
 export interface Ranking {
   readonly sums: Totals;
   readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
-  /** The topics that probably have the newest dead letters. No checkpoint has the time of its newest one. */
+  /**
+   * The topics that probably have the newest dead letters. It is an estimate, because checkpoints do not store that
+   * time.
+   */
   readonly lastFailed: readonly Topic[];
 }
 
@@ -57,7 +60,10 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   };
 }
 
-/** Visits and sums up the names that start with `begin`. It is longer than the prefix if the caller's API key narrows that. */
+/**
+ * Visits and sums up the topics whose names start with `begin`.
+ * @param begin `prefix`, or a longer prefix of the caller's API key
+ */
 async function sumUpRange(
   engine: Engine,
   prefix: string,
@@ -82,7 +88,8 @@ async function sumUpRange(
   if (child.topics > 0) children.add(child, child.topics);
   const exact = async (sampled: TopicPrefix): Promise<TopicPrefix> => {
     if (isWhole) return sampled;
-    // A child that is shorter than the range also has topics that the API key must not count.
+    // A child prefix that is shorter than `begin` includes topics that the API key may not see, so `begin` is summed
+    // instead.
     const stored = await storedSums(engine, sampled.prefix.startsWith(begin) ? sampled.prefix : begin);
     if (stored === null) return { ...sampled, isLowerBound: true };
     const { topics, ...counts } = stored;

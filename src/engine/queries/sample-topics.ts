@@ -1,7 +1,7 @@
 /**
- * Rankings and searches cannot read a hundred million topics. They use a sample: the resident topics, which are the busy ones,
- * the first topics of the active index, a few of each child prefix, and those that began to fail last. The sample of a small
- * prefix has all its topics. Each answer that is built on a sample says so.
+ * Rankings and searches cannot read a hundred million topics, so they use a sample. It has four kinds of topics: the
+ * resident (busy) ones, the first of the active index, a few of each child prefix, and those that began to fail most
+ * recently. The sample of a small prefix has all its topics. Each answer that is built on a sample says so.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { Engine } from '../engine.ts';
@@ -23,7 +23,7 @@ export interface Coverage {
   readonly activeTopics: number;
   /** Whether the sample may lack some topics. */
   readonly isSampled: boolean;
-  /** Whether `activeTopics` may lack some too. */
+  /** Whether `activeTopics` is only a lower bound. */
   readonly isLowerBound: boolean;
 }
 
@@ -63,14 +63,14 @@ export async function storedSums(engine: Engine, begin: string): Promise<Sums | 
 export async function sampleRange(engine: Engine, begin: string, visit: (topic: Topic) => void): Promise<boolean> {
   if (engine.shards.areAllLoaded) {
     await engine.topicScan.each(visit, begin);
-    // An eviction during the scan hides its topic.
+    // Checks again, because the scan misses a topic that is evicted meanwhile.
     return engine.shards.areAllLoaded;
   }
   const { names, isWhole } = await firstNames(engine, begin);
   const others = isWhole ? [] : await Promise.all([namesOfChildren(engine, begin), lastFailed(engine, begin)]);
   const all = [...new Set([...names, ...others.flat()])];
   const loaded = await withTopics(engine, all, (topics) => topics.filter(({ isIdle }) => !isIdle));
-  // The scan may not meet a loaded topic, because it can be evicted meanwhile.
+  // Merges the loaded topics into the scan, which would miss those that are evicted meanwhile.
   loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
   await engine.topicScan.each((topic) => {
     while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {
@@ -118,7 +118,7 @@ async function namesOfChildren(engine: Engine, begin: string): Promise<readonly 
   return found;
 }
 
-/** The topics with dead letters that got their first one last. */
+/** The topics that most recently got their first dead letter. */
 async function lastFailed(engine: Engine, begin: string): Promise<readonly string[]> {
   const latest = new TopK<string>(LOADED_TOPICS);
   let pages = 0;

@@ -53,7 +53,10 @@ export const largestTopics = (engine: Engine, prefix: string, only: Only, state:
     return { count, isSampled, topics: best.take() };
   });
 
-/** The topics whose names contain a text. Those that begin with it come from the index, so a sample cannot miss them. */
+/**
+ * The topics whose names contain a text. Names that begin with the text come from the index, so sampling cannot miss
+ * them.
+ */
 async function topicsNamed(engine: Engine, prefix: string, only: Only, text: string) {
   const topics: Topic[] = [];
   const keep = (topic: Topic): void => {
@@ -100,7 +103,7 @@ export async function search(
   return { tasks, topics, matchingTopics: named.count, ...named.coverage, searchedTopics };
 }
 
-/** The topics that have a row for a task id or a message id. It reads the store, so that the cache keeps its rows. */
+/** The topics that have a row for a task id or a message id. It bypasses the cache, so that a search evicts no rows. */
 async function topicsWithId(
   { store, loader }: Engine,
   topics: readonly Topic[],

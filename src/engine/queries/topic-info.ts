@@ -50,8 +50,9 @@ export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
 }
 
 /**
- * Reads the rows of a prefix in this server's shards.
- * @returns a function that gives them as they are now. Call it before the next `await`, so that all are from one moment
+ * Reads the count rows of a prefix in this server's shards.
+ * @returns a function that gives their current values. Call it before the next `await`, so that all values are from one
+ * moment
  */
 export async function readSums({ state, store, owns }: Engine, name: string): Promise<() => readonly PrefixCountRow[]> {
   const { prefixes, residents } = state;
@@ -60,7 +61,7 @@ export async function readSums({ state, store, owns }: Engine, name: string): Pr
   const absent = keys.filter((_, index) => resident[index] === undefined);
   // Pins the cache, so that a prefix that is loaded and changed during the read is not evicted.
   const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin());
-  // An evicted object still has the latest sums.
+  // A prefix that was evicted during the read still has the latest sums.
   const rowOf = (key: (typeof keys)[number], index: number) =>
     (prefixes.find(key) ?? resident[index])?.toRow() ?? stored[absent.indexOf(key)] ?? [];
   return () => keys.flatMap(rowOf);

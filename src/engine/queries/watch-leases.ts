@@ -1,6 +1,6 @@
 /**
- * A watch is a long poll that ends when one of a worker's leases does. So a worker learns at once that a task was cancelled,
- * however long its lease is.
+ * A watch is a long poll that returns as soon as one of a worker's leases ends. So a worker learns at once that a task
+ * was cancelled, however long its lease is.
  */
 import type { EndedLease } from '../../api/queue.ts';
 import { checkLeaseIds } from '../../api/validate.ts';
@@ -42,7 +42,7 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // Only a commit proves that no other server has taken the topics over.
+  // Answers through `execute`, because only a commit proves that no other server has taken the topics over.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(
@@ -66,7 +66,11 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
   return forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));
 }
 
-/** Tells why the last ended attempt of a task has ended. @param row the row that a lease id names @throws CacheMiss */
+/**
+ * Explains why the latest finished attempt of a task ended.
+ * @param row the row that a lease id names
+ * @throws CacheMiss
+ */
 export function whyEnded(state: State, row: TaskRow | null): Why {
   if (row === null) return LOST;
   const topic = state.topic(row.topic);

@@ -81,7 +81,7 @@ export class LeaseWaiters {
     for (const waiter of this.#byPrefix.of(topic)) if (!named?.has(waiter)) yield waiter;
   }
 
-  /** Whether a waiter selects all topics that begin with a text. */
+  /** Whether some waiter selects all topics that begin with this prefix. */
   selectAll(prefix: string): boolean {
     return !this.#byPrefix.of(prefix).next().done;
   }

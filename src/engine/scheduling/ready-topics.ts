@@ -33,7 +33,10 @@ export const allowsPrefetch = (settings: TopicSettings): boolean => !hasLimits(s
 const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(topic.settings) ? 0 : TIERS);
 
 export class ReadyTopics {
-  /** One tree for each tier with the topics that allow prefetching, and then one for each tier with the other topics. */
+  /**
+   * Two trees for each tier: the first `TIERS` trees hold the topics that allow prefetching, and the rest hold the
+   * others.
+   */
   readonly #trees = Array.from({ length: 2 * TIERS }, () => new RankTree<Topic>());
   readonly #topics: ReadonlyMap<string, Topic>;
   #additions = 0;

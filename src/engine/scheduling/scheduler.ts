@@ -67,7 +67,7 @@ const isServable = (topic: Topic, tiers: ReadonlySet<number> | null): boolean =>
 interface SchedulerHooks extends Listeners {
   /** Must schedule a commit, because woken lease calls are served right before one. */
   woken(): void;
-  /** Whether a parked topic that can give a task joins the ready topics. */
+  /** Whether a leasable parked topic joins the ready topics. */
   admits(topic: Topic): boolean;
   /** A topic is no longer parked. */
   admitted(topic: Topic): void;
@@ -152,7 +152,10 @@ export class Scheduler {
     if (blockedUntil !== null && blockedUntil > this.#env.now()) this.timers.blocks.set(topic.name, blockedUntil);
   }
 
-  /** Whether a lease for some tiers could take a task of a topic now. @param tiers null: all tiers */
+  /**
+   * Whether a topic is *leasable*: a lease call for these tiers could take one of its tasks now.
+   * @param tiers null: all tiers
+   */
   canGive(topic: Topic, tiers: ReadonlySet<number> | null): boolean {
     return isServable(topic, tiers) && topic.allowance(this.#env).allowed >= 1;
   }

@@ -60,7 +60,11 @@ export class CompletionScanner implements Service {
     this.#job.stop();
   }
 
-  /** Scans one page of the slice that is due first, and stores the position. @returns the pause before the next page */
+  /**
+   * Scans one page of the slice that is due first, and stores the position. The walk divides the checkpoint table into
+   * as many slices as there are shards.
+   * @returns the pause before the next page
+   */
   async #scanNextPage(): Promise<number> {
     const { engine, run } = this.#context;
     const { state, store, env } = engine;
@@ -95,8 +99,8 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Returns when a slice is due for its next pass. An interrupted pass is most urgent. Next are slices without a plausible
-   * finish time.
+   * Returns when a slice is due for its next pass. An interrupted pass comes first. Next come slices that were never
+   * finished, or whose finish time lies in the future.
    */
   #dueAt({ afterTopic, lastFinishedAt }: ScannerRow): number {
     if (afterTopic !== '') return 0;
@@ -135,7 +139,8 @@ export class CompletionScanner implements Service {
     const { engine } = this.#context;
     for (const { from, to } of rangesToRead(log, engine.env.random)) {
       const { rows } = await engine.loader.readTasks(log, from, to - from).catch((error: unknown) => {
-        // The owner may delete large content during the read. Only the owner can tell that from damage.
+        // The owner may delete large content during the read. Another server cannot distinguish that from damage, and
+        // ignores it.
         if (error instanceof StoreDamagedError && !engine.owns('checkpoint', log)) return { rows: [] };
         throw error;
       });
@@ -153,8 +158,9 @@ export class CompletionScanner implements Service {
 }
 
 /**
- * The ranges of a log that one pass reads, each within one step. Of a long log, these are the first range and a random sample.
- * That suffices: one stalled task starts the lease reaper for all, and the completion cursor stops at a task that samples miss.
+ * The ranges of a log that one pass reads, each within one step. For a long log, these are the first range and a random
+ * sample. That suffices: one stalled task starts the lease reaper for the whole topic. And the completion cursor stops
+ * at any task that the samples miss, which puts that task into the first range.
  */
 function rangesToRead(log: CheckpointRow, random: () => number): readonly { from: number; to: number }[] {
   const size = stepSize(log, log.completionCursor);

@@ -30,7 +30,7 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   const { cursor } = run;
   const log = state.topics.get(topic)?.find(DELAYED_TIER);
   if (log === undefined) return null;
-  // An unconditional flush would cost one commit for each topic when many topics are due together.
+  // The read below must see the topic's unsent changes. Flushing for unchanged topics too would cost a commit for each.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
   // A read can always start at `wakeAt`. Starting at the cursor skips more tombstones, but would miss a new task with an
   // earlier due time.

@@ -14,17 +14,17 @@ import type { ServiceContext } from './service.ts';
 
 /** The number of topics, and of prefixes, in a row. */
 const RECORDED = 20;
-/** The share of its weight that a scope keeps from one interval to the next. */
+/** The factor by which the weight of a scope decays in each interval. */
 const DECAY = 0.9;
 /** The recorder waits this long after the end of an interval, because the clocks of the servers differ a little. */
 const LAG_MS = 500;
 
 export class HistoryRecorder {
   readonly #engine: Engine;
-  /** Only calls to the store use it. A queue that stops must not wait for a call to a dead peer. */
+  /** Wraps only the calls to the store. A stopping queue waits for these calls, and must not wait for a dead peer. */
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
-  /** The recorded scopes. A scope stays until a busier one needs its place, so a stuck topic keeps its chart. */
+  /** The recorded scopes. A scope stays until a busier one displaces it, so a stuck topic keeps its chart. */
   #scopes: readonly { readonly scope: string; readonly weight: number }[] = [];
   /** The start and the counts of the last recorded interval. */
   #last = { at: Number.NEGATIVE_INFINITY, counts: '' };
@@ -69,7 +69,7 @@ export class HistoryRecorder {
     }
   }
 
-  /** Goes on with the scopes that an earlier server has recorded within the last two hours. */
+  /** Restores the scopes that an earlier server has recorded within the last two hours. */
   async #restoreScopes(now: number): Promise<void> {
     const keys = [now, now - RINGS['7d'].stepMs].map((at) => keyOfStep('7d', at));
     const rows = await this.#run(() => this.#engine.store.read('history', keys));
@@ -86,12 +86,17 @@ export class HistoryRecorder {
   }
 }
 
-/** A failover is no fault of the recorder. The servers keep their intervals for a minute, so the next step catches up. */
+/**
+ * Ignores `not-owner` during a failover. The servers keep their intervals for a minute, so the next step catches up.
+ */
 function ignoreFailover(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;
 }
 
-/** Adds one interval to each ring. It skips a row that has the interval, because the former owner may have recorded it. */
+/**
+ * Adds one interval to each ring. It skips a row that already includes the interval, as the former owner may have
+ * recorded it.
+ */
 function addToRings({ state, owns }: Engine, intervalAt: number, samples: readonly Sample[]): void {
   if (!owns('history', {})) return;
   const until = intervalAt + INTERVAL_MS;

@@ -1,4 +1,4 @@
-/** The rescuer's checks of the two indexes. They need only checkpoints, so they load no topic that is sound. */
+/** The rescuer's checks of the two indexes. They need only checkpoints, so they load no healthy topic. */
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf } from '../parking/index-entries.ts';
@@ -6,7 +6,10 @@ import { withTopics } from '../parking/with-topics.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 import { isOverdue, type Suspect, type Symptom } from '../suspect.ts';
 
-/** Finds logs whose work the store alone could not find. @param suspects logs of shards that this server serves */
+/**
+ * Finds logs that the indexes lack, so that no server would find their work.
+ * @param suspects logs of shards that this server serves
+ */
 export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]): Promise<Symptom[]> {
   const { state, store, shards, timerReader, env } = engine;
   const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
@@ -20,8 +23,8 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
     return isActive(row) && (shards.loaded.has(shard) || isTimerLost || entryFault(row) !== null);
   };
   const rows = stored.filter((row) => row !== null);
-  // These entries are outdated through no fault of the server, so their correction does not count as a repair. Either the clock
-  // was ahead, or a server has stopped before all topics followed the setting `ordered` of their prefix.
+  // Outdated entries are no bug, so their correction does not count as a repair. Either the clock was ahead, or a
+  // server stopped while it was applying a prefix's new `ordered` setting to its topics.
   const isOutdated = (row: CheckpointRow): boolean =>
     areMarksAhead(row.trimMarks, env.now()) ||
     (entryFault(row) === null &&

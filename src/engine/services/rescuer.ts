@@ -17,7 +17,9 @@ import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';
 import type { ServiceContext } from './service.ts';
 
-/** The pause between the two examinations. After a jump of the clock, a timer needs up to a second to notice. */
+/**
+ * The pause between the two examinations. It exceeds the second that a timer may need to notice a jump of the clock.
+ */
 const CONFIRM_MS = 3_000;
 
 /** The services to which the rescuer hands overdue work. */
@@ -176,7 +178,7 @@ export class Rescuer {
   }
 }
 
-/** Whether this server serves the topic: it is neither evicted, nor quarantined, nor handed over to another server. */
+/** Whether this server serves the topic: it is not evicted, quarantined or handed over to another server. */
 const isServed = (topic: Topic): boolean => topic.group !== null && topic.damage === null && !topic.isHandedOver;
 
 /** A fingerprint that shows whether a topic has changed. Any change would have set its timers and woken waiting calls. */

@@ -83,8 +83,8 @@ export class ContentWriteAhead {
   }
 
   /**
-   * Whether another call's report on this task waits for a write of large content. The running call does not count: the lease
-   * reaper itself writes ahead when it turns a large task into a dead letter.
+   * Whether a worker's report on this task is waiting for a write of large content. The running call does not count,
+   * because the lease reaper itself writes ahead when it dead-letters a large task.
    */
   isReported({ uid }: TaskRow): boolean {
     for (const [call, { leased }] of this.#pending) if (call !== this.#deciding && leased.has(uid)) return true;

@@ -15,9 +15,12 @@ const MIB = 1024 * 1024;
 const MAX_TOPIC_BYTES = 10_000 * MIB;
 /** The size of the row cache. A small heap gets less. */
 export const MAX_CACHE_BYTES = 64 * MIB;
-/** The least budget for the state that cannot be evicted, however small the cache of topics is. */
+/** The minimum budget for state that cannot be evicted, however small the topic cache is. */
 const MIN_PINNED_BYTES = MIB / 4;
-/** The share of that budget for the settings of prefixes and for schedules. A pause or a purge may use the larger share. */
+/**
+ * The share of the topic budget that prefix settings and schedules may use. A pause or a purge may use the `urgent`
+ * share.
+ */
 const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
 /** Each API key has a quota for the settings of prefixes: 1,000 prefixes, or fewer if the budget is small. */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
@@ -56,7 +59,7 @@ export class MemoryBudget {
   /** Checks that more topics can have leases. @throws QueueError `busy` */
   checkRoomForLeases(): void {
     const { pinnedBytes, prefixes } = this.#residents;
-    // A topic also pins its prefixes, which can take several times as much.
+    // A topic also pins its prefixes, which can take several times the topic's own memory.
     const bytes = pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
     if (bytes < this.#limitBytes) return;
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);

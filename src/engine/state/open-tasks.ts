@@ -38,7 +38,10 @@ export class OpenTasks extends Deadlines {
     this.#deletions++;
   }
 
-  /** Makes the next commit store new ranges if the load has read many settled tasks. The topic may be evicted again soon. */
+  /**
+   * Makes the next commit store new `openRanges` if this load had to read many settled tasks. That speeds up the next
+   * load.
+   */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);
     if (read - this.size > KNOBS.openRangeGap) this.#deletions = Number.POSITIVE_INFINITY;

@@ -12,7 +12,10 @@ import { shardOf } from '../../core/message-keys.ts';
 import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings } from '../../core/settings.ts';
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
-/** The key of a marker row. Each change of a prefix raises that row's version too, so it is the sum of all other versions. */
+/**
+ * The key of a marker row. Each change of a prefix also raises the marker's version, which therefore equals the sum of
+ * the versions of all prefixes.
+ */
 export const PREFIXES_VERSION = { prefix: '' };
 
 /** The settings that were set on one topic or prefix. They override the inherited settings. */
@@ -195,7 +198,7 @@ export class Prefixes {
     return leased;
   }
 
-  /** The lanes of the active index that any shard of this server has used, as a bit set. */
+  /** The lanes of the active index (`storage/indexes.ts`) that this server's shards have ever used, as a bit set. */
   get lanes(): number {
     let lanes = 0;
     for (const root of this.#roots.values()) lanes |= root.lanes;

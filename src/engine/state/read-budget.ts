@@ -1,6 +1,7 @@
 /**
- * The read budget limits the bytes of large rows that calls have read from the store and still hold (Q10). It has one pool for
- * each kind of read. A call takes the pools in the order of this class, so two calls cannot wait for each other.
+ * The read budget limits the bytes of large rows that calls have read from the store and still hold (Q10). It has one
+ * pool for each kind of read. A call reserves the pools in the order of their declaration below, which prevents
+ * deadlocks.
  */
 import { Semaphore } from '../../core/semaphore.ts';
 import { STEP_BYTES } from './steps.ts';

@@ -26,8 +26,8 @@ export interface ResidentLimits {
 
 export interface EvictionEvents {
   /**
-   * Asks whether the store alone can find all work of a topic.
-   * @returns `soon`: it can after the next commit. `no`: the topic has work that is due now
+   * Asks whether a topic can be evicted, which needs correct index entries for all its work.
+   * @returns `soon`: after the next commit, which corrects the entries. `no`: the topic has work that is due now
    */
   mayEvict(topic: Topic): 'yes' | 'soon' | 'no';
   onEvicted(topic: Topic): void;
@@ -50,7 +50,9 @@ export class Residents {
     this.#on = on;
   }
 
-  /** The estimated memory of the topics that stay, and of their prefixes. It excludes cached rows. */
+  /**
+   * The estimated memory of the resident topics and their prefixes. It excludes cached rows and the group `leaving`.
+   */
   get bytes(): number {
     const { spare, used, pinned } = this.#groups;
     return spare.bytes + used.bytes + pinned.bytes + this.prefixes.bytes;
@@ -100,7 +102,7 @@ export class Residents {
     this.cache.evict();
   }
 
-  /** @param upTo the last commit whose topics may go */
+  /** Evicts the oldest topics of a group. @param upTo a topic stays if a later commit than this one changes it */
   #evictFrom({ order }: Group, upTo: number, isNeeded: () => boolean): void {
     for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(); topic = order.oldest) {
       const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic);

@@ -14,7 +14,10 @@ import { bytesOf, type CachedTable, type CacheEntry } from './cache-entry.ts';
 import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
-/** A pin prevents the eviction of rows that are loaded or written after it. It holds the write and commit counts at its start. */
+/**
+ * A pin prevents the eviction of rows that are loaded or written after the pin was taken. It records the cache's write
+ * and commit counts at that moment.
+ */
 export interface Pin {
   readonly writes: number;
   readonly commits: number;
@@ -102,8 +105,8 @@ export class RowCache {
       if (!isSameRow(stored, row)) changes.push({ table, before: stored, after: row } as Change);
       cached.stored = row;
       cached.isDirty = false;
-      // A read that began before this commit still returns the old row. The new sequence number makes that read's pin protect
-      // the new row.
+      // A read that began before this commit may still return the old row. Raising the sequence number puts the new row
+      // under that read's pin, so the old row cannot replace it.
       cached.sequence = this.#writes;
       if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
       else if (!cached.isEvicted) this.#order.push(cached);
@@ -113,8 +116,8 @@ export class RowCache {
   }
 
   /**
-   * Marks the rows that a rollback has restored as clean. The rollback wrote them in reverse order, which the next commit would
-   * otherwise keep.
+   * Marks the rows that a rollback has restored as clean. Otherwise they would stay in the dirty list in the rollback's
+   * reverse order, and the next commit would list its changes in that order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

@@ -138,8 +138,8 @@ export class State {
   // ── deciding ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * Applies a decision entirely or not at all. If the decision violates an invariant, quarantines that topic and runs the
-   * decision again. So a call on several topics still serves the sound ones.
+   * Applies a decision entirely or not at all. If the decision violates an invariant, quarantines that topic and runs
+   * the decision again. So a call on several topics still serves the healthy ones.
    * @throws the decision's own errors; QueueError `topic-damaged` if it changes a quarantined topic
    */
   attempt<A>(decide: () => A): A | CacheMiss {
@@ -206,7 +206,7 @@ export class State {
     cached.stored = stored;
   };
 
-  /** Returns the checkpoint of a log for writing, valid until the decision ends. The next commit stores it. */
+  /** Makes the checkpoint of a log writable until the decision ends. The next commit stores it. */
   edit(log: Log): CheckpointDraft {
     if (!log.isInDecision) {
       this.#touch(log.topic);
@@ -215,14 +215,14 @@ export class State {
     return log;
   }
 
-  /** Returns the longest prefix of a topic for changing the sums of all its prefixes, valid until the decision ends. */
+  /** Makes the sums of all prefixes of a topic writable until the decision ends. @returns the longest prefix */
   editPrefixes(topic: Topic): Pick<Prefix, 'add' | 'countCompleted'> {
     for (let prefix: Prefix | null = topic.prefix; prefix?.isInDecision === false; prefix = prefix.parent)
       this.#snapshot(prefix);
     return topic.prefix;
   }
 
-  /** Returns the columns that describe the indexes of a shard for writing, valid until the decision ends. */
+  /** Makes the index columns of a shard's root writable until the decision ends. */
   editRoot(root: Prefix): { lanes: number; timersFrom: number | null } {
     if (!root.isInDecision) this.#snapshot(root);
     return root;

@@ -83,7 +83,7 @@ export class Log {
     return isActive(this);
   }
 
-  /** Whether the log has ever had a task. A query or an aborted decision can leave a log that has not. */
+  /** Whether the log has ever had a task. A query or an aborted decision can create a log that never had one. */
   get isKnown(): boolean {
     return this.version > 0 || this.isActive;
   }
@@ -167,13 +167,16 @@ export class Topic {
   readonly leaseCalls: number;
   /** How many of its `weight` turns the topic has used in the current round. */
   readonly turnsTaken: number = 0;
-  /** The violated invariant for which the topic is quarantined. Null: the topic is sound. */
+  /** The violated invariant for which the topic is quarantined. Null: the topic is healthy. */
   damage: string | null = null;
   /** The topic's position among the ready topics. `ReadyTopics` owns this field. */
   rank = 0;
   /** The trees of `ReadyTopics` that contain the topic, as a bit set. */
   readyTrees = 0;
-  /** Whether the topic has ready tasks, but waits for the feeder instead of among the ready topics. `Scheduler` owns this field. */
+  /**
+   * Whether the topic has ready tasks, but is not among the ready topics, and waits for the feeder. `Scheduler` owns
+   * this field.
+   */
   isParked = false;
   /** The number of commits that have changed the topic since its load. */
   commits = 0;
@@ -183,7 +186,7 @@ export class Topic {
   group: ResidentGroup | null = null;
   older: Topic | null = null;
   newer: Topic | null = null;
-  /** The value of `estimatedBytes` that its group includes. */
+  /** The `estimatedBytes` that were added to the group's total when the topic joined it. */
   countedBytes = 0;
   /** The number of the last commit that may change the topic. */
   lastCommit = 0;
@@ -266,7 +269,7 @@ export class Topic {
     const known = this.find(tier);
     if (known !== undefined) return known;
     const log = new Log(this, tier, null);
-    // `push` would reserve room for sixteen more logs in each topic.
+    // Uses `concat`, because V8's `push` would reserve room for sixteen more logs in each topic.
     this.#logs = this.#logs.concat(log).sort((a, b) => a.tier - b.tier);
     return log;
   }

@@ -183,8 +183,8 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * Returns the `message` rows that point to a task. A task has a row under its message id until another task reuses that id. It
- * gets a row under its uid when that happens, or when it leaves the place in its `UID.PLACE` id.
+ * Returns the `message` rows that point to a task. A task has a row under its message id until another task reuses that
+ * id. It gets a row under its uid at that reuse, or when it moves away from the place that its `UID.PLACE` id names.
  */
 export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
   if (messageId === null && taskId === null) return [];
@@ -219,19 +219,19 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
   releaseHeld(state, task, now);
 }
 
-/** Gives the task that was held by an ended task its own due time. */
+/** Releases the debounced task, if any, that has waited for this task to end. */
 function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (ended.messageId === null) return;
   const message = state.get('message', { topic: ended.topic, key: messageIdKey(ended.messageId) });
   if (message?.heldBy === ended.uid) endHold(state, message, now);
 }
 
-/** Gives the held task of a message id its own due time. */
+/** Releases the held task of a message id: the task gets the due time that its enqueue asked for. */
 export function endHold(state: State, message: MessageRow, now: number): void {
   const topic = state.topic(message.topic);
   const held = message.settledAt === null ? resolvePointer(state, topic, message.key, message.uid) : null;
   state.put('message', message, changed(message, { heldBy: null, heldDueAt: null }));
-  // A purge cancels a task of an earlier era where it is.
+  // A held task of an earlier era stays where it is, because the purge will cancel it there.
   if (held === null || !isHeld(held) || held.era < topic.era) return;
   const dueAt = message.heldDueAt ?? now;
   move(state, held, dueAt > now ? { dueAt } : { tier: tierIn(topic, held.priority) }, {}, now);

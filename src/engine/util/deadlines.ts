@@ -12,8 +12,8 @@ export interface Recorder {
 export const UNRECORDED: Recorder = { record: () => {} };
 
 /**
- * The number of ids that `due` scans in about a millisecond. `due` pauses for the estimated duration of a scan before the next
- * one.
+ * The number of ids that `due` scans in about a millisecond. It delays `nextAt` by the estimated duration of a scan, so
+ * that scans cannot run back to back.
  */
 const IDS_PER_PAUSE_MS = 2_000;
 
