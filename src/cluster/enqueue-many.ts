@@ -1,4 +1,4 @@
-/** Takes the tasks of an `enqueueMany` call to the owners of their topics, with one call for each owner. */
+/** Splits an `enqueueMany` call by the owners of its topics, and sends each owner its part. */
 import { enqueueInParts } from '../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueResult, TopicTask } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
@@ -16,7 +16,7 @@ export function enqueueAtOwners(
     const owners = new Set(Array.isArray(tasks) ? tasks.map((task) => ownerOf(String(task?.topic))) : []);
     const [owner = members.name] = owners;
     if (owners.size <= 1) return router.named(owner, 'enqueueMany', [tasks, options]);
-    // Each part finds its owners again, so a part whose shard moves is repeated without the others.
+    // Each part looks up its owners again. So if a shard moves, only that part is retried.
     return enqueueInParts(tasks, options, ownerOf, (_owner, part, ofPart) =>
       enqueueAtOwners(router, part, ofPart).catch(unknownOutcome),
     );

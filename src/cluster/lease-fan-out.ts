@@ -36,11 +36,14 @@ export interface LeaseHere {
   release(leaseIds: readonly string[]): void;
 }
 
-/** A peer's report can be some hundred milliseconds late. So a call with a shorter wait asks all peers before it returns empty. */
+/**
+ * A watch can report a peer's new task some hundred milliseconds late. So a call with a shorter wait than this asks all
+ * peers before it returns empty.
+ */
 const TRUSTED_WAIT_MS = 1_000;
 /** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
 const FAN_OUT_SHARE = 0.25;
-/** The memory for the rotations of recent selections. */
+/** The memory budget of `#rotations`. */
 const ROTATION_BYTES = 4 * 1024 * 1024;
 /** The `Source.name` of the local server. */
 const HERE = '';
@@ -65,7 +68,10 @@ export class Leasing {
   readonly #selections: Selections;
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
-  /** The source that each selection asks first. With one counter for all, two alternating selections would each keep theirs. */
+  /**
+   * For each selection, the index of the source to ask first. With one shared counter, two alternating selections could
+   * each begin at the same source every time.
+   */
   readonly #rotations = new LRUCache<string, number>({
     maxSize: ROTATION_BYTES,
     sizeCalculation: (_, key) => 100 + key.length,
@@ -91,7 +97,8 @@ export class Leasing {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // With a single owner, a watch saves little. It could delay other workers, by taking the owner's first report of a task.
+      // Keeps the watches only if there are several owners. With a single owner, a watch saves little, and could delay
+      // other workers by consuming the owner's first report of a task.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request.topics)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -162,7 +169,8 @@ export class Leasing {
     const env = this.#env;
     const { max = 1 } = request;
     const had = round.tasks.length;
-    // Estimates how many more tasks fit into the answer from the average size so far, so that few must be released.
+    // Estimates from the average task size so far how many more tasks fit into the answer. So few tasks must be
+    // released.
     const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
     if (room <= 0) return true;
     const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {
@@ -177,7 +185,7 @@ export class Leasing {
       return true;
     }
     if (tasks.length === 0) return false;
-    // One server's answer is within ANSWER_BYTES already. If it fills the call, measuring it would only cost time.
+    // One server's answer is already within `ANSWER_BYTES`. If it fills the call, its size need not be computed.
     if (had === 0 && tasks.length >= max) {
       round.tasks.push(...tasks);
       return true;
@@ -221,7 +229,9 @@ export class Leasing {
 
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
-/** Returns no source if the peer reports no task. Otherwise it returns a source whose answers also reach the watch. */
+/**
+ * Omits a source whose watch reports no ready task. Otherwise wraps the source, so that its answers update the watch.
+ */
 function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
   if (watch.isQuiet) return [];
   const lease: Source['lease'] = async (request) => {

@@ -1,4 +1,4 @@
-/** Watches leases on all of their owners, and answers as soon as one owner does. */
+/** Sends a `watchLeases` call to the owners of all its leases, and answers as soon as one owner does. */
 import type { FullArgs, Output } from '../api/operations/index.ts';
 import { checkLeaseIds } from '../api/validate.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';

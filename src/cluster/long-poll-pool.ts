@@ -6,7 +6,7 @@
  */
 import { Client, type Dispatcher } from 'undici';
 
-/** The maximum number of connections that stay for later calls. */
+/** The maximum number of idle connections. */
 const MAX_IDLE = 256;
 
 export class LongPollPool {

@@ -25,14 +25,14 @@ export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
 export interface PeerRequest {
   readonly peer: Peer & { readonly address: string };
   readonly method: string;
-  /** The method whose connections the request uses. */
+  /** The name of the connection pool. Each method has its own. */
   readonly pool: string;
   readonly body: Uint8Array;
   readonly signal: AbortSignal;
 }
 
 export interface PeerResponse {
-  /** An HTTP status. With any but 200, the body is a problem in JSON. */
+  /** An HTTP status. Unless it is 200, the body is an error in JSON. */
   readonly status: number;
   readonly body: Uint8Array;
 }
@@ -104,7 +104,7 @@ export class Peers {
   }
 }
 
-/** The reason of each abort. A shared one saves a stack trace for each long poll that ends. */
+/** The shared reason of all aborts. The default reason would capture a stack trace for each long poll that ends. */
 const ABORTED = new Error('the call has ended');
 
 interface Problem {

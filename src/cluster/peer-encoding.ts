@@ -9,7 +9,10 @@
 /** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
 
-/** The decoder for each type that JSON cannot hold. Most invalid types come back empty, because the owner refuses them anyway. */
+/**
+ * The decoder for each type that JSON cannot hold. Most invalid types decode to an empty value, because the owner
+ * refuses them anyway.
+ */
 const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Uint8Array: (text) => new Uint8Array(Buffer.from(text, 'base64')),
   Undefined: () => undefined,

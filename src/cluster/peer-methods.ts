@@ -42,7 +42,7 @@ export const PEER_METHODS: Readonly<Record<Method, Traits>> = {
 
 export const isPeerMethod = (name: string): name is Method => Object.hasOwn(PEER_METHODS, name);
 
-/** Whether a server may repeat a call that its peer may have carried out already. */
+/** Whether a call is safe to retry although the peer may already have executed it. */
 export function isRepeatable(method: Method, args: readonly unknown[]): boolean {
   const { repeatable = true } = PEER_METHODS[method];
   return typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));

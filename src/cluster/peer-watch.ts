@@ -1,8 +1,8 @@
 /**
- * A watch is a long poll at one peer for one selection of topics and priorities. The peer answers when it has ready tasks. So a
- * pending watch is the peer's report that it has none, and lease calls need not ask it.
+ * A watch is a long poll at one peer for one selection of topics and priorities. The peer answers when it has ready
+ * tasks. So a pending watch is the peer's report that it has none, and lease calls need not ask it.
  *
- *     idle ──a call waits, or the peer has given all that it had──▶ pending ──the peer answers, or fails──▶ idle
+ *     idle ──a call waits, or the reported tasks are leased──▶ pending ──the peer answers, or fails──▶ idle
  *
  * All calls with the same selection share the watch. See docs/adr/0019-a-lease-asks-few-servers.md.
  */
@@ -15,7 +15,7 @@ import { retryMs } from './triggered-job.ts';
 
 /** The pause before the next long poll, if calls still wait after an early answer. */
 const REPOLL_MS = 250;
-/** The maximum number of selections that no call uses. Each keeps a connection to each peer. */
+/** The maximum number of idle selections whose watches stay open. Each keeps a connection to each peer. */
 export const IDLE_SELECTIONS = 16;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
@@ -37,7 +37,9 @@ export class Watch {
   readonly #closing = new AbortController();
   /** When the pending long poll began, by the monotonic clock. Null: the watch is idle. */
   #askedAt: number | null = null;
-  /** The tasks that the peer has reported, and that no call of this server has leased. */
+  /**
+   * The number of tasks that the peer has reported, minus those that this server has leased since. Infinity: unknown.
+   */
   #reported = Number.POSITIVE_INFINITY;
   #failures = 0;
   #cancelRepoll = (): void => {};
@@ -48,7 +50,10 @@ export class Watch {
     this.peer = peer;
   }
 
-  /** Whether the peer reports no ready task. An overdue long poll reports nothing, because its connection may be dead. */
+  /**
+   * Whether a pending long poll shows that the peer has no ready task. An overdue one does not, because its connection
+   * may be dead.
+   */
   get isQuiet(): boolean {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < KNOBS.peerPollMs + PEER_TIMEOUT_MS;
   }
@@ -60,7 +65,10 @@ export class Watch {
     return () => this.#wakes.delete(wake);
   }
 
-  /** Notes the number of tasks that the peer has given to a call. If it has probably none left, the next long poll begins. */
+  /**
+   * Counts the tasks that a call has leased from the peer. If the peer probably has none left, the next long poll
+   * begins.
+   */
   noteLeased(tasks: number): void {
     this.#reported -= tasks;
     if (tasks === 0 || this.#reported <= 0) void this.#poll();
@@ -141,7 +149,7 @@ export class Selection {
   }
 }
 
-/** The selections of running calls, and those of the latest calls that have ended. */
+/** The selections of running calls, and the most recently used idle ones. */
 export class Selections {
   readonly #env: Env;
   readonly #all = new Map<string, Selection>();
@@ -167,7 +175,7 @@ export class Selections {
     return selection;
   }
 
-  /** @param isKept whether the watches go on after the last call, for the worker's next one */
+  /** Unregisters a call. @param isKept whether the watches stay open after the last call, for the worker's next call */
   leave(selection: Selection, isKept: boolean): void {
     selection.usedAt = this.#env.monotonic();
     if (--selection.calls > 0) return;

@@ -57,8 +57,8 @@ export function prefixCalls(router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // The servers answer at different times, so a task may end on one after enqueuing a new task on another. Two reads detect
-      // that, because `done` rises between them.
+      // The servers answer at different times. A task may enqueue a successor on a server that has already answered,
+      // and then end. Two reads detect that, because `done` rises between them.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return isEmpty(first) && isEmpty(second) && first.done === second.done;
     },

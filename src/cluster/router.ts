@@ -28,7 +28,7 @@ const OWNER_MS = 30_000;
 const ANSWER_MS = 30_000;
 /** The time-out of a bulk call to a peer. A cut link or a dead peer ends it earlier. */
 const BULK_MS = 3_600_000;
-/** How often a server tries to tell a peer that it has abandoned a lease call. */
+/** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
 
 /** One server's answer to a call that goes to all owners. It covers all topics that the server owns. */
@@ -170,7 +170,7 @@ export class Router {
       this.#send(peer, isShare ? 'share' : method, isShare ? [method, ...args] : args, timeoutMs, signal, method);
     if (waits === undefined) return send(args);
     const { signal, ...options } = args.at(-1) as { readonly signal?: AbortSignal };
-    // An aborted wait answers with the current state, as it does on the owner itself.
+    // If the signal is already aborted, asks for the current state without waiting. A local call behaves the same way.
     return signal?.aborted ? send(args.with(-1, { ...options, [waits]: 0 })) : send(args.with(-1, options), signal);
   }
 
@@ -206,7 +206,7 @@ export class Router {
     const owners = new Set(all.filter((owner) => owner !== null));
     const others = [...owners].filter(({ name }) => name !== members.name && !members.detector.isSuspect(name));
     return {
-      // Without any other owner, the local engine validates the call and lets it wait.
+      // If no peer is a source, the local engine is: it validates the call, and lets it wait.
       isHere: owners.size > others.length || others.length === 0,
       others: others.map((owner) => ({
         name: owner.name,

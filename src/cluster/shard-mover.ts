@@ -96,7 +96,10 @@ export class ShardMover {
     }
   }
 
-  /** Gives released shards to a server. Retries until the shard table names it, because until then no server serves them. */
+  /**
+   * Gives released shards to a server. Retries until the shard table names the recipient, because no server serves them
+   * until then.
+   */
   async #give(released: readonly Shard[], recipient: string): Promise<void> {
     const { store, env } = this.#context;
     for (let failures = 1; !this.#isStopped; failures++) {

@@ -12,7 +12,7 @@ export interface Plan {
 }
 
 /**
- * Deals ownerless shards out round-robin. When all shards have an owner, a server with more than an even share gives
+ * Assigns ownerless shards round-robin. When all shards have an owner, a server with more than an even share gives
  * shards to the servers with the fewest.
  * @param alive the live servers, including this one
  */

@@ -1,4 +1,4 @@
-/** Retries of the cluster's background work. */
+/** Retries with back-off for the cluster's background work. */
 import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';
 
