@@ -1,7 +1,8 @@
 import { nextTurn, type Runtime } from '../../core/runtime.ts';
 
 /**
- * Combines the calls of one turn of the event loop into one request. A node spends more on a request than on its rows.
+ * Combines the calls of one turn of the event loop into one request, because a request costs a node more than its rows
+ * do.
  * @param maxWeight the limit for one request. A call weighs 1, unless it passes a weight
  */
 export function batched<T, R>(

@@ -46,7 +46,10 @@ export class TokenRangeWalk implements CheckpointWalk {
     });
   }
 
-  /** Whether all buffered states of a checkpoint have these index entries. Otherwise a write to an index is pending. */
+  /**
+   * Whether no write to an index is pending for a checkpoint. That holds if all its buffered states have the same index
+   * entries.
+   */
   #isWritten(row: CheckpointRow): boolean {
     const entry = this.#buffer.entry('checkpoint', row);
     const states = entry === undefined ? [] : [entry.written, entry.durable, entry.latest];

@@ -1,9 +1,9 @@
 /**
- * A chunk deletion removes large content that no row refers to any more. Without it, each read of a task would fetch all earlier
- * values of its payload and progress.
+ * A chunk deletion removes large content that no row refers to any more. Without it, each read of a task would fetch
+ * all earlier values of its payload and progress.
  *
- * The write-behind skips the states of a row that last less than its delay. Their chunks are in the tables already, so it
- * must not skip these deletions.
+ * The write-behind never writes a row state that is replaced within its delay. But the chunks of such a state are
+ * already in the tables, so their deletions must still be written.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Task } from '../tables.ts';
@@ -16,7 +16,8 @@ export function chunkDeletions(entry: Entry, after: Row | null, time: number): r
   const { table, key, durable, chunks } = entry;
   if (!hasParts(table) || (durable === null && chunks.length === 0)) return [];
   const [old, task] = [durable as Task | null, after as Task | null];
-  // A row that was read from the tables does not say whether its content lies in chunks.
+  // A row that was read from the tables does not say whether its content is in chunks. So any content of this size may
+  // be.
   const leastBytes = Math.min(KNOBS.largeBytes, KNOBS.largeInLargeRecordBytes, KNOBS.writeAheadBytes);
   const replaced = CONTENTS.filter(
     (column) => (old?.[column]?.length ?? 0) >= leastBytes && old![column] !== task?.[column],
@@ -27,7 +28,7 @@ export function chunkDeletions(entry: Entry, after: Row | null, time: number): r
       : [{ kind: 'gone', table, cells: keyOf(table, key), time: time - 1 }];
   }
   return replaced.map((column) => {
-    // The timestamp spares the chunks of the new value, and all later ones.
+    // The deletion is timestamped just before the chunks of the new value, so those and all later chunks survive it.
     const sparedFrom = chunksOf(entry, column, task[column])?.time ?? time;
     return { kind: 'replaced', table, cells: { ...keyOf(table, key), column }, time: sparedFrom - 1 };
   });

@@ -1,9 +1,9 @@
 /**
- * A conditional write changes one partition only if some cells have the expected values. Cassandra calls it a lightweight
- * transaction.
+ * A conditional write changes one partition only if some cells have the expected values. Cassandra calls it a
+ * lightweight transaction.
  *
- * After a time-out, the outcome is unknown: the database may still apply the write. Repeating the identical write settles
- * it. If the database refuses the repetition, a serial read tells whether the first attempt was applied.
+ * After a time-out, the outcome is unknown: the database may still apply the write. Repeating the identical write
+ * resolves that. If the database refuses the repetition, a serial read tells whether the first attempt was applied.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { pause } from '../../core/runtime.ts';

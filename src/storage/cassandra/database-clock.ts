@@ -1,11 +1,13 @@
 /**
- * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore differ.
+ * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore
+ * differ.
  *
  * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node has no effect. Between
  * measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
- * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides, as in
- * Cristian's algorithm. The server changes its offset only as far as those bounds require, and a slow answer moves nothing.
+ * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides,
+ * as in Cristian's algorithm. The server changes its offset only as far as those bounds require. So a slow answer,
+ * whose bounds are wide, changes nothing.
  *
  *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
@@ -58,7 +60,7 @@ export class DatabaseClock {
 
   /** Measures now, and then every few seconds until `stop`. @throws the error of the first measurements */
   async start(): Promise<void> {
-    // One slow answer would leave the first offset seconds too low.
+    // Measures several times, because a single slow answer would leave the first offset seconds too low.
     for (let count = 0; count <= AGREEING; count++) await this.measure();
     this.#schedule();
   }
@@ -71,7 +73,8 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) return;
-    // Without an offset yet, each reading gives its lower bound. A clock that is behind can catch up, but it cannot go back.
+    // Without an offset yet, each reading contributes its lower bound. That errs on the safe side: the clock can catch
+    // up, but cannot go back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

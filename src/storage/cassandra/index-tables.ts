@@ -1,12 +1,14 @@
 /**
- * The index tables hold the active index and the timer index (`../indexes.ts`) on Cassandra. Their rows are written from the
- * journal record that holds the checkpoint, with the same timestamp.
+ * The index tables hold the active index and the timer index (`../indexes.ts`) on Cassandra. Their rows are written
+ * from the journal record that holds the checkpoint, with the same timestamp.
  *
- * The table `wake` is read like a queue, so single deletions would pile up at its front. Its rows are never deleted one by one.
- * A partition holds one hour of a shard, and is dropped when the shard's `timersFrom` has passed it.
+ * The table `wake` is read like a queue, so the tombstones of single deletions would pile up at its front. Its rows are
+ * therefore never deleted one by one. A partition holds one hour of a shard, and is dropped when the shard's
+ * `timersFrom` has passed it.
  *
- * The table `active` does have single deletions. A read passes their tombstones until a compaction removes them, and its limit
- * counts only live rows. So some deleted entries leave a *marker*, a live row that expires. It bounds the work of one read.
+ * The table `active` does have single deletions. A read passes their tombstones until a compaction removes them, and
+ * its limit counts only live rows. So some deleted entries leave a *marker*, a live row that expires. It bounds the
+ * work of one read.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, shardOf } from '../../core/message-keys.ts';
@@ -72,7 +74,8 @@ export class IndexTables {
     const query = { table: ACTIVE, key: { shard, lane }, from: [from], isInclusive: true, limit };
     const rows = await this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] });
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // A marker may have cut off the live entry of another log of its topic.
+    // A full page that ends with a marker may have cut off a live entry of the same topic in another tier. So that
+    // topic is returned too.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
@@ -86,7 +89,9 @@ export class IndexTables {
     return { entries, next: next ?? { timerAt: (period + 1) * KNOBS.timerPeriodMs, topic: '' } };
   }
 
-  /** Returns the checkpoints of which an entry is missing. It reads one partition of `active` after the other. */
+  /**
+   * Returns the checkpoints whose entry is missing from an index. It reads the partitions of `active` one at a time.
+   */
   async missing(logs: readonly CheckpointRow[]): Promise<readonly CheckpointRow[]> {
     const missing: CheckpointRow[] = [];
     const listed = logs.filter(({ lane }) => lane !== null);

@@ -20,7 +20,10 @@ import { JOURNAL } from './wide-tables.ts';
 
 const HEADER = -1;
 
-/** Updates the header of a journal. Conditions name only the header, because Cassandra reads each row of a condition whole. */
+/**
+ * Updates the header of a journal. Conditions refer only to the header, because Cassandra reads each row in a condition
+ * in full.
+ */
 const updateHeader = (server: string, cells: Cells, expect: Cells): ConditionalMutation => ({
   kind: 'put',
   table: JOURNAL,

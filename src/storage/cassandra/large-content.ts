@@ -1,10 +1,10 @@
 /**
- * Large content is a payload, result or progress that bypasses the journal. The store writes it to the tables in chunks, and the
- * journal record holds only their name. So Cassandra stores the content once, and records stay small.
+ * Large content is a payload, result or progress that bypasses the journal. The store writes it to the tables in
+ * chunks, and the journal record holds only their name. So Cassandra stores the content once, and records stay small.
  *
  * The chunks are stored under their task's key. They are deleted with the task, or when their column gets a new value
- * (`chunk-deletions.ts`). Chunks that were written ahead are also deleted if no commit uses them. Only a crash or a refused
- * commit can leave unread chunks behind.
+ * (`chunk-deletions.ts`). Chunks that were written ahead are also deleted if no commit uses them. Only a crash or a
+ * refused commit can leave orphaned chunks behind.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
@@ -21,7 +21,7 @@ interface Ahead {
   readonly content: Content;
   /** Null: the write has not finished. */
   chunks: Chunks | null;
-  /** Whether a row has taken over the chunks. */
+  /** Whether a row refers to the chunks. */
   isUsed: boolean;
   /** Runs when the entry leaves the cache. */
   dispose(): void;
@@ -60,8 +60,8 @@ export class LargeContent {
   }
 
   /**
-   * Returns a write for each new value of at least `bytes` that these commits leave behind. Until its write has succeeded, a
-   * value is part of the journal record.
+   * Returns a write for each new value of at least `bytes` in the final row states of these commits. A value stays in
+   * the journal record unless its write succeeds.
    */
   writesOf(commits: readonly PendingCommit[], bytes: number, time: number): readonly ChunkWrite[] {
     const states = new Map<Entry, Row | null>();
@@ -108,7 +108,10 @@ export class LargeContent {
     ahead.chunks = await written;
   }
 
-  /** Takes the chunks that were written ahead for the new value of a column. Those of another value are dropped. */
+  /**
+   * Claims the chunks that were written ahead for the new value of a column. Chunks that hold a different value are
+   * deleted.
+   */
   #takeAhead({ table, key }: Entry, column: ContentColumn, content: Content | null): Chunks | null {
     const cell = this.#ahead.size === 0 ? '' : cellOf(table, key, column);
     const ahead = this.#ahead.get(cell);

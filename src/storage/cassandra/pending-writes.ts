@@ -31,7 +31,10 @@ export interface Entry {
   time: number;
   /** The number of the last commit that changes the row. */
   lastCommit: number;
-  /** The sequence number of the last read that began before `written` reached the tables. That read may see an older state. */
+  /**
+   * The sequence number of the last read that began before `written` reached the tables. The entry stays until that
+   * read has ended, because the read may fetch an older state.
+   */
   missedBy: number;
   /** The estimated size of the unwritten changes. */
   bytes: number;
@@ -54,7 +57,7 @@ export interface Partition {
   readonly name: string;
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
-  /** Durable deletions of chunks that no write has begun, by the row or column that they delete. */
+  /** Durable chunk deletions that are not yet being written, by the row or column that they delete. */
   readonly chunkDeletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
   writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
@@ -91,7 +94,8 @@ function cellsOf(entry: Entry, before: Row | null, after: Row): Cells {
   const named: Record<string, unknown> = {};
   for (const { column } of entry.chunks) {
     const chunks = chunksOf(entry, column, (after as Task)[column]);
-    // An unchanged value is named again: it may have been replaced and restored, and then it has new chunks.
+    // The reference is written even for an unchanged value. The value may have been replaced and restored, and then it
+    // has new chunks.
     if (chunks !== undefined) named[column] = `@${chunks.name}`;
   }
   return difference(entry.table, before, { ...after, ...named });
@@ -121,7 +125,10 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
 /** The key of a deletion in `Partition.chunkDeletions`. */
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
-/** What remains of a written row after the pending deletions of its chunks. A value that has come back must be written again. */
+/**
+ * The written state of a row, minus the columns whose chunks are about to be deleted. So a value that was replaced and
+ * restored is written again.
+ */
 function afterDeletions(
   { partition: { chunkDeletions }, table, key, durable }: Entry,
   written: Row | null,

@@ -1,12 +1,12 @@
 /**
- * A group commit puts all waiting commits into one record of the journal. A conditional write is slow, so sharing it is what
- * makes the store fast.
+ * A group commit puts all waiting commits into one record of the journal. A conditional write is slow, so sharing it is
+ * what makes the store fast.
  *
- * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may build on
- * them. The row buffer then rolls back to its durable state.
+ * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may
+ * build on them. The row buffer then rolls back to its durable state.
  *
- * A record also holds what the tables have failed to take: large content, and the rows of the record that it overwrites. If
- * that makes it too large for Cassandra, it waits until the tables have taken enough.
+ * A record also carries data whose writes to the tables have failed: large content, and the rows of the record that it
+ * overwrites. If that makes the record too large for Cassandra, it waits until enough of those writes have succeeded.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -20,10 +20,13 @@ import type { RowBuffer } from './row-buffer.ts';
 
 /** The maximum size of a journal record. Cassandra accepts at most 16 MiB in one write, including overhead. */
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
-/** How long a record that is too large waits for the tables, before its commits fail. */
+/** How long an oversized record waits for writes to the tables, before its commits fail. */
 const TABLES_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
-/** The event-loop turns to wait between records: one for a worker's next lease call, one for its commit, and a yield for each. */
+/**
+ * The event-loop turns to wait between records. A worker that was just answered needs one for its next lease call, one
+ * for that call's commit, and a yield for each.
+ */
 const TURNS_BETWEEN_RECORDS = 4;
 
 interface Waiter {

@@ -11,12 +11,15 @@ import type { Cells, Value } from './wide-column.ts';
 /** The write's timestamp, in microseconds since 1970 (`Journal.nextTime`). */
 type Timed = { readonly time: number };
 
-/** `gone` deletes a row with its chunks. `replaced` deletes the chunks of one column, which the cell `column` names. */
+/** `gone` deletes a row with its chunks. `replaced` deletes only the chunks of the column that `cells.column` names. */
 export type Deletion = { readonly kind: 'gone' | 'replaced'; readonly table: Table; readonly cells: Cells } & Timed;
 
 const INDEX_KINDS = ['listed', 'unlisted', 'timer', 'passed'] as const;
 
-/** A change of an index table (`index-tables.ts`). The table and the key in the cells are those of the row that causes it. */
+/**
+ * A write to an index table (`index-tables.ts`). `table` and the key in `cells` identify the row whose change caused
+ * it.
+ */
 export type IndexWrite = {
   readonly kind: (typeof INDEX_KINDS)[number];
   readonly table: 'checkpoint' | 'prefixCount';

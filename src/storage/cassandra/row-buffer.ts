@@ -117,7 +117,7 @@ export class RowBuffer {
 
   /**
    * Drafts one record from several commits, with only the final state of each row.
-   * @param time the timestamp of the changes. Deletions get `time - 1`, so they spare new rows of the same record
+   * @param time the timestamp of the changes. Deletions get `time - 1`, so new rows of the same record survive them
    * @param overwritten the number of the record that the new one overwrites
    */
   draft(commits: readonly PendingCommit[], time: number, overwritten: number): Draft {

@@ -47,7 +47,10 @@ export interface View {
 
 /** The only partition key of the tables `shard` and `server`. With one partition, a single batch can move several shards. */
 const PART = 'all';
-/** The key of a marker row, which names the last change of the table. It is the first row, so no other row of a read is older. */
+/**
+ * The key of a marker row, which records the last change of the table. It sorts first, so the other rows of a read are
+ * at least as new.
+ */
 const MARKER = { part: PART, shard: -1 };
 const COLUMNS = ['shard', 'owner', 'since'];
 /**
@@ -199,7 +202,9 @@ export class ShardTable {
     return (await writeIf(this.#keyspace, mutations, wasApplied)) ? since : null;
   }
 
-  /** Each server polls the table, which grows with the shards. So it reads the marker first. */
+  /**
+   * Reads the whole table only if the marker has changed. Each server polls the table, which is large with many shards.
+   */
   async #readIfChanged(): Promise<readonly Shard[]> {
     const known = this.#known;
     if (known === null) return this.#read();

@@ -46,7 +46,7 @@ export class CassandraStore implements AuditableStore {
   readonly shards: number;
   readonly segmentSize = KNOBS.segmentSize;
   readonly file = null;
-  /** Each segment is one deletion in the journal's record, and a record has a size limit. */
+  /** A trim is bounded, because each segment adds a deletion to the journal record, and a record has a size limit. */
   readonly trimRows = 20 * KNOBS.segmentSize;
   readonly largeBytes = Number.POSITIVE_INFINITY;
   readonly shardTable: ShardTable;

@@ -143,7 +143,10 @@ function readKeysOf(table: Table, keys: readonly object[]): readonly RowsQuery['
 
 const isPlaceholder = ({ version }: Cells): boolean => version === 0;
 
-/** Whether a table lies in the wide table `checkpoint`. Its partitions have at most 13 rows, so reads fetch them whole. */
+/**
+ * Whether a table is stored in the wide table `checkpoint`. Its partitions have at most 13 rows, so reads fetch them
+ * whole.
+ */
 const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 
 /** Converts cells to engine rows. It drops placeholders of deleted rows, and replaces each `@NAME` with its joined chunks. */

@@ -143,7 +143,7 @@ export class TableWriter {
 
 const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
 
-/** The range of the parts that begin with a name and a slash. In the order of text, «0» follows «/». */
+/** The range of all parts that begin with `NAME/`. It ends at `NAME0`, because `0` follows `/` in ASCII. */
 const partsOf = (name: string) => ({ from: `${name}/`, to: `${name}0` });
 
 const placeholder = (table: Table, key: Cells, time: number): Mutation => ({

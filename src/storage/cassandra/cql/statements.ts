@@ -14,7 +14,10 @@ import type {
 } from '../wide-column.ts';
 import type { Row, Statement } from './client.ts';
 
-/** The tokens of Murmur3Partitioner are signed 64-bit numbers. No partition has the lowest one. */
+/**
+ * The tokens of Murmur3Partitioner are signed 64-bit numbers. No partition has the lowest token, so a range may exclude
+ * it.
+ */
 const LOWEST_TOKEN = -(2n ** 63n);
 const TOKENS = 2n ** 64n - 1n;
 
@@ -31,7 +34,7 @@ const equal = (columns: readonly string[], by: string): string => columns.map((n
 
 const allColumns = ({ columns }: WideTable): readonly string[] => columns.map(([name]) => name);
 const keyColumns = ({ partition, clustering }: WideTable): readonly string[] => [...partition, ...clustering];
-/** The key columns that a key has, in the order of the primary key. */
+/** The key columns that are present in `key`, in the order of the primary key. */
 const givenIn = (table: WideTable, key: object): readonly string[] => keyColumns(table).filter((name) => name in key);
 const valuesOf = (columns: readonly string[], cells: RowsQuery['key']) => columns.map((name) => cells[name]);
 
