@@ -18,9 +18,14 @@ const CALLS = ['enqueue', 'ready', 'lease', 'settle'];
 export interface FanOut {
   /** The mean number of calls for a task, if one worker waits at each server. */
   readonly everywhere: number;
-  /** The same, if workers wait at only two servers. Most tasks then go to another server's worker. */
+  /**
+   * The same, if workers wait at only two servers. Most tasks then go to a worker at another server than their owner.
+   */
   readonly atTwo: number;
-  /** The time from an enqueue to the only waiting worker, while all other servers keep a watch for a busy worker. */
+  /**
+   * The time from an enqueue to the only waiting worker. All other servers still have a watch open, but their workers
+   * are busy.
+   */
   readonly pastBusyMs: number;
 }
 
@@ -54,7 +59,7 @@ async function measure(loop: EventLoop, servers: Servers, count: number): Promis
       .flatMap(({ queue }) => CALLS.map((name) => queue.measures().peerCalls.get(name)?.seconds.count ?? 0))
       .reduce((sum, calls) => sum + calls);
 
-  /** The tasks come within one long poll, so no watch times out meanwhile. */
+  /** Measures the calls for each task. All tasks are enqueued within one long poll, so no watch times out meanwhile. */
   const callsForTask = async (prefix: string, withWorkers: readonly Running[]): Promise<number> => {
     let onAcked = (): void => {};
     const work = async (server: Running): Promise<void> => {

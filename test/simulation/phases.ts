@@ -11,13 +11,16 @@ import type { Random } from './random.ts';
 import type { Deployment } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
-/** Each task is delivered within this time. It exceeds each delay, lease and back-off, and the grace after a failover. */
+/**
+ * The drain ends after this long without a task. It exceeds each delay, lease and back-off, and the lease grace after a
+ * failover.
+ */
 const DRAIN_IDLE_MS = 15_000;
-/** The drain ends after this long without a task if the tables show no unsettled task. */
+/** The drain ends after only this long without a task, if the tables show no unsettled task. */
 const DRAIN_SETTLED_MS = 1_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
-/** Longer than any lease without an extension. */
+/** The mean extra wait with a squatter. It is longer than any lease without an extension. */
 const SQUATTED_MS = 3_000;
 /** A pause that is long enough for a failover. */
 const LONG_PAUSE_MS = 12_000;
@@ -51,7 +54,7 @@ export class Phases {
     const inspector = this.#client('inspector');
     const administrator = new Administrator('administrator', this.#random.fork(), this.#world);
     await servers.start(scenario.servers);
-    // The rules for calm runs expect leases to run out on time.
+    // Waits out the lease grace, because the rules for calm runs expect leases to run out on time.
     if (scenario.store === 'cassandra' && scenario.profile === 'calm') await loop.sleep(LEASE_GRACE_MS);
     for (const { name, patch } of scenario.topics) await inspector.configureWithRetry(name, patch);
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
@@ -97,7 +100,8 @@ export class Phases {
     this.quietFrom = loop.now;
     await this.#drain();
     if (this.#random.chance(0.3)) {
-      // Crash a server to expose state that was correct only in memory. Do it before the reads, which could repair some.
+      // Crash a server to expose state that was correct only in memory. Do it before the final reads, which could
+      // repair that state.
       servers.pick(this.#random)?.process.exit('kill');
       await servers.untilHealthy();
       await this.#drain();
@@ -176,7 +180,7 @@ export class Phases {
     this.#faults.count('pause');
     // A server that locks its store cannot be replaced while it is paused.
     const isShared = scenario.store === 'cassandra';
-    // A zombie is presumed dead and replaced. It then resumes its work for a while.
+    // A zombie is a paused server that is presumed dead and replaced. It then resumes, and keeps working for a while.
     const isZombie = isShared && scenario.profile !== 'pauses' && random.chance(0.5);
     process.pause();
     if (isZombie) {
@@ -191,7 +195,7 @@ export class Phases {
     process.exit('kill');
   }
 
-  /** Checks that no worker sleeps beside a ready task: some workers wait, and then each of them can get one task. */
+  /** Checks that no wake-up is lost: several workers wait, one task is enqueued for each, and each must get a task. */
   async #checkWakeUps(): Promise<void> {
     const { servers, loop, scenario } = this.#world;
     const random = this.#random;
@@ -233,7 +237,7 @@ export class Phases {
     const { servers, loop } = this.#world;
     const { process } = servers.running[0]!;
     process.jump(DAY_MS);
-    // The server believes a jump after ten seconds.
+    // The server's clock accepts a jump only after it has lasted ten seconds.
     for (let second = 0; second <= 11; second++) await loop.sleep(1_000).then(process.environment.now);
     await this.#checkWakeUps();
     process.exit('kill');

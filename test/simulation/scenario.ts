@@ -168,7 +168,7 @@ export function drawScenario(
   const drawnProfile = random.weighted<Profile>(Object.fromEntries(weights));
   const profile = only.profile ?? drawnProfile;
   const all = profile === 'all' || profile === 'schedules';
-  // Clock faults blunt the checks of times, so half of the runs with all faults have none.
+  // Clock faults weaken the checks on timing, so half of the runs with all faults leave them out.
   const hasClocks = random.chance(0.5);
   const has = (name: Profile): boolean => profile === name || (all && (name !== 'clocks' || hasClocks));
   const hours = profile === 'hours';
@@ -214,7 +214,8 @@ export function drawScenario(
     squatEveryMs: hours && !isShared ? 2_000 : 300,
     tasks: isShared ? random.int(60, 200) : random.int(100, 300),
     delayed: random.pick([0.14, 0.14, 0.5]),
-    // A failover takes seconds, so the load on several servers lasts longer. Their hours pass while all are frozen.
+    // A failover takes seconds, so the load on several servers must last longer. In their profile `hours`, time passes
+    // while all servers are frozen.
     timeScale: isShared
       ? random.pick(profile === 'calm' ? [1, 5] : [5, 15, 40])
       : hours
@@ -226,7 +227,7 @@ export function drawScenario(
     pauseMs: profile === 'pauses' ? random.pick([800, 5_000, 12_000]) : 800,
     jumpEveryMs: has('clocks') ? 4000 : 0,
     drift: has('clocks') ? random.pick([0, 0.0005, -0.0005, 0.01]) : 0,
-    // Servers on Cassandra follow its clock, so their own may be far off.
+    // Servers on Cassandra use the database's clock, so their own clocks may be far off.
     aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([0, 300, 1500]) : 0,
     limits,
     saturated: random.chance(0.25),

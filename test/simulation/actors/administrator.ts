@@ -6,10 +6,13 @@ import { Client } from './client.ts';
 const REVOKED_MS = 5_000;
 /** Each server applies a prefix's new settings within this time after faults have ended. */
 const SETTINGS_MS = 15_000;
-/** A quota that no topic reaches. So the settings of a prefix change nothing that the history checker must know. */
+/**
+ * A quota that no topic reaches. So setting it on a prefix changes no behaviour that the history checker would need to
+ * model.
+ */
 const HUGE_QUOTA = 1_000_000;
 
-/** An actor that works across topics: it manages API keys, sets prefixes, and reads what a dashboard reads. */
+/** An actor that works across topics: it manages API keys, configures prefixes, and makes the dashboard's queries. */
 export class Administrator extends Client {
   readonly violations: string[] = [];
   readonly #revoked: { readonly key: string; readonly at: number }[] = [];
@@ -25,7 +28,10 @@ export class Administrator extends Client {
     }
   }
 
-  /** Checks that all topics get the last settings of their prefix, and that its counts are their sum. Runs at the end. */
+  /**
+   * Checks that all topics get the last settings of their prefix, and that the prefix's count of dead letters is the
+   * sum of theirs. Runs at the end.
+   */
   async checkPrefix(): Promise<void> {
     const { servers, loop, scenario } = this.world;
     const maxWaiting = HUGE_QUOTA + this.world.nextToken();

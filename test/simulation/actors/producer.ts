@@ -5,7 +5,7 @@ import { Client } from './client.ts';
 /** Error codes after which the producer cannot know whether its tasks were stored. */
 const UNKNOWN_OUTCOME = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down', 'not-owner']);
 
-/** Texts that encoders have changed, or that straddle the chunks of large content. */
+/** Texts that encoders tend to corrupt, or that span several chunks of large content. */
 const AWKWARD_TEXTS = [`\ufeff${'a,b;'.repeat(90)}`, `${'long '.repeat(60)}\ud83d`, '😀'.repeat(100), '\u0000'];
 
 /** An actor that enqueues tasks with random options, and retries calls that are idempotent. */
@@ -114,7 +114,7 @@ export class Producer extends Client {
     if (delayMs !== undefined) this.world.lastDueAt = Math.max(this.world.lastDueAt, this.world.loop.now + delayMs);
   }
 
-  /** In a run of hours, half of the delays are scaled up so that they can outlast the retention. */
+  /** In a simulation that spans hours, half of the delays are scaled up, so that they can outlast the retention. */
   #delayFactor(): number {
     return this.world.scenario.timeScale > 100 && this.random.chance(0.5) ? 2_000 : 1;
   }

@@ -142,7 +142,7 @@ export class Worker extends Client {
 
 const SQUATS_MS = 300_000;
 
-/** A worker that extends the lease of one task for as long as it can. It tests Q5: the task must not block others. */
+/** A worker that keeps extending the lease of one task. It tests Q5: that task must not block others. */
 export class Squatter extends Worker {
   override async run(): Promise<void> {
     const { squatEveryMs } = this.world.scenario;

@@ -54,7 +54,7 @@ export function neverEarly(facts: Facts): readonly string[] {
 const redrivenTopics = (facts: Facts): ReadonlySet<string> =>
   new Set(facts.calls('redrive').map(({ args }) => args.topic));
 
-/** Returns the accepted nack of a lease, if no other settlement may have ended the lease. */
+/** Returns the accepted nack of a lease. Null: it has none, or another settlement may have ended the lease. */
 function onlyNack({ settlements }: Delivery) {
   const endings = settlements.filter(({ ending, ok }) => ending && ok !== false);
   return endings.length === 1 && endings[0]!.kind === 'nack' && endings[0]!.ok === true ? endings[0] : null;
@@ -128,8 +128,8 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
 }
 
 /**
- * After the final drain, the counts of a topic must match its listing. loss.ts checks whether a listed task may still
- * be unsettled.
+ * After the final drain, the counts of a topic must match its listing. Whether a listed task may still be unsettled is
+ * checked in loss.ts.
  */
 export function finalCounts(facts: Facts): readonly string[] {
   return facts.calls('counts').flatMap((call) => {

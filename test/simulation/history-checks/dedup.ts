@@ -11,7 +11,7 @@ export function oneTaskPerMessageId(facts: Facts): readonly string[] {
   for (const [key, tasks] of byMessageId(facts)) {
     for (const [index, task] of tasks.entries()) {
       for (const other of tasks.slice(index + 1)) {
-        // A debounced id has a second task while its first one runs.
+        // A debounced message id may have a second task while the first runs. But the two must never run together.
         if (key.includes('/debounced'))
           violations.push(...bothRunning(facts, task, other), ...bothRunning(facts, other, task));
         else

@@ -48,7 +48,7 @@ export interface Delivery {
   readonly call: Call<'lease'>;
   readonly task: LeasedTask;
   readonly topic: string;
-  /** The time of the lease, by the server's clock. */
+  /** The time at which the server granted the lease, by the server's clock. */
   readonly claimedAt: number;
   readonly settlements: Settlement[];
 }
@@ -232,11 +232,14 @@ export function earliestExpiry(delivery: Delivery): number {
 export const wasAborted = (facts: Facts, id: string): boolean =>
   facts.calls('endAttempt').some(({ args }) => args.id === id);
 
-/** True if the server may end the lease early: for an operator, or because an earlier task of an ordered batch returns. */
+/**
+ * True if the server may have ended the lease early: at an operator's request, or because an earlier task of an ordered
+ * batch has returned.
+ */
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
 
-/** A server repeats a call to a peer after this long at the earliest. */
+/** The minimum time after which a server retries a call to a peer. */
 const REPEAT_MS = 50;
 
 /** True if a server may have sent this call to the owner twice. The answer then names the call's own tasks as duplicates. */

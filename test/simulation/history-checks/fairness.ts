@@ -8,7 +8,7 @@ import { type ReadyInterval, readyIntervals, unrestrictedTopics } from './readin
 
 /** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
-/** A shorter allowance for the starvation rule, because a backlog rarely lasts a whole second. */
+/** The same for the starvation rule. It is shorter, because a backlog rarely lasts a whole second. */
 const KNOWN_WHEN_CALM_MS = 150;
 
 /** Q7: within a topic, a lease takes from the highest priority that has a ready task. */

@@ -62,7 +62,7 @@ export function fenced(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** A lease that a server has reported as ended or lost never accepts its first settlement afterwards. */
+/** Once a server has reported a lease as ended or lost, it never accepts a first settlement of that lease. */
 export function lostForGood(facts: Facts): readonly string[] {
   const reports = [
     ...facts

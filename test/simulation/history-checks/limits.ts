@@ -29,7 +29,10 @@ function valuesOf<K extends keyof TopicSettings>(
 /** The maximum delay until a `configure` call without an answer takes effect. */
 const SET_LATE_MS = 30_000;
 
-/** Returns the loosest of the possible limits, which is the only one that certainly applied. Null if one is unset. */
+/**
+ * Returns the loosest of the possible limits, which is the only one that certainly applied. Null if the limit may have
+ * been unset.
+ */
 function loosest(values: readonly (number | null)[], looser: (a: number, b: number) => number): number | null {
   let least: number | null = null;
   for (const value of values) {

@@ -112,7 +112,7 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   if (task.seen.some(({ info }) => info?.state === 'dead'))
     return 'it is listed as a dead letter, but not found by its id';
   const { retentionMs } = facts.settings(task.topic);
-  // If all answers were duplicates, an unanswered call created the task, possibly with its own time to live.
+  // If all answers were duplicates, the task was created by an unanswered call, which may have set a time to live.
   const messageId = task.attempts.every(({ outcome }) => outcome === 'known') ? task.attempts[0]?.messageId : undefined;
   const unanswered = facts.attempts.filter(
     (other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId,

@@ -1,4 +1,7 @@
-/** Applies a mutant's edits to the source files. An edit finds its place in any file, also after an identifier was renamed. */
+/**
+ * Applies a mutant's edits to the source files. An edit still finds its snippet if that has moved to another file, or
+ * if one identifier was renamed.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Edit, Mutant } from './mutant.ts';
@@ -24,7 +27,7 @@ export function readSources(root: string): Sources {
   return new Map(files.map((file) => [join('src', file), readFileSync(join(root, 'src', file), 'utf8')]));
 }
 
-/** Finds a sequence of tokens, ignoring white space. @param renamed this identifier may have any other name */
+/** Finds a sequence of tokens, ignoring white space. @param renamed a token that matches any identifier */
 function search(sources: Sources, tokens: readonly string[], renamed?: string): readonly Match[] {
   const parts = tokens.map((token, index) => {
     if (token !== renamed) return token.replace(/[.*+?^${}()|[\]\\]/g, '\\$&');

@@ -4,7 +4,7 @@ import { type Mutant, one } from './mutant.ts';
 const onKeyspace: typeof one = (name, note, find, replace, more) =>
   one(name, note, find, replace, { store: 'cassandra', seeds: 1_000, ...more });
 
-/** Where a mutant adds a periodic job. */
+/** A line in a periodic job, after which a mutant can insert code of its own. */
 const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
 
 export const KEYSPACE_MUTANTS: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-/** Mutants for the rules by which memory is only a cache (docs/adr/0020-memory-is-a-cache.md). */
+/** Mutants of eviction, the indexes and the feeder (docs/adr/0020-memory-is-a-cache.md). */
 import { type Mutant, one } from './mutant.ts';
 
 const BY_TEST = { test: 'test/engine/parking.test.ts' };

@@ -34,7 +34,8 @@ export class CommitChecker {
     }
     for (const row of trimmed) {
       if (isLive(row)) this.report(`Q1: ${nameOf(row)} was deleted while ${row.status}`);
-      // A clock that was far ahead has settled the task, so its retention counts from the correction.
+      // The task was settled by a clock that was far ahead. Its retention counts from the clock's correction, so
+      // `keepUntil` does not apply.
       else if (row.changedAt > now + this.#clockErrorMs()) continue;
       else if (row.keepUntil === null || row.keepUntil > now + this.#clockErrorMs())
         this.report(`Q1: ${nameOf(row)} was deleted ${row.keepUntil! - now} ms before its retention was over`);

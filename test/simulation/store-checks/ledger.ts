@@ -1,6 +1,7 @@
 /**
- * The ledger holds the rows that the journals have made durable. It follows each record at the moment when the database
- * applies it. So it knows what the wide tables must hold in the end, whichever server writes them.
+ * The ledger is the reference model of a keyspace: the rows that the journals have made durable. It applies each record
+ * at the moment when the database does. So it knows what the wide tables must hold in the end, whichever server writes
+ * them.
  */
 import { isDeepStrictEqual } from 'node:util';
 import {
@@ -21,7 +22,10 @@ import type { MemoryDatabase } from '../wide-column/memory-database.ts';
 import type { CommitChecker } from './commit-checker.ts';
 import { isLive } from './rows.ts';
 
-/** The shortest retention. After a longer stall of a journal, one record can both settle a task and delete it. */
+/**
+ * The shortest retention in the simulator. If a journal stalls for about this long, its next record can both settle a
+ * task and delete it.
+ */
 const RETENTION_MS = 300_000;
 const ALL = Number.POSITIVE_INFINITY;
 
@@ -37,7 +41,7 @@ export class Ledger {
   readonly #times = new Map<string, number>();
   /** The names of all large content that a durable row has referred to. */
   readonly #committedChunks = new Set<string>();
-  /** For each journal: when it was last written, and when it last stalled for longer than a retention. */
+  /** For each journal: when it was last written, and when its last stall of more than half a retention ended. */
   readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
 
   constructor(checker: CommitChecker, shards: number) {
@@ -45,7 +49,7 @@ export class Ledger {
     this.#shards = shards;
   }
 
-  /** Follows a conditional write. @returns the rows that it has changed */
+  /** Applies a conditional write to the ledger. @returns the rows that the write has changed */
   follow(mutations: readonly ConditionalMutation[], now: number): readonly Change[] {
     const puts = mutations.flatMap((mutation) => (mutation.kind === 'put' ? [mutation.cells] : []));
     const { table } = mutations[0]!;
@@ -55,7 +59,7 @@ export class Ledger {
     const { writtenAt, stalledAt } = this.#journals.get(server) ?? { writtenAt: now, stalledAt: 0 };
     this.#journals.set(server, { writtenAt: now, stalledAt: now - writtenAt > RETENTION_MS / 2 ? now : stalledAt });
     if (body === undefined) return [];
-    // A record also repeats older writes that the tables lack.
+    // Skips the older writes that a record carries because the tables still lack them.
     const writes = fromRecord(body.record as string).filter(({ time }) => time >= revision - 1);
     const foreign = writes.find((write) => this.#owners.get(shardOfWrite(write, this.#shards)) !== server);
     if (foreign !== undefined)
@@ -131,7 +135,7 @@ export class Ledger {
     if (time <= (this.#times.get(name) ?? 0)) this.#checker.report(`Q1: a write of ${name} is not newer than the last`);
     this.#times.set(name, time);
     if (kind === 'gone') return before === null ? [] : [{ table, before, after: null } as Change];
-    // The database may have let the row expire, so the write has all columns that are not null.
+    // A write to an expiring table has all its non-null columns, because the database may have expired the old row.
     const after = { ...pick(table, expires(table) ? {} : ((before ?? {}) as Cells)), ...cells };
     if ((table === 'task' || table === 'checkpoint') && (after.version as number) <= (before?.version ?? 0)) {
       this.#checker.report(`Q2: a server changed ${name} from an outdated copy`);

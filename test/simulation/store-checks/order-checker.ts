@@ -89,7 +89,10 @@ export class OrderChecker {
     else positions?.set(nameOf(row), { index: index ?? 0, row });
   }
 
-  /** @param fresh the rows that this commit created, possibly after the lease */
+  /**
+   * Checks one changed task against the other tasks of its topic.
+   * @param fresh the rows that this commit created, possibly after the lease
+   */
   #check(before: TaskRow | null, after: TaskRow, fresh: ReadonlySet<string>): void {
     const positions = this.#topics.get(after.topic);
     const index = positions?.get(nameOf(after))?.index;

@@ -40,7 +40,7 @@ export class UnseenAttempts {
   violations(calls: readonly AnyCall[]): readonly string[] {
     const leaseCalls = calls.filter((call): call is Call<'lease'> => call.kind === 'lease');
     const delivered = leaseCalls.flatMap(({ answer }) => (answer?.kind === 'ok' ? answer.value : []));
-    // A task's id begins with its uid, and a lease's token with its id.
+    // A task id begins with the task's uid, and a lease token with the lease id.
     const seen = new Set(delivered.map(({ id, leaseId }) => `${id.slice(0, ULID_LENGTH)} ${leaseId.split('.')[0]}`));
     return this.#lapsed
       .filter(({ row }) => !seen.has(`${row.uid} ${row.leaseId}`))

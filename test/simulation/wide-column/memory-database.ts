@@ -50,7 +50,7 @@ interface Slice {
 export class MemoryDatabase {
   /** Whether the replicas of a token have a quorum. Requests for other tokens fail. */
   hasQuorum = (_token: number): boolean => true;
-  /** What a node would have logged as a warning or an error. */
+  /** The warnings and errors that a real node would have logged. */
   readonly warnings: string[] = [];
   readonly #now: () => number;
   readonly #limits: typeof CASSANDRA_LIMITS;

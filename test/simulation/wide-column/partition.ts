@@ -8,7 +8,10 @@ export interface Cell {
   readonly value: Value;
   /** The timestamp of the write, in microseconds. */
   readonly time: number;
-  /** When the database got the write, in milliseconds. The grace period counts from then, also for an expired cell. */
+  /**
+   * When the database received the write, in milliseconds. The grace period of a tombstone or an expired cell starts
+   * then.
+   */
   readonly writtenAt: number;
   readonly expiresAt: number;
 }
@@ -104,7 +107,7 @@ export class Partition {
 
   delete(tombstone: Tombstone): void {
     const { prefix, range, time } = tombstone;
-    // A read merges a tombstone with the older ones that it contains.
+    // The new tombstone replaces the older ones that it contains, because a Cassandra read merges them too.
     const containsRange = ({ range: inner }: Tombstone): boolean =>
       range === undefined ||
       (inner !== undefined && compareValues(inner.from, range.from) >= 0 && compareValues(inner.to, range.to) <= 0);

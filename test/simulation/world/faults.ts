@@ -75,7 +75,7 @@ export class Faults {
   calls = 0;
   readonly counts: FaultCounts = {};
   #outageUntil = 0;
-  /** The simulation time by which all commits that have arrived are answered. */
+  /** The simulation time at which the last commit that has reached the store will be answered. */
   inFlightUntil = 0;
   /** The number of timed-out writes that will still be applied. */
   late = 0;

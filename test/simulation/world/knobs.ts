@@ -46,7 +46,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
 
 const DEFAULTS = { ...KNOBS };
 
-/** Each seed shrinks a share of the knobs. So some runs have only defaults, and some have none. */
+/** Each seed sets a random share of the knobs to small values. So some runs use only defaults, and some use none. */
 export function drawKnobs(random: Random): Partial<Knobs> {
   const share = random.pick([0, 0.3, 0.6, 1]);
   const drawn = Object.entries(SMALL).filter(() => random.chance(share));

@@ -138,7 +138,7 @@ export class ServerProcess {
     this.#jumped += ms;
   }
 
-  /** Freezes the process until `resume` has been called as often. */
+  /** Freezes the process. Pauses nest: each needs its own `resume`. */
   pause(): void {
     if (this.#pauses++ > 0) return;
     this.#pausedSteps = [];

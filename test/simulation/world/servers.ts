@@ -139,7 +139,7 @@ export class Servers {
     await Promise.all(stopping);
   }
 
-  /** Freezes all servers. It costs no steps, so weeks can pass. */
+  /** Freezes all servers for some time. Frozen servers take no simulation steps, so weeks can pass. */
   async freezeAll(ms: number): Promise<void> {
     const frozen = this.#all.filter(({ alive }) => alive);
     for (const process of frozen) process.pause();

@@ -1,9 +1,9 @@
 import type { EventLoop } from './event-loop.ts';
 
-/** What a fault has hit: the server's process, its connection to the database, or a link to a peer. */
+/** The target of a fault: the server's process, its connection to the database, or a link to a peer. */
 export type Trouble = 'process' | 'database' | 'link';
 
-/** The periods in which faults have hit one server. A checker asks whether a fault explains what it has seen. */
+/** The periods in which faults have hit one server. Checkers use them to decide whether a fault explains an anomaly. */
 export class Troubles {
   readonly #loop: EventLoop;
   readonly #periods: { readonly kind: Trouble; readonly from: number; to: number }[] = [];

@@ -77,7 +77,8 @@ export class SimulatedCassandra {
     faults.late++;
     faults.count('late');
     const cancel = this.loop.after(ms, execute);
-    // The other half is still in the network, so later requests overtake it.
+    // Half of the late conditional writes are accepted Paxos proposals. The others are still in the network, so later
+    // requests overtake them.
     if (conditionalOn !== undefined && faults.random.chance(0.5)) this.#proposals.set(execute, conditionalOn);
   }
 }

@@ -25,7 +25,7 @@ import { Nemesis } from './nemesis.ts';
 import { Network } from './network.ts';
 
 const DAY_MS = 86_400_000;
-/** The most tombstones that one live row brings: its null cells, and both bounds of each deleted range. */
+/** The maximum number of tombstones for each live row: its null cells, and both bounds of each deleted range. */
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
@@ -40,7 +40,7 @@ export class KeyspaceDeployment implements Deployment {
   readonly #cassandra: SimulatedCassandra;
   readonly #network: Network;
   readonly #nemesis: Nemesis;
-  /** The range of the errors that the servers' clocks have had. */
+  /** The smallest and the largest error that any server's clock has had. */
   readonly #clockErrors = { least: 0, most: 0 };
 
   constructor(context: DeploymentContext) {

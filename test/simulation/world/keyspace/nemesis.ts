@@ -135,7 +135,7 @@ interface Injection {
   readonly ms: number;
 }
 
-/** The calls of the first server to the second. */
+/** A directed link: the calls from the first server to the second. */
 type Link = readonly [Running, Running];
 
 const isReady = async ({ process, queue }: Running): Promise<boolean> =>

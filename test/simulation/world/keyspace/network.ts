@@ -39,7 +39,7 @@ export class Network {
   readonly #blackHoles = new Set<string>();
   readonly #faults = new Map<string, LinkFault>();
   readonly #exchanges = new Set<Exchange>();
-  /** The messages that TCP sends again when their link is mended. */
+  /** The dropped messages that TCP retransmits when their link is restored. */
   readonly #dropped: (() => void)[] = [];
 
   constructor(loop: EventLoop, random: Random) {
@@ -66,7 +66,7 @@ export class Network {
     if (!isSilent) this.#reset(({ from, to }) => to === process || (from === process && !process.alive));
   }
 
-  /** Sets the fault of the calls from one server to another. Null mends the link. */
+  /** Sets the fault of the link from one server to another. Null restores the link. */
   setFault(from: ServerProcess, to: ServerProcess, fault: LinkFault | null): void {
     if (fault === null) this.#faults.delete(linkOf(from, to));
     else this.#faults.set(linkOf(from, to), fault);

@@ -1,6 +1,7 @@
 /**
- * The simulated store stands for SQLite. It keeps its tables in memory and injects faults. It applies a commit as soon as the server sends
- * it, so later reads see it. It rolls back commits that are not durable when the server dies or a commit is refused.
+ * The simulated store models SQLite. It keeps its tables in memory and injects faults. It applies a commit as soon as
+ * the server sends it, so later reads see it. It rolls back commits that are not durable when the server dies or a
+ * commit is refused.
  *
  * A commit is sent, arrives, becomes durable, and is answered. A refused commit takes all later commits with it.
  */
@@ -25,7 +26,7 @@ const FAULT_FACTOR = 4;
 /** The number of commits between two sweeps for expired rows. */
 const SWEEP_EVERY = 20;
 
-/** On average, one of this many decisions with new rows is treated as a large write. */
+/** On average, one in this many decisions with new rows is treated as a large write. */
 const AHEAD_EVERY = 20;
 
 interface Commit {
