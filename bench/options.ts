@@ -43,7 +43,7 @@ const ONLY_FOR = {
 
 interface SoakOptions {
   readonly seconds: number;
-  /** Divides `seconds`. */
+  /** The length of a reporting window. `seconds` must be a multiple of it. */
   readonly windowSeconds: number;
   /**
    * Open-loop load: the tasks to publish each second. Null: closed loop, in which each publisher waits for its result.
@@ -113,7 +113,7 @@ Options for soak:
 
 A ratio is the median of value ÷ baseline over all rounds. Without --quick, a row outside its target fails the command.`;
 
-/** Returns null after it has printed the help. */
+/** Parses and validates the command line. @returns null after it has printed the help */
 export function readOptions(args: readonly string[]): BenchOptions | null {
   const { values } = parseArgs({
     args: [...args],

@@ -21,7 +21,7 @@ interface Load {
   readonly topics: number;
   /** The names of the figures, if the load has several. */
   readonly figures?: readonly string[];
-  /** @param scale the share of the usual number of tasks */
+  /** @param scale multiplies the usual number of tasks */
   measure(queue: Contender, topics: readonly string[], scale: number): Promise<number | readonly number[]>;
 }
 
@@ -31,7 +31,10 @@ const BATCH_CALLERS = 4;
 const ENQUEUE_MS = 1_000;
 const BACKLOG = 20_000;
 const PACE_MS = 10;
-/** The warm-up has the same number of tasks. After only 200 tasks, V8 has not optimized any of the queues. */
+/**
+ * The number of tasks in the latency load, and in its warm-up. With only 200, V8 has not yet optimized any of the
+ * queues.
+ */
 const PACED_TASKS = 1_000;
 
 const payloadsOf = (count: number): Payload[] => Array.from({ length: count }, () => ({ text: PAYLOAD }));

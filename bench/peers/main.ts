@@ -1,4 +1,6 @@
-/** `npm run bench:peers`: measures BullMQ, pg-boss and graphile-worker beside Ebbmark, in turns. */
+/**
+ * `npm run bench:peers`: measures BullMQ, pg-boss, graphile-worker and Ebbmark, alternating between them in each round.
+ */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
@@ -56,7 +58,7 @@ async function measure(queue: string, load: string, servers: Servers): Promise<r
 const line = (first: string, cells: readonly string[]): string =>
   first.padEnd(42) + cells.map((cell) => cell.padStart(17)).join('');
 
-/** Divides the figure of Ebbmark's server by the best figure of some peers in each round, and formats the median. */
+/** Formats the ratio of Ebbmark's HTTP server to the best of these peers, as the median over all rounds. */
 function ratioTo(peers: readonly string[], figures: ReadonlyMap<string, readonly number[]>, unit: string): string {
   const [own, others] = [
     figures.get('ebbmark-http'),
@@ -86,7 +88,7 @@ async function compare(servers: Servers): Promise<void> {
   }
 }
 
-/** Makes each sync of all processes that start from now on take longer. It needs Linux and a C compiler. */
+/** Delays each disk sync of all processes that start from now on. It needs Linux and a C compiler. */
 function slowDownSyncs(folder: string): void {
   const library = join(folder, 'slow-sync.so');
   const source = join(import.meta.dirname, 'slow-sync.c');

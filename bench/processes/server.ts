@@ -21,7 +21,7 @@ export interface ServerReport {
   readonly residentMb: number;
   /** The processor time since the start of the process, in microseconds. */
   readonly cpuUs: number;
-  /** The longest time for which the event loop has not turned, since the server began to listen. */
+  /** The longest stall of the event loop since the server began to listen. */
   readonly longestStallMs: number;
   readonly status: QueueStatus;
 }

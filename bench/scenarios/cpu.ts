@@ -1,4 +1,7 @@
-/** Measures the processor time of a task from enqueue to ack. Other programs disturb it less than a rate. */
+/**
+ * Measures the processor time of a task from enqueue to ack. Other programs disturb this figure less than they would a
+ * throughput.
+ */
 import type { BenchOptions } from '../options.ts';
 import { Child } from '../processes/child.ts';
 import type { CpuRequest } from '../processes/cpu-meter.ts';

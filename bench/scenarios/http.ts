@@ -16,7 +16,10 @@ const CONNECTIONS = { 1: 64, 200: 8 } as const;
 const BATCHES = [1, 200] as const;
 const EMPTY_ROUTE = '/empty/bench/tasks';
 
-/** Targets for batches of one. A drained task takes two requests, so 0.2 means 0.4 for each request. */
+/**
+ * Targets for batches of one, as ratios to the empty route. Draining a task takes two requests, so 0.2 means 0.4 for
+ * each request.
+ */
 const TARGETS: Readonly<Record<'enqueue' | 'drain', Target>> = {
   enqueue: { of: 'ratio', is: 'at least', bound: 0.5 },
   drain: { of: 'ratio', is: 'at least', bound: 0.2 },

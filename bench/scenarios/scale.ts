@@ -15,7 +15,7 @@ const HEAP = '--max-old-space-size=512';
 /** The number of topics that a server with this heap keeps in memory, rounded down. */
 const RESIDENT_TOPICS = 80_000;
 
-/** The selections whose leases are timed. Each call of a series gets its number. */
+/** The kinds of lease calls to time. Each function builds the request for the n-th call. */
 const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
   'by priority': () => ({ order: 'priority' }),
   'by a new prefix': (call) => ({ topics: [`crawl/www.00000${String(9_000 + call)}*`] }),
@@ -63,7 +63,10 @@ async function timed(work: () => Promise<unknown>): Promise<number> {
 const startMs = (store: string): Promise<number> =>
   timed(() => withServer(store, ({ queue }) => queue.lease({ max: 100 })));
 
-/** The server's processor time for one turn of a topic, with leases of 100, after as many turns of warm-up. */
+/**
+ * The server's processor time for one turn of a topic, in microseconds. It leases 100 tasks a call, and warms up with
+ * the same number of turns.
+ */
 async function turnUs(server: Server, turns: number): Promise<number> {
   const run = async (): Promise<number> => {
     const before = await server.report();
@@ -75,7 +78,7 @@ async function turnUs(server: Server, turns: number): Promise<number> {
   return run();
 }
 
-/** The 99th percentile of the time from the enqueue of a small tenant until a busy worker has its task. */
+/** The p99 of the time from a small tenant's enqueue until a busy worker leases that task. */
 async function smallTenantMs(server: Server, tasks: number): Promise<number> {
   const times: number[] = [];
   for (let index = 0; index < tasks; index++) {
@@ -105,7 +108,7 @@ async function until(server: Server, isDone: (report: ServerReport) => boolean):
   }
 }
 
-/** The share of a core, in percent, that a server uses while a limit holds back all topics, and a worker waits. */
+/** The server's processor use, in percent of a core, while a limit blocks all topics and a worker waits. */
 async function heldBackPercent(server: Server, seconds: number): Promise<number> {
   await server.queue.configure('*', { blockedUntil: Date.now() + 86_400_000 });
   const { status } = await server.report();

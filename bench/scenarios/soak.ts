@@ -48,7 +48,7 @@ class Server {
     this.#store = store;
   }
 
-  /** Returns the server's origin. */
+  /** Starts the server. @returns its origin */
   async start(port = 0): Promise<string> {
     this.#child = new Child('./server.ts');
     return (await this.#child.ask({ kind: 'open', store: this.#store, port })).origin;

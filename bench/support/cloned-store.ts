@@ -7,7 +7,7 @@ import { PAYLOAD } from './payload.ts';
 const TOPICS_PER_STATEMENT = 250_000;
 const NAME = 'crawl/www.%09d.example';
 
-/** @returns the size of the file in bytes */
+/** Creates a store with `topics` topics of one task each. @returns the size of the file in bytes */
 export async function cloneTopics(
   store: string,
   topics: number,
