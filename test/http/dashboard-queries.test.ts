@@ -40,9 +40,10 @@ it('tells which topics are stuck, and why', async () => {
   // A worker also asks for this topic, so it is not stuck.
   await server.enqueue('turns/a', { payload: 1 }, { payload: 2 });
   await server.lease('turns/*');
-  const { topics } = (await server.get('/v1/admin/topics?sort=stuck')).json;
+  // The server may still cache the ranking of the last test.
+  const stuck = async () => (await server.get('/v1/admin/topics?sort=stuck')).json.topics;
   // An operator has paused crawl/a.
-  expect(topics).toMatchObject([
+  await expect.poll(stuck, { timeout: 10_000 }).toMatchObject([
     {
       topic: 'crawl/b',
       stuckMs: expect.any(Number),
