@@ -16,7 +16,7 @@ const SCENARIOS = {
   'many-topics': { on: ['cassandra'], about: 'throughput of 16 and of 10,000 topics, beside plain INSERTs' },
   'hand-over': { on: ['cassandra'], about: 'latency from enqueue to a waiting worker, beside a conditional write' },
   'fan-out': { on: ['cassandra'], about: 'calls between eight servers for one task' },
-  failover: { on: ['cassandra'], about: 'recovery of 100,000 topics after one of three servers is killed' },
+  failover: { on: ['cassandra'], about: '100,000 topics through a rolling restart of three servers, and a kill' },
 } as const satisfies Record<string, { on: readonly StoreKind[]; about: string }>;
 type ScenarioName = keyof typeof SCENARIOS;
 

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { kill, type ServerProcess, startServer, untilEven } from '../../test/support/server-process.ts';
 import type { BenchOptions } from '../options.ts';
-import { type Row, valueRow } from '../support/report.ts';
+import { atMost, type Row, valueRow } from '../support/report.ts';
 import type { Stores } from '../support/stores.ts';
 
 const SERVERS = 8;
@@ -25,7 +25,7 @@ export async function fanOut(stores: Stores, options: BenchOptions): Promise<rea
     // The run lasts as long as one long poll, so the count includes one renewal of each watch.
     const tasks = options.quick ? 10 : Math.ceil(KNOBS.peerPollMs / PACE_MS);
     const calls = await countCalls(servers, tasks);
-    const target = { of: 'value', is: 'at most', bound: 3 } as const;
+    const target = atMost(3);
     return [valueRow('fan-out', `calls between ${SERVERS} servers`, calls / tasks, 'for a task', target)];
   } finally {
     await Promise.all(servers.map(kill));

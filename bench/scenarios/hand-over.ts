@@ -5,7 +5,7 @@ import type { BenchOptions } from '../options.ts';
 import { built, openBuiltQueue } from '../support/build.ts';
 import type { CassandraStores } from '../support/cassandra.ts';
 import { cqlBaselines } from '../support/cql-baselines.ts';
-import { type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
 import { inRounds, median, together } from '../support/rounds.ts';
 
 const PACE_MS = 10;
@@ -32,7 +32,7 @@ export async function handOver(stores: CassandraStores, options: BenchOptions): 
     return [
       ratioRow('hand-over', 'enqueue to a waiting lease call, p50', { unit: 'ms', values: lease }, baseline, target),
       ratioRow('hand-over', 'publish to a handler, p50', { unit: 'ms', values: client }, baseline),
-      valueRow('hand-over', 'the client adds', moreMs, 'ms', { of: 'value', is: 'at most', bound: 5 }),
+      valueRow('hand-over', 'the client adds', moreMs, 'ms', atMost(5)),
     ];
   } finally {
     await cluster.close();

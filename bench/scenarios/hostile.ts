@@ -9,7 +9,7 @@ import { openKeys } from '../../src/open.ts';
 import type { BenchOptions } from '../options.ts';
 import type { AttackRequest } from '../processes/attacker.ts';
 import { Child } from '../processes/child.ts';
-import { type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
 import { Times } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
@@ -45,11 +45,7 @@ export async function hostile(stores: Stores, { soak: { seconds }, progress }: B
     ];
     return [
       ratioRow('hostile', 'calls of another tenant, p99', p99, usual, { of: 'ratio', is: 'at most', bound: 3 }),
-      valueRow('hostile', 'its errors', alone.errors + beside.errors, 'calls', {
-        of: 'value',
-        is: 'at most',
-        bound: 0,
-      }),
+      valueRow('hostile', 'its errors', alone.errors + beside.errors, 'calls', atMost(0)),
     ];
   } finally {
     server.kill('SIGKILL');

@@ -7,7 +7,7 @@ import { Child } from '../processes/child.ts';
 import type { ServerReport, ServerRequest } from '../processes/server.ts';
 import { built } from '../support/build.ts';
 import { cloneTopics } from '../support/cloned-store.ts';
-import { type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
 import { median } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
@@ -169,7 +169,7 @@ export async function scale(stores: Stores, options: BenchOptions): Promise<read
       { of: 'ratio', is: 'at most', bound },
     );
   const value = (metric: string, unit: string, value: number, bound: number): Row =>
-    valueRow('scale', metric, value, unit, { of: 'value', is: 'at most', bound });
+    valueRow('scale', metric, value, unit, atMost(bound));
   return [
     valueRow('scale', `disk for a topic with one task, ${many}`, large.bytes / topics, 'bytes'),
     ratio(

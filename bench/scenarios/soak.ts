@@ -12,7 +12,7 @@ import type { ServerReport, ServerRequest } from '../processes/server.ts';
 import { built } from '../support/build.ts';
 import { countFailures, countTrouble } from '../support/count-errors.ts';
 import { PAYLOAD } from '../support/payload.ts';
-import { type Row, type ValueTarget, valueRow } from '../support/report.ts';
+import { atMost, type Row, type ValueTarget, valueRow } from '../support/report.ts';
 import { together } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 import { ERRORS, WINDOW_COLUMNS, Windows } from '../support/windows.ts';
@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT_MS = 10_000;
  */
 const MAX_IN_FLIGHT = 1_000;
 
-const NONE: ValueTarget = { of: 'value', is: 'at most', bound: 0 };
+const NONE: ValueTarget = atMost(0);
 
 export async function soak(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
   const server = new Server(stores.fresh());

@@ -24,6 +24,8 @@ export interface Target {
 /** The target of a metric without a baseline. */
 export type ValueTarget = Target & { readonly of: 'value' };
 
+export const atMost = (bound: number): ValueTarget => ({ of: 'value', is: 'at most', bound });
+
 function meets(target: Target, row: Pick<Row, 'value' | 'ratio'>): boolean {
   const figure = target.of === 'ratio' ? row.ratio : row.value;
   if (figure === null || !Number.isFinite(figure)) return false;
