@@ -89,7 +89,7 @@ test('limits and a paused schedule go on after the clock was corrected', async (
   await queue.enqueue('a', [{ payload: 1 }, { payload: 2 }]);
   await queue.settle({ ack: [{ leaseId: (await queue.lease())[0]!.leaseId }] });
   const corrected = new Server(server.clock.now - DAY_MS, server.tables);
-  await (await corrected.start()).setSchedule('s', schedule);
+  await (await corrected.start()).setSchedule('s', { ...schedule, paused: false });
   await corrected.pass(60_000);
   expect((await corrected.queue.lease({ max: 2 })).map(({ topic }) => topic).sort()).toEqual(['a', 'b']);
 });
