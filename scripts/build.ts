@@ -15,7 +15,7 @@ import { builtinModules } from 'node:module';
 import { basename, dirname, join, relative } from 'node:path/posix';
 import type { Plugin } from 'rolldown';
 import manifest from '../package.json' with { type: 'json' };
-import { MARK } from '../src/core/mark.ts';
+import { LOGO } from '../src/core/logo.ts';
 import { describeSetting, SETTINGS } from '../src/core/settings.ts';
 import { documentedTypes } from './documented-types.ts';
 
@@ -113,7 +113,7 @@ async function buildDashboard(): Promise<void> {
     jsxImportSource: 'preact',
   });
   await cp(join(from, 'index.html'), join(to, 'index.html'));
-  writeFileSync(join(to, 'mark.svg'), MARK);
+  writeFileSync(join(to, 'mark.svg'), LOGO);
   for (const name of ['preact', 'uplot', 'lucide-preact'])
     await cp(join(root, 'node_modules', name, 'LICENSE'), join(to, `${name}-license.txt`));
 }

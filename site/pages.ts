@@ -6,7 +6,7 @@
  */
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { basename, dirname, extname, join, relative } from 'node:path/posix';
-import { MARK } from '../src/core/mark.ts';
+import { LOGO } from '../src/core/logo.ts';
 
 const ROOT = dirname(import.meta.dirname);
 const TARGET = join(ROOT, 'site/.cache/pages');
@@ -67,7 +67,7 @@ function collectPages(): void {
     else
       write(page, path.endsWith('.md') || isFolder(path) ? markdownOf(path).replace(LINK, relink) : markdownOf(path));
   }
-  write('public/mark.svg', MARK);
+  write('public/mark.svg', LOGO);
 }
 
 /** The navigation: a group for each section of the index, with its list of links. */

@@ -5,7 +5,7 @@
  * Most methods and types derive from the table in `operations/`. This file declares the others.
  */
 import type { Snapshot } from '../storage/store.ts';
-import type { QueueMeasures } from './histograms.ts';
+import type { QueueMeasures } from './measures.ts';
 import type {
   BusyTopic,
   EnqueueItem,
@@ -22,7 +22,7 @@ import type {
   TopicTask,
 } from './types.ts';
 
-export type { CallMeasures, Distribution, QueueMeasures } from './histograms.ts';
+export type { CallMeasures, Distribution, QueueMeasures } from './measures.ts';
 export { BLOCKERS, TOPIC_SORTS } from './schemas/diagnostics.ts';
 export { HISTORY_SPANS } from './schemas/history.ts';
 export type { JsonValue, TaskPayload } from './schemas/schema.ts';

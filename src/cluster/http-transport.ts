@@ -7,7 +7,7 @@ import { Agent, buildConnector, type Dispatcher } from 'undici';
 import type { QueueLogger } from '../api/logger.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
-import { LongPollPool } from './long-poll-pool.ts';
+import { LongPollConnections } from './long-poll-connections.ts';
 import { type PeerRequest, type PeerResponse, type PeerTransport, PeerUnreachableError } from './peer-client.ts';
 import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
 
@@ -19,7 +19,7 @@ const IDLE_MS = 5_000;
 export class HttpTransport implements PeerTransport {
   readonly #tls: TlsSource;
   /** The connection pools, by the name of the peer and then by method. */
-  readonly #agents = new Map<string, Map<string, Agent | LongPollPool>>();
+  readonly #agents = new Map<string, Map<string, Agent | LongPollConnections>>();
   readonly #log: QueueLogger;
   /** The TLS failures that were already logged. Without this set, each ping would log one again. */
   readonly #loggedFaults = new Set<string>();
@@ -47,7 +47,9 @@ export class HttpTransport implements PeerTransport {
         return { status: response.statusCode, body: await response.body.bytes() };
       };
       const agent = this.#poolOf(name, origin, pool);
-      const response = await (agent instanceof LongPollPool ? agent.use(signal, exchange) : exchange(agent, signal));
+      const response = await (agent instanceof LongPollConnections
+        ? agent.use(signal, exchange)
+        : exchange(agent, signal));
       this.#admittedBy.add(address);
       return response;
     } catch (error) {
@@ -67,8 +69,8 @@ export class HttpTransport implements PeerTransport {
     await Promise.all(agents.map((agent) => agent.destroy()));
   }
 
-  #poolOf(name: string, origin: string, method: string): Agent | LongPollPool {
-    const byMethod = this.#agents.get(name) ?? new Map<string, Agent | LongPollPool>();
+  #poolOf(name: string, origin: string, method: string): Agent | LongPollConnections {
+    const byMethod = this.#agents.get(name) ?? new Map<string, Agent | LongPollConnections>();
     const key = `${method} ${origin}`;
     const known = byMethod.get(key);
     if (known !== undefined) return known;
@@ -83,7 +85,7 @@ export class HttpTransport implements PeerTransport {
     // each ends with a client's request, and this server limits those requests. Only `IDLE_SELECTIONS` watches last longer.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll
-      ? new LongPollPool(origin, options)
+      ? new LongPollConnections(origin, options)
       : new Agent({ ...options, connections: POOL_CONNECTIONS });
     this.#agents.set(name, byMethod.set(key, pool));
     return pool;

@@ -61,7 +61,7 @@ interface Round {
   bytes: number;
 }
 
-export class Leasing {
+export class LeaseFanOut {
   readonly #env: Env;
   readonly #here: LeaseHere;
   readonly #sourcesOf: (topics: readonly string[] | undefined) => Sources;

@@ -3,8 +3,8 @@
  * in the table of operations says which owners answer a call, and `router.ts` reaches them.
  */
 
-import { Measures } from '../api/histograms.ts';
 import { Keyring } from '../api/keys.ts';
+import { Measures } from '../api/measures.ts';
 import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
@@ -20,7 +20,7 @@ import type {
   SettleResult,
   TaskInput,
 } from '../api/queue.ts';
-import { traceLease } from '../api/spans.ts';
+import { traceLease } from '../api/traced-calls.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
@@ -35,13 +35,13 @@ import { Counters } from '../engine/counters.ts';
 import type { Suspect } from '../engine/suspect.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { enqueueAtOwners } from './enqueue-many.ts';
-import { Leasing } from './lease-fan-out.ts';
-import { watchOnOwners } from './lease-watch.ts';
+import { LeaseFanOut } from './lease-fan-out.ts';
 import { Membership, type ServerContext } from './membership.ts';
 import { PeerHandler } from './peer-handler.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import { Router } from './router.ts';
 import { sharedKeys } from './shared-keys.ts';
+import { watchOnOwners } from './watch-leases.ts';
 
 export class ClusterQueue extends QueueBase implements Queue {
   readonly keys: Keyring;
@@ -50,7 +50,7 @@ export class ClusterQueue extends QueueBase implements Queue {
   readonly #self: Membership;
   readonly #router: Router;
   readonly #prefixCalls: PrefixCalls;
-  readonly #leasing: Leasing;
+  readonly #leasing: LeaseFanOut;
   readonly #startedAt: number;
   #closeListener = (): void => {};
   #stopped: Promise<void> | null = null;
@@ -68,7 +68,7 @@ export class ClusterQueue extends QueueBase implements Queue {
       ready: (request: LeaseRequest) => this.#self.joined.queue.ready(request),
       release: this.#release,
     };
-    this.#leasing = new Leasing(this.#self.env, here, (topics) => this.#router.sourcesOf(topics));
+    this.#leasing = new LeaseFanOut(this.#self.env, here, (topics) => this.#router.sourcesOf(topics));
     this.keys = new Keyring(sharedKeys(this.#self, this.#router), this.#self.env);
   }
 
@@ -125,7 +125,7 @@ export class ClusterQueue extends QueueBase implements Queue {
     return this.#router.untilOwned('endLeases', [present.worker], async ({ members }) => {
       const others = members.servers.filter(({ name }) => name !== members.name);
       const answers = await Promise.all(
-        others.map((server) => this.#router.askSoon<boolean>(server, 'isPresent', [present])),
+        others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present])),
       );
       // The worker may be connected to a server that gave no answer.
       if (answers.includes(null)) throw new QueueError('not-owner');
@@ -252,7 +252,7 @@ export class ClusterQueue extends QueueBase implements Queue {
         ...{ name: server.name, address: server.address },
         shards: owners.flatMap((name, shard) => (name === server.name ? [shard] : [])),
         status:
-          server.name === members.name ? this.status() : await this.#router.askSoon<QueueStatus>(server, 'status', []),
+          server.name === members.name ? this.status() : await this.#router.tryCall<QueueStatus>(server, 'status', []),
       })),
     );
   }

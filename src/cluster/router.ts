@@ -3,7 +3,7 @@
  * the router waits for the next owner and repeats the call. `peer-handler.ts` is the receiving side.
  */
 import { pause, within } from '../api/environment.ts';
-import { measured } from '../api/histograms.ts';
+import { measured } from '../api/measures.ts';
 import { invoke } from '../api/operations/index.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
@@ -194,7 +194,7 @@ export class Router {
   }
 
   /** Calls a peer with a short time-out. @returns null if the call fails */
-  askSoon<A>(server: Peer, method: string, args: readonly unknown[]): Promise<A | null> {
+  tryCall<A>(server: Peer, method: string, args: readonly unknown[]): Promise<A | null> {
     return (this.#self.peers.call(server, method, args, PEER_TIMEOUT_MS) as Promise<A>).catch(() => null);
   }
 
@@ -211,14 +211,14 @@ export class Router {
       others: others.map((owner) => ({
         name: owner.name,
         lease: (request) => this.unlessMoved(() => this.#leaseAt(owner, request)),
-        readyNow: (request) => this.#callSoon<number[]>(owner, 'ready', [request]).catch(() => []),
+        readyNow: (request) => this.#callOrSuspect<number[]>(owner, 'ready', [request]).catch(() => []),
         ready: (request) => this.#callPeer(owner, 'ready', [request]) as Promise<number[]>,
       })),
     };
   }
 
   /** Calls a peer with a short time-out. Later lease calls skip a peer that times out, so that it cannot delay workers. */
-  async #callSoon<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<A> {
+  async #callOrSuspect<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<A> {
     try {
       return (await this.#send(owner, method, args, PEER_TIMEOUT_MS)) as A;
     } catch (error) {
@@ -230,7 +230,7 @@ export class Router {
   async #leaseAt(owner: Peer, request: LeaseRequest): Promise<readonly LeasedTask[]> {
     const callId = this.#self.env.token();
     try {
-      return await this.#callSoon(owner, 'lease', [callId, request]);
+      return await this.#callOrSuspect(owner, 'lease', [callId, request]);
     } catch (error) {
       if (error instanceof PeerUnreachableError && error.wasSent) void this.#abandon(owner, callId);
       throw error;
@@ -240,7 +240,7 @@ export class Router {
   /** Tells a peer that its answer to a lease call has not arrived (`handouts.ts`). */
   async #abandon(owner: Peer, callId: string): Promise<void> {
     const { env, warn } = this.#self;
-    for (let attempt = 1; (await this.askSoon(owner, 'abandon', [callId])) === null; attempt++) {
+    for (let attempt = 1; (await this.tryCall(owner, 'abandon', [callId])) === null; attempt++) {
       if (this.#self.isStopped || !this.#self.joined.members.servers.some(({ name }) => name === owner.name)) return;
       if (attempt === ABANDON_ATTEMPTS) {
         warn({ address: owner.address }, 'failed to abandon a lease call; its tasks return when their leases end');

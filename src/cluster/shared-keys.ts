@@ -8,7 +8,7 @@ import { pause, within } from '../api/environment.ts';
 import type { KeyStore } from '../api/keys.ts';
 import { QueueError } from '../core/errors.ts';
 import { KEYS_VERSION, keysIn } from '../engine/commands/api-keys.ts';
-import { forCallers } from '../engine/store-errors.ts';
+import { toQueueError } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 
@@ -30,7 +30,7 @@ export function sharedKeys(self: Membership, router: Router): KeyStore {
   const read = async <T>(fromOwner: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {
     const answer = fromOwner?.catch(() => null);
     const found = answer === undefined ? null : await within(env, OWNER_MS, answer, null);
-    return found ?? fromTables().catch((error: unknown) => Promise.reject(forCallers(error)));
+    return found ?? fromTables().catch((error: unknown) => Promise.reject(toQueueError(error)));
   };
   const untilWritten = async (version: number): Promise<void> => {
     const deadline = env.monotonic() + WRITTEN_MS;

@@ -10,7 +10,7 @@ import { purgeTopics } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule-task.ts';
 import type { Engine } from './engine.ts';
-import { deadLetterSummary, joinLetters } from './queries/dead-letters.ts';
+import { deadLetterSummary, mergeDeadLetterSummaries } from './queries/dead-letters.ts';
 import { findTasks, scanTasks } from './queries/find-tasks.ts';
 import { taskByMessageId } from './queries/get-task.ts';
 import { backlogs, history, trends } from './queries/history.ts';
@@ -27,7 +27,7 @@ import {
 import { mergeOverviews, overview } from './queries/overview.ts';
 import { search } from './queries/search.ts';
 import { topTopics } from './queries/top-topics.ts';
-import { cursors, infoOf, known, topic, topics } from './queries/topic-info.ts';
+import { cursors, existingTopic, infoOf, topic, topics } from './queries/topic-info.ts';
 import { waitForDrain, waitForTask } from './queries/wait-for.ts';
 import { watchLeases } from './queries/watch-leases.ts';
 import { why } from './queries/why.ts';
@@ -67,7 +67,7 @@ export const bindOperations = (
   inspect: async (name) => {
     const scanner = await scannerStatus(engine);
     return engine.execute(() => ({
-      info: infoOf(engine, known(engine, name)),
+      info: infoOf(engine, existingTopic(engine, name)),
       why: why(engine, name, undefined),
       cursors: { ...cursors(engine, name), scanner },
     }));
@@ -98,7 +98,7 @@ export const MERGES: {
   checkPrefixQuota: () => {},
   topics: mergeTopicPages,
   topTopics: mergeTopTopics,
-  deadLetterSummary: joinLetters,
+  deadLetterSummary: mergeDeadLetterSummaries,
   workers: mergeWorkers,
   search: mergeSearches,
   findTasks: mergeFoundTasks,

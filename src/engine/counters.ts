@@ -1,5 +1,5 @@
 /** The counters of events since the server started, for its status and its metrics. */
-import type { Measures } from '../api/histograms.ts';
+import type { Measures } from '../api/measures.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';

@@ -10,7 +10,7 @@
  */
 
 import type { Environment, ScannerOptions } from '../api/environment.ts';
-import { Measures } from '../api/histograms.ts';
+import { Measures } from '../api/measures.ts';
 import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';

@@ -3,9 +3,9 @@
  * stops both in order. ARCHITECTURE.md follows a task from here to the database.
  */
 
-import type { Distribution, Measures } from '../api/histograms.ts';
 import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
+import type { Distribution, Measures } from '../api/measures.ts';
 import { type Implementations, invoke, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
@@ -20,7 +20,7 @@ import type {
   ServerInfo,
   TaskInput,
 } from '../api/queue.ts';
-import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/spans.ts';
+import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/traced-calls.ts';
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { formatLeaseToken } from '../core/lease-token.ts';
@@ -43,7 +43,7 @@ import type { Prefix } from './state/prefixes.ts';
 import { readLarge } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 import type { Topic } from './state/topic.ts';
-import { forCallers, reasonOf } from './store-errors.ts';
+import { reasonOf, toQueueError } from './store-errors.ts';
 import type { Repairs, Suspect } from './suspect.ts';
 import { deferred } from './util/deferred.ts';
 
@@ -291,7 +291,7 @@ export class EngineQueue extends QueueBase implements Queue {
     try {
       return await call();
     } catch (error) {
-      throw forCallers(error);
+      throw toQueueError(error);
     } finally {
       // SQLite answers synchronously. Without this yield, a loop of calls would starve timers and signals.
       const turn = this.#engine.env.yieldToEventLoop?.();

@@ -9,7 +9,7 @@ import {
 } from '../storage/store.ts';
 
 /** Converts an error of the store to the matching QueueError. Returns other errors unchanged. */
-export function forCallers(error: unknown): unknown {
+export function toQueueError(error: unknown): unknown {
   if (error instanceof OutcomeUnknownError) return new QueueError('outcome-unknown', error.message, [], error);
   if (error instanceof StoreUnavailableError) return new QueueError('store-unavailable', error.message, [], error);
   if (error instanceof FencedError) return new QueueError('not-owner', error.message, [], error);

@@ -1,5 +1,5 @@
 /** A timed store wraps a store, and records the duration of each call for the metrics. */
-import { type Measures, measured } from '../api/histograms.ts';
+import { type Measures, measured } from '../api/measures.ts';
 import type { Store } from '../storage/store.ts';
 
 /** Wraps a store. @param clock returns monotonic milliseconds */

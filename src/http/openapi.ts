@@ -2,7 +2,7 @@
 import swagger from '@fastify/swagger';
 import swaggerUi from '@fastify/swagger-ui';
 import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
-import { MARK } from '../core/mark.ts';
+import { LOGO } from '../core/logo.ts';
 import type { App } from './app.ts';
 import type { Access } from './auth/access.ts';
 import { PROBLEM_TYPE } from './errors/problem.ts';
@@ -92,10 +92,10 @@ export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
   await app.register(swaggerUi, {
     routePrefix: '/docs',
     staticCSP: DOCS_CSP,
-    logo: { type: 'image/svg+xml', content: Buffer.from(MARK) },
+    logo: { type: 'image/svg+xml', content: Buffer.from(LOGO) },
     theme: {
       title: 'HTTP API · Ebbmark',
-      favicon: [{ filename: 'mark.svg', rel: 'icon', sizes: 'any', type: 'image/svg+xml', content: MARK }],
+      favicon: [{ filename: 'mark.svg', rel: 'icon', sizes: 'any', type: 'image/svg+xml', content: LOGO }],
     },
   });
 }

@@ -2,7 +2,7 @@ import * as timers from 'node:timers';
 import { monotonicFactory } from 'ulid';
 import type { Environment } from '../api/environment.ts';
 import { SeededRandom } from './seeded-random.ts';
-import { VirtualTime } from './virtual-time.ts';
+import { Timeline } from './timeline.ts';
 
 // Captured at load, so that a test's fake timers do not affect this file.
 const { setImmediate } = timers;
@@ -16,7 +16,7 @@ const { setImmediate } = timers;
 export class VirtualClock {
   readonly environment: Environment;
   readonly #start: number;
-  readonly #time = new VirtualTime();
+  readonly #time = new Timeline();
   /** Timers of 0 ms that have not run yet. */
   #immediates = 0;
 

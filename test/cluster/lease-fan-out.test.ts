@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
-import { Leasing, type Source } from '../../src/cluster/lease-fan-out.ts';
+import { LeaseFanOut, type Source } from '../../src/cluster/lease-fan-out.ts';
 import { IDLE_SELECTIONS } from '../../src/cluster/peer-watch.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
@@ -32,7 +32,7 @@ async function twoServers(arrival?: Promise<void>) {
       return peer.ready(request);
     },
   };
-  const leasing = new Leasing(
+  const leasing = new LeaseFanOut(
     env,
     {
       lease: (request, interrupt) => here.leaseUntil(request, interrupt),

@@ -1,6 +1,6 @@
 /** /metrics follows the Prometheus conventions, counts correctly, and names no topic. */
 import { describe, expect, test } from 'vitest';
-import { Distribution } from '../../src/api/histograms.ts';
+import { Distribution } from '../../src/api/measures.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { Budgets } from '../../src/http/overload/budgets.ts';
 import { limitsFrom } from '../../src/http/overload/sizing.ts';

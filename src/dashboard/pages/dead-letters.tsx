@@ -6,7 +6,7 @@ import { call, path, queryText, withQuery } from '../api.ts';
 import { atLeast, capitalized, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
 import { checkOrder } from '../order-checks.ts';
-import { Action } from '../parts/action.tsx';
+import { Action } from '../parts/action-button.tsx';
 import { MANY, redrive } from '../parts/actions.tsx';
 import { Ago, Card, Empty, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';

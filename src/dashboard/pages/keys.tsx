@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
 import { type CallError, call, path, serverNow, withQuery } from '../api.ts';
 import { refresh, useLive } from '../live.ts';
-import { Action } from '../parts/action.tsx';
+import { Action } from '../parts/action-button.tsx';
 import { Ago, Card, CopyButton, Missing, PageTitle, Problem, Table } from '../parts/basics.tsx';
 import { say } from '../parts/toast.tsx';
 import { to } from '../route.ts';

@@ -6,7 +6,7 @@ import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
 import { call, path, type WireTask, withQuery } from '../api.ts';
 import { count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
-import { Action } from '../parts/action.tsx';
+import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { to, toTask } from '../route.ts';
 

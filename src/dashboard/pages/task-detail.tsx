@@ -6,7 +6,7 @@ import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
 import { checkOrder } from '../order-checks.ts';
-import { Action } from '../parts/action.tsx';
+import { Action } from '../parts/action-button.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
 import { Attempts } from '../parts/attempts.tsx';
 import { Ago, Callout, Card, CopyButton, Facts, Missing, PageTitle, State, TopicLink } from '../parts/basics.tsx';

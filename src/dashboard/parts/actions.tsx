@@ -6,7 +6,7 @@ import type { SettingName } from '../../core/settings.ts';
 import { call, path, withQuery } from '../api.ts';
 import { atLeast, count, counted } from '../format.ts';
 import { checkOrder, checkRedrive } from '../order-checks.ts';
-import { Action } from './action.tsx';
+import { Action } from './action-button.tsx';
 import type { Outcome } from './toast.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);

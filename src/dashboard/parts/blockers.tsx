@@ -4,7 +4,7 @@ import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
 import { toTask } from '../route.ts';
-import { Action } from './action.tsx';
+import { Action } from './action-button.tsx';
 import { admin, Cancel, changeSettings, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
 import { Ago } from './basics.tsx';
 import { Consequences } from './settings.tsx';

@@ -5,7 +5,7 @@ import { SETTING_NAMES, type SettingName, TOPIC_SETTINGS } from '../../core/sett
 import { counted } from '../format.ts';
 import { SKIPS_A_TASK } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
-import { Action } from './action.tsx';
+import { Action } from './action-button.tsx';
 import { changeSettings } from './actions.tsx';
 import { Badge, Card } from './basics.tsx';
 import { Control, readable, type Value } from './setting-controls.tsx';

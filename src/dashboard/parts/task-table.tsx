@@ -7,7 +7,7 @@ import { counted, taskName } from '../format.ts';
 import { checkOrder } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
-import { Action } from './action.tsx';
+import { Action } from './action-button.tsx';
 import { admin, CANCEL_REASON } from './actions.tsx';
 import { Ago, NumberCell, State, Table } from './basics.tsx';
 import { failureText, isUnknown, type Outcome } from './toast.tsx';

@@ -4,13 +4,13 @@ import type { KeyStore, KeysChange, StoredKeys } from '../../api/keys.ts';
 import type { KeyRow } from '../../core/api-key.ts';
 import { pagesOf, type Store } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
-import { forCallers } from '../store-errors.ts';
+import { toQueueError } from '../store-errors.ts';
 
 /** The id of a marker row. Each change of an API key raises that row's version. */
 export const KEYS_VERSION = { id: '' };
 
 const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
-  call().catch((error: unknown) => Promise.reject(forCallers(error)));
+  call().catch((error: unknown) => Promise.reject(toQueueError(error)));
 
 export async function keysIn(store: Pick<Store, 'readPage' | 'shards'>): Promise<readonly KeyRow[]> {
   const keys: KeyRow[] = [];

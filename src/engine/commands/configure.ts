@@ -42,7 +42,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
 export async function reschedulePrefix(engine: Engine, name: string, before: Own): Promise<void> {
   const { state, feeder, topicScan } = engine;
   feeder.onSettingsChanged(name);
-  await topicScan.offer(name);
+  await topicScan.reschedule(name);
   const after = state.prefixes.ownOf(name);
   // A log's index lane depends on `ordered`, and its timer on `retentionMs`. If this walk fails, each topic's entries
   // are corrected at its next load.

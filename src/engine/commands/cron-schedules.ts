@@ -74,7 +74,7 @@ async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings>
 }
 
 export const schedule = (engine: Engine, name: string): Promise<ScheduleInfo> =>
-  engine.execute(() => infoOf(engine, known(engine, name)));
+  engine.execute(() => infoOf(engine, existingSchedule(engine, name)));
 
 export async function schedules(
   engine: Engine,
@@ -96,7 +96,7 @@ export async function schedules(
 }
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
-  await engine.execute(() => engine.state.put('schedule', known(engine, name), null));
+  await engine.execute(() => engine.state.put('schedule', existingSchedule(engine, name), null));
   // A later call may recreate the schedule. That call continues only after this one, so its timer is not cleared here.
   engine.schedules.clear(name);
 }
@@ -107,7 +107,7 @@ function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
   return stored?.incarnation === row.incarnation && stored.version === row.version ? stored : null;
 }
 
-function known({ state }: Engine, name: string): ScheduleRow {
+function existingSchedule({ state }: Engine, name: string): ScheduleRow {
   const row = state.get('schedule', { name: checkScheduleName(name) });
   if (row === null) throw scheduleNotFound(name);
   return row;

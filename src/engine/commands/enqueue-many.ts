@@ -11,7 +11,7 @@ import { checkTopic } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { damageError } from '../state/state.ts';
-import { withOwnBytes } from '../state/task-content.ts';
+import { withCopiedBytes } from '../state/task-content.ts';
 import { type Checked, check, countResults, enqueueOne } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
@@ -86,7 +86,7 @@ function itemOf(task: TopicTask, index: number, position: number, shards: number
   try {
     const topic = checkTopic(task?.topic, `/tasks/${position}/topic`);
     const { topic: _, ...input } = task;
-    return { topic, shard: shardOf(topic, shards), input: withOwnBytes(input), position, index, checked: null };
+    return { topic, shard: shardOf(topic, shards), input: withCopiedBytes(input), position, index, checked: null };
   } catch (error) {
     if (error instanceof QueueError) return error;
     throw error;

@@ -14,7 +14,7 @@ import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { storeContent, withOwnBytes } from '../state/task-content.ts';
+import { storeContent, withCopiedBytes } from '../state/task-content.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -61,7 +61,7 @@ export async function enqueue(
   // The time and the uids must not change when the decision reruns. Large content is written before the commit, and its
   // key contains the task's uid and due time.
   const now = env.now();
-  const copies = inputs.map(withOwnBytes);
+  const copies = inputs.map(withCopiedBytes);
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
   let isStoreFull: boolean | undefined;

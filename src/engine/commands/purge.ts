@@ -15,7 +15,7 @@ import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { activeNames } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
-import { known } from '../queries/topic-info.ts';
+import { existingTopic } from '../queries/topic-info.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { stepsOf } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
@@ -59,7 +59,7 @@ export async function purgeTopics(
 export async function purge(engine: Engine, name: string, forget: boolean): Promise<void> {
   const { state, env } = engine;
   await engine.execute(() => {
-    const topic = known(engine, name);
+    const topic = existingTopic(engine, name);
     const generation = (topic.row?.generation ?? 0) + Number(forget);
     changeTopic(state, topic, { ...topic.own, purgedAt: env.now() }, { era: topic.era + 1, purging: 1, generation });
   });

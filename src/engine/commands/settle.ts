@@ -24,7 +24,7 @@ import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
-import { replaceContent, storeContent, withOwnBytes } from '../state/task-content.ts';
+import { replaceContent, storeContent, withCopiedBytes } from '../state/task-content.ts';
 import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
@@ -77,7 +77,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
       // A forged lease id must not make the engine load a topic (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
-      else items.push({ kind, index, input: withOwnBytes(input), token, receivedAt, jitter });
+      else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
     });
   }
   let pending: readonly Item[] = items;

@@ -2,7 +2,7 @@
  * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not among the ready topics.
  * Either it was evicted, or it was loaded again for another purpose than a lease.
  *
- * A lease call that names a topic loads it. For a prefix, a feed (`feed.ts`) scans the active index. Turns alternate
+ * A lease call that names a topic loads it. For a prefix, a feed (`prefix-feed.ts`) scans the active index. Turns alternate
  * between the lines of the feeds and the ready topics. So a small tenant's new task is served at once beside ten
  * million parked topics, and no parked topic starves.
  */
@@ -17,7 +17,7 @@ import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
 import type { ParkingContext } from './context.ts';
-import { Feed } from './feed.ts';
+import { Feed } from './prefix-feed.ts';
 
 /** The maximum number of feeds that read at the same time. */
 const CONCURRENT_STEPS = 4;
@@ -33,7 +33,7 @@ const SEARCH_STEPS = 8;
 /**
  * A feed keeps reading for this long after the last call that needed it, so that the caller's next call finds a topic.
  */
-const READ_ON_MS = 500;
+const KEEP_READING_MS = 500;
 /** A parked topic counts as small up to `readyRows` ready tasks, and as busy from `commits` commits since its load. */
 const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
@@ -124,7 +124,7 @@ export class Feeder {
       this.#isLineNext.set(name, !isLineNext);
       if (isShort) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
     });
-    return inTurns(isLineNext ? [parked, topics] : [topics, parked], count);
+    return interleave(isLineNext ? [parked, topics] : [topics, parked], count);
   }
 
   /** Loads the topics that a selection names, and returns those that are parked and leasable. @throws CacheMiss */
@@ -133,7 +133,7 @@ export class Feeder {
     if (selection.names === null || engine.hasLoadedAll) return [];
     const names = selection.names.filter((topic) => engine.owns('topic', { topic }) && !engine.hasNoTasks(topic));
     return forAll(names, (name) => engine.state.topic(name)).filter(
-      (topic) => topic.isParked && engine.scheduler.canGive(topic, selection.tiers) && suits(topic, selection),
+      (topic) => topic.isParked && engine.scheduler.isLeasable(topic, selection.tiers) && isUsableBy(topic, selection),
     );
   }
 
@@ -176,7 +176,7 @@ export class Feeder {
   /** Tells the feeds and the waiting calls about an evicted topic that is still leasable. */
   onEvicted(topic: Topic): void {
     const { scheduler } = this.#engine;
-    if (!scheduler.canGive(topic, null)) return;
+    if (!scheduler.isLeasable(topic, null)) return;
     for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);
     scheduler.waiters.offer(topic, topic.readyRows);
   }
@@ -211,7 +211,7 @@ export class Feeder {
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);
-    return inTurns(
+    return interleave(
       forAll(waiting.slice(0, count), (feed) => this.#frontOf(feed, selection, share)),
       count,
     );
@@ -227,8 +227,8 @@ export class Feeder {
       if (found.length + missing.length === count) break;
       const topic = state.topics.get(name);
       if (topic === undefined) missing.push({ topic: name });
-      else if (!scheduler.canGive(topic, feed.tiers)) state.undo.afterDecision(() => feed.line.delete(name));
-      else if (suits(topic, selection)) found.push(topic);
+      else if (!scheduler.isLeasable(topic, feed.tiers)) state.undo.afterDecision(() => feed.line.delete(name));
+      else if (isUsableBy(topic, selection)) found.push(topic);
     }
     if (missing.length > 0) throw new CacheMiss(missing);
     return found;
@@ -241,7 +241,7 @@ export class Feeder {
     feed.stepping = this.#steps.run(() => feed.step(topics)).finally(() => (feed.stepping = null));
     const goOn = async (): Promise<void> => {
       await topicScan.pause();
-      const isWanted = env.monotonic() < feed.wantedAt + READ_ON_MS || scheduler.waiters.selectAll(feed.prefix);
+      const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
       if (feed.line.size === 0 && !feed.isComplete && isWanted && !scheduler.waiters.isStopped)
         void this.#step(feed, topics);
     };
@@ -290,7 +290,7 @@ export class Feeder {
 }
 
 /** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */
-const suits = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
+const isUsableBy = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
 
 const nameOfTiers = (tiers: Selection['tiers']): string => (tiers === null ? '' : [...tiers].sort().join(''));
 
@@ -298,7 +298,7 @@ const selects = ({ prefixes, tiers }: Selection, feed: Feed): boolean =>
   prefixes.includes(feed.prefix) && nameOfTiers(tiers) === nameOfTiers(feed.tiers);
 
 /** Interleaves several lists, and returns the first `count` distinct topics. */
-function inTurns(lists: readonly (readonly Topic[])[], count: number): readonly Topic[] {
+function interleave(lists: readonly (readonly Topic[])[], count: number): readonly Topic[] {
   const topics = new Set<Topic>();
   for (let index = 0; lists.some(({ length }) => index < length); index++) {
     for (const list of lists) if (index < list.length && topics.size < count) topics.add(list[index]!);

@@ -32,7 +32,7 @@ export async function deadLetterSummary(
       summaries.push(summary);
       unspent -= summary.read;
     }
-    return { ...joinLetters(summaries), dead: sums.counts.dead, isLowerBound: sums.isLowerBound };
+    return { ...mergeDeadLetterSummaries(summaries), dead: sums.counts.dead, isLowerBound: sums.isLowerBound };
   };
   return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
@@ -59,7 +59,7 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: num
 }
 
 /** Merges summaries that cover different topics. */
-export function joinLetters(summaries: readonly DeadLetterSummary[]): DeadLetterSummary {
+export function mergeDeadLetterSummaries(summaries: readonly DeadLetterSummary[]): DeadLetterSummary {
   const groups = new Map<string, DeadLetterGroup>();
   for (const group of summaries.flatMap((summary) => summary.groups)) {
     const known = groups.get(group.reason);

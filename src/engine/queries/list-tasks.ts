@@ -24,7 +24,7 @@ import { taskBytes } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { isDelayed, isPastRetention, stateOf } from '../state/transitions.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
-import { known } from './topic-info.ts';
+import { existingTopic } from './topic-info.ts';
 
 /** The maximum number of rows, and of bytes, that one page reads. */
 const ROWS_PER_PAGE = 5_000;
@@ -70,7 +70,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const start = readCursor(request.after);
   // `execute` waits for earlier commits, so the list is as new as any earlier answer.
-  const topic = await engine.execute(() => known(engine, name));
+  const topic = await engine.execute(() => existingTopic(engine, name));
   const { tasks, after } = await readPage(engine, topic, { ...request, limit }, ROWS_PER_PAGE, start);
   return after === undefined ? { tasks } : { tasks, after };
 }

@@ -26,7 +26,9 @@ const OPEN_SORTED = 10_000;
 
 /** Describes a topic or a prefix. @throws QueueError `topic-not-found` if the topic never had a task or a setting */
 export const topic = async (engine: Engine, name: string): Promise<TopicInfo> =>
-  isPrefix(checkTopics(name)) ? prefix(engine, name) : engine.execute(() => infoOf(engine, known(engine, name)));
+  isPrefix(checkTopics(name))
+    ? prefix(engine, name)
+    : engine.execute(() => infoOf(engine, existingTopic(engine, name)));
 
 export function infoOf({ state }: Engine, topic: Topic): TopicInfo {
   const { name, settings } = topic;
@@ -67,7 +69,7 @@ export async function readSums({ state, store, owns }: Engine, name: string): Pr
   return () => keys.flatMap(rowOf);
 }
 
-export function known({ state }: Engine, name: string): Topic {
+export function existingTopic({ state }: Engine, name: string): Topic {
   const topic = state.topic(checkTopic(name));
   if (!topic.isKnown) throw new QueueError('topic-not-found');
   return topic;
@@ -120,7 +122,7 @@ function busyOf({ scheduler, env }: Engine, topic: Topic): BusyTopic {
 
 /** @throws QueueError `topic-not-found`; CacheMiss */
 export function cursors(engine: Engine, name: string): Omit<TopicCursors, 'scanner'> {
-  const { logs } = known(engine, name);
+  const { logs } = existingTopic(engine, name);
   const shown = logs
     .filter(({ tier, isKnown }) => tier !== DELAYED_TIER && isKnown)
     .sort((a, b) => rankOf(b) - rankOf(a));

@@ -29,8 +29,8 @@ export class TopicScan {
   #readySince: number | null = null;
   /** The promise of the latest `pause` call. Each pause waits for the previous one. */
   #lastPause: Promise<unknown> = Promise.resolve();
-  /** The number of running calls of `offer`. */
-  #offers = 0;
+  /** The number of running calls of `reschedule`. */
+  #reschedules = 0;
 
   constructor(state: State, scheduler: Scheduler, env: EventLoop) {
     this.#state = state;
@@ -51,17 +51,17 @@ export class TopicScan {
   }
 
   /** Recomputes the timers and readiness of all topics below a prefix, after the prefix's settings have changed. */
-  async offer(prefix: string): Promise<void> {
+  async reschedule(prefix: string): Promise<void> {
     const visit = (topic: Topic): void => {
       this.#scheduler.update(topic);
     };
-    this.#offers++;
-    await this.each(visit, prefix.slice(0, -1)).finally(() => this.#offers--);
+    this.#reschedules++;
+    await this.each(visit, prefix.slice(0, -1)).finally(() => this.#reschedules--);
   }
 
   /** Whether some topics still follow the old settings of their prefix. */
   get isRescheduling(): boolean {
-    return this.#offers > 0;
+    return this.#reschedules > 0;
   }
 
   /** Visits the active topics whose names start with `begin`, in the order of their names. */

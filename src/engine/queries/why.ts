@@ -17,13 +17,13 @@ import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isDelayed } from '../state/transitions.ts';
 import { outlineOf } from './get-task.ts';
-import { areWorkersThere, known } from './topic-info.ts';
+import { areWorkersThere, existingTopic } from './topic-info.ts';
 
 const LEASES_SHOWN = 10;
 
 /** Lists what blocks a topic, or one of its tasks. @throws QueueError `topic-not-found`, `task-not-found`; CacheMiss */
 export function why(engine: Engine, name: string, id: string | undefined): Explanation {
-  const topic = known(engine, name);
+  const topic = existingTopic(engine, name);
   const ofTopic = blockersOf(engine, topic, true);
   const hasWorkers = areWorkersThere(engine, topic);
   if (id === undefined) {
@@ -35,7 +35,9 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   const info = outlineOf(topic, task, now);
   const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
   const blockers =
-    info.state === 'ready' ? [...ofTopic, ...behind(topic, task)] : [ofState(topic, info, refusal?.detail ?? null)];
+    info.state === 'ready'
+      ? [...ofTopic, ...positionBlockers(topic, task)]
+      : [stateBlocker(topic, info, refusal?.detail ?? null)];
   const servable = blockers.length === 0;
   return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
 }
@@ -48,16 +50,16 @@ export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): re
   const { env } = engine;
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
-    ...ofLimit(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
+    ...limitBlocker(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
     // Shows `blockedUntil` unconverted, because a round trip through the monotonic clock can shift it by a millisecond.
     until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
     leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
   }));
-  return [...limits, ...inOrder(engine, topic, namesTasks)];
+  return [...limits, ...orderBlockers(engine, topic, namesTasks)];
 }
 
 /** For an ordered topic, returns a blocker that names what the topic waits for. */
-function inOrder(engine: Engine, topic: Topic, namesTasks: boolean): readonly Blocker[] {
+function orderBlockers(engine: Engine, topic: Topic, namesTasks: boolean): readonly Blocker[] {
   const name = shellWord(topic.name);
   const what = waitsFor(topic);
   if (what === null) return [];
@@ -116,7 +118,7 @@ function nothingReady(topic: Topic): Blocker {
 }
 
 /** Counts the tasks that workers get before this task: all of higher tiers, and earlier ones of its own tier. */
-function behind(topic: Topic, task: AnyTask): readonly Blocker[] {
+function positionBlockers(topic: Topic, task: AnyTask): readonly Blocker[] {
   if (isDelayed(task)) return [];
   let count = 0;
   const { ordered } = topic.settings;
@@ -132,7 +134,7 @@ function behind(topic: Topic, task: AnyTask): readonly Blocker[] {
 }
 
 /** The code, the explanation and the remedy of a limit. */
-function ofLimit(
+function limitBlocker(
   topic: Topic,
   prefixes: Readonly<Record<string, string>>,
   limit: Limit,
@@ -180,7 +182,7 @@ function ofLimit(
 }
 
 /** The blocker of a task that is not ready. @param refusal why a redrive would refuse the task */
-function ofState({ name }: Topic, task: TaskInfo, refusal: string | null): Blocker {
+function stateBlocker({ name }: Topic, task: TaskInfo, refusal: string | null): Blocker {
   const { id, state, attempt, maxAttempts, dueAt, leaseUntil } = task;
   const reason = task.reason === null ? '' : ` (${task.reason})`;
   const blocker = (code: Blocker['code'], detail: string, remedy: string, until: number | null = null): Blocker => ({

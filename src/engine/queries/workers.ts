@@ -90,7 +90,7 @@ export async function endLeases(engine: Engine, worker: string, only: readonly s
   await eachLease(engine, (lease) => {
     if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
   });
-  await runOut(engine, leased, (row) => row.worker === worker);
+  await expireLeases(engine, leased, (row) => row.worker === worker);
 }
 
 /** Expires all leases of these API keys now. */
@@ -101,11 +101,15 @@ export async function endLeasesOfKeys(engine: Engine, ids: ReadonlySet<string>):
   await eachLease(engine, (lease) => {
     if (isTheirs(lease.key)) leased.push(lease);
   });
-  await runOut(engine, leased, (row) => isTheirs(keyOfLease(row.leaseId!)));
+  await expireLeases(engine, leased, (row) => isTheirs(keyOfLease(row.leaseId!)));
 }
 
 /** Sets the end of leases to now, in steps. The lease reaper then returns their tasks. */
-async function runOut(engine: Engine, leased: readonly Lease[], isTheirs: (row: TaskRow) => boolean): Promise<void> {
+async function expireLeases(
+  engine: Engine,
+  leased: readonly Lease[],
+  isTheirs: (row: TaskRow) => boolean,
+): Promise<void> {
   const { state, env } = engine;
   for (const step of stepsOver(engine, leased)) {
     await engine.execute(() => {

@@ -156,7 +156,7 @@ export class Scheduler {
    * Whether a topic is *leasable*: a lease call for these tiers could take one of its tasks now.
    * @param tiers null: all tiers
    */
-  canGive(topic: Topic, tiers: ReadonlySet<number> | null): boolean {
+  isLeasable(topic: Topic, tiers: ReadonlySet<number> | null): boolean {
     return isServable(topic, tiers) && topic.allowance(this.#env).allowed >= 1;
   }
 

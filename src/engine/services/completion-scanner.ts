@@ -20,7 +20,7 @@ import type { Engine } from '../engine.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
 import { LARGE_ROW_BYTES, largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
-import { forCallers } from '../store-errors.ts';
+import { toQueueError } from '../store-errors.ts';
 import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
 import { PeriodicJob } from './periodic-job.ts';
 import type { Service, ServiceContext } from './service.ts';
@@ -47,7 +47,7 @@ export class CompletionScanner implements Service {
     this.#options = { rowsPerSecond, intervalMs };
     this.#rescue = rescue;
     const pauseMs = Math.min(START_DELAY_MS, intervalMs);
-    const step = () => this.#scanNextPage().catch((error: unknown) => Promise.reject(forCallers(error)));
+    const step = () => this.#scanNextPage().catch((error: unknown) => Promise.reject(toQueueError(error)));
     const job = { action: 'scan the checkpoints', pauseMs, step };
     this.#job = new PeriodicJob(job, context.engine.env, context.warn);
   }

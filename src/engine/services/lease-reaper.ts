@@ -14,7 +14,7 @@ import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
 /** The reaper postpones an overdue lease by this time if the worker's settlement is still writing large content. */
-const REPORTED_MS = 500;
+const PENDING_REPORT_MS = 500;
 
 /** Handles the overdue open tasks of a topic, in the order of their ids. An ordered topic depends on that order. */
 export async function reapLeases(engine: Engine, name: string): Promise<void> {
@@ -44,7 +44,7 @@ export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: numb
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
-  if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);
+  if (row.status === 'leased' && engine.writeAhead.hasPendingReport(row)) at = Math.max(at, now + PENDING_REPORT_MS);
   if (at > now) {
     log.open?.set(row.id, at, state.undo);
     return;

@@ -64,15 +64,15 @@ export class Rescuer {
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !isServed(log.topic)) continue;
-      symptoms.push(...this.#ofTimers(log.topic), ...this.#ofWakeUps(log.topic));
-      if (suspect.isCursorStuck) symptoms.push(...(await this.#ofCursor(log)));
-      if (suspect.stalledIds.length > 0) symptoms.push(...(await this.#ofTasks(log, suspect.stalledIds)));
+      symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log.topic));
+      if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log)));
+      if (suspect.stalledIds.length > 0) symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds)));
     }
     return new Map(symptoms.map((symptom) => [`${symptom.what}\n${symptom.topic}`, symptom]));
   }
 
   /** Finds delayed tasks, expiries and deletions whose timer has not fired. */
-  #ofTimers(topic: Topic): readonly Symptom[] {
+  #timerSymptoms(topic: Topic): readonly Symptom[] {
     const { scheduler, env } = this.#context.engine;
     const { delayedPromoter, taskExpirer, logTrimmer } = this.#jobs;
     const delayed = topic.find(DELAYED_TIER);
@@ -93,19 +93,19 @@ export class Rescuer {
           kind: 'timers',
           topic: topic.name,
           what,
-          evidence: job === delayedPromoter ? [topic, at] : stateOf(topic),
+          evidence: job === delayedPromoter ? [topic, at] : fingerprintOf(topic),
         },
         repair: () => job.add([topic.name]),
       }));
   }
 
   /** Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, or a worker still waits for it. */
-  #ofWakeUps(topic: Topic): readonly Symptom[] {
+  #wakeUpSymptoms(topic: Topic): readonly Symptom[] {
     const { scheduler } = this.#context.engine;
     // A parked topic waits for the feeder, which may take a whole round.
-    if (topic.isParked || !scheduler.canGive(topic, null)) return [];
+    if (topic.isParked || !scheduler.isLeasable(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
-      ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...stateOf(topic)] },
+      ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
       repair: () => scheduler.offer(topic),
     });
     if (!scheduler.readyTopics.has(topic)) return [symptom(null)];
@@ -119,7 +119,7 @@ export class Rescuer {
   }
 
   /** Finds a completion cursor that points at a settled task. */
-  async #ofCursor(log: Log): Promise<readonly Symptom[]> {
+  async #cursorSymptoms(log: Log): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
     const { state, scheduler, env } = engine;
     const { topic, tier, completionCursor: id } = log;
@@ -141,7 +141,7 @@ export class Rescuer {
   }
 
   /** Finds open tasks whose deadline the lease reaper has missed. The repair re-enqueues them, or ends expired ones. */
-  async #ofTasks(log: Log, ids: readonly number[]): Promise<readonly Symptom[]> {
+  async #taskSymptoms(log: Log, ids: readonly number[]): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
     const { state, env, writeAhead } = engine;
     const { leaseReaper } = this.#jobs;
@@ -156,7 +156,7 @@ export class Rescuer {
             .filter(isOpen)
         : [];
     const isStalled = (row: TaskRow): boolean =>
-      isOverdue(dueTime(row), env.now()) && !writeAhead.isReported(row) && !leaseReaper.has(topic.name);
+      isOverdue(dueTime(row), env.now()) && !writeAhead.hasPendingReport(row) && !leaseReaper.has(topic.name);
     const symptoms: Symptom[] = [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
       if (leaseReaper.has(topic.name) || !isOverdue(engine.leaseGraceUntil, env.now())) break;
@@ -182,7 +182,7 @@ export class Rescuer {
 const isServed = (topic: Topic): boolean => topic.group !== null && topic.damage === null && !topic.isHandedOver;
 
 /** A fingerprint that shows whether a topic has changed. Any change would have set its timers and woken waiting calls. */
-const stateOf = (topic: Topic): readonly unknown[] => [
+const fingerprintOf = (topic: Topic): readonly unknown[] => [
   topic,
   topic.settings,
   ...topic.logs.map(({ version }) => version),

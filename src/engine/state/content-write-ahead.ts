@@ -63,13 +63,13 @@ export class ContentWriteAhead {
     if (pending === undefined && this.#last.size > 0) {
       const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.ended.promise ?? []);
       if (before.length > 0) {
-        this.#lineUp(call, changes);
+        this.#register(call, changes);
         return Promise.all(before);
       }
     }
     const writing = this.#store.writeAhead?.(changes);
     if (writing == null) return null;
-    (pending ?? this.#lineUp(call, changes)).hasWritten = true;
+    (pending ?? this.#register(call, changes)).hasWritten = true;
     return writing.catch(() => {});
   }
 
@@ -86,12 +86,12 @@ export class ContentWriteAhead {
    * Whether a worker's report on this task is waiting for a write of large content. The running call does not count,
    * because the lease reaper itself writes ahead when it dead-letters a large task.
    */
-  isReported({ uid }: TaskRow): boolean {
+  hasPendingReport({ uid }: TaskRow): boolean {
     for (const [call, { leased }] of this.#pending) if (call !== this.#deciding && leased.has(uid)) return true;
     return false;
   }
 
-  #lineUp(call: object, changes: readonly Change[]): Pending {
+  #register(call: object, changes: readonly Change[]): Pending {
     const leased = changes.flatMap(({ table, before }) =>
       table === 'task' && before?.status === 'leased' ? before.uid : [],
     );

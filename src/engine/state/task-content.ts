@@ -53,7 +53,7 @@ export function replaceContent(engine: Storage, key: KeyOf<'content'>, before: C
 }
 
 /** Copies the bytes in a caller's input, because the caller may reuse its buffer while the engine loads rows. */
-export function withOwnBytes<I>(input: I): I {
+export function withCopiedBytes<I>(input: I): I {
   for (const name in input) {
     const value = input[name];
     if (value instanceof Uint8Array) return { ...input, [name]: new Uint8Array(value) };

@@ -21,7 +21,7 @@ import {
   timerPage,
 } from '../indexes.ts';
 import type { CheckpointRow, PrefixCountRow } from '../tables.ts';
-import { batched } from './batching.ts';
+import { batched } from './combine-requests.ts';
 import type { IndexWrite } from './record.ts';
 import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';

@@ -17,7 +17,7 @@ import { CONTENTS, type ContentColumn, contentText, hasParts, partitionName, typ
 import type { Chunks, Entry, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
 
-interface Ahead {
+interface WrittenAhead {
   readonly content: Content;
   /** Null: the write has not finished. */
   chunks: Chunks | null;
@@ -36,7 +36,7 @@ const cellOf = (table: Table, key: object, column: string): string =>
 export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
-  readonly #ahead = new LRUCache<string, Ahead>({
+  readonly #ahead = new LRUCache<string, WrittenAhead>({
     maxSize: WRITTEN_AHEAD_CACHE.maxSize,
     sizeCalculation: WRITTEN_AHEAD_CACHE.sizeCalculation,
     dispose: (ahead) => ahead.dispose(),
@@ -96,7 +96,7 @@ export class LargeContent {
     const cell = cellOf(table, task, column);
     const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
     const written = this.#write(table, task, this.#newChunks(task, column, time));
-    const ahead: Ahead = {
+    const ahead: WrittenAhead = {
       ...{ content: task[column]!, chunks: null, isUsed: false },
       dispose: () => {
         cancelTimer();

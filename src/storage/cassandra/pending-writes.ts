@@ -159,7 +159,10 @@ export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partiti
  * Extends a trimmed range to the start of its segment, if the log has no rows before the range's end. The new tombstone
  * then covers the earlier ones, so the partition keeps one tombstone for each log.
  */
-export function fromStart(ranges: readonly TrimmedRange[], changes: readonly Change[]): readonly TrimmedRange[] {
+export function extendToSegmentStart(
+  ranges: readonly TrimmedRange[],
+  changes: readonly Change[],
+): readonly TrimmedRange[] {
   if (ranges.length === 0) return ranges;
   const trimmed = new Map<string, number>();
   for (const { table, after } of changes) {

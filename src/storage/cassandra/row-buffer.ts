@@ -18,7 +18,7 @@ import {
   type Draft,
   deletionName,
   type Entry,
-  fromStart,
+  extendToSegmentStart,
   isWithin,
   type Partition,
   type PendingCommit,
@@ -90,7 +90,7 @@ export class RowBuffer {
     }
   }
 
-  #checkpointsBeside({ table, key }: Entry): Set<Entry> | undefined {
+  #checkpointSetOf({ table, key }: Entry): Set<Entry> | undefined {
     return table === 'checkpoint' ? this.#checkpoints[shardOfRow(table, key, this.#checkpoints.length)] : undefined;
   }
 
@@ -106,7 +106,7 @@ export class RowBuffer {
       this.#setSize(entry, bytesOf(entry.written, after));
       return [entry, after] as const;
     });
-    const trims = fromStart(ranges.flatMap(bySegment), changes).map((range) => {
+    const trims = extendToSegmentStart(ranges.flatMap(bySegment), changes).map((range) => {
       const partition = this.#partitionOf('task', { ...range, id: range.from });
       const trim: Trim = { range, time: null, missedBy: null };
       partition.trims.push(trim);
@@ -262,7 +262,7 @@ export class RowBuffer {
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;
         entries.delete(name);
-        this.#checkpointsBeside(entry)?.delete(entry);
+        this.#checkpointSetOf(entry)?.delete(entry);
         this.#setSize(entry, 0);
       }
       trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
@@ -313,7 +313,7 @@ export class RowBuffer {
       chunks: [],
     };
     partition.entries.set(name, entry);
-    this.#checkpointsBeside(entry)?.add(entry);
+    this.#checkpointSetOf(entry)?.add(entry);
     return entry;
   }
 }

@@ -5,7 +5,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { StoreDamagedError } from '../store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table } from '../tables.ts';
-import { batched } from './batching.ts';
+import { batched } from './combine-requests.ts';
 import {
   CONTENTS,
   compareRows,

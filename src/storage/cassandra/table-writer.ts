@@ -12,7 +12,7 @@ import { Semaphore } from '../../core/semaphore.ts';
 import { piecesOf } from '../pieces.ts';
 import type { TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
-import { batched } from './batching.ts';
+import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
 import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
 import { type IndexWrite, isIndexWrite, type Write } from './record.ts';

@@ -10,7 +10,7 @@ import {
   type WriteMoves,
 } from '../../../src/ingest/ports.ts';
 import type { SeededRandom } from '../../../src/testing/seeded-random.ts';
-import type { VirtualTime } from '../../../src/testing/virtual-time.ts';
+import type { Timeline } from '../../../src/testing/timeline.ts';
 import type { Host } from './host.ts';
 
 /** `write` throws this for a record that breaks the connection to the database. */
@@ -43,7 +43,7 @@ interface Ownership {
  */
 export class SimulatedDatabase {
   readonly #sink: SinkPort<Database>;
-  readonly #time: VirtualTime;
+  readonly #time: Timeline;
   readonly #random: SeededRandom;
   readonly #complain: (what: string) => void;
   readonly #owners = new Map<string, Ownership>();
@@ -53,7 +53,7 @@ export class SimulatedDatabase {
 
   constructor(
     sink: SinkPort<Database>,
-    time: VirtualTime,
+    time: Timeline,
     random: SeededRandom,
     faults: DatabaseFaults,
     complain: (what: string) => void,

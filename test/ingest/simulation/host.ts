@@ -1,18 +1,18 @@
 import type { IngestEnvironment } from '../../../src/ingest/context.ts';
 import type { SeededRandom } from '../../../src/testing/seeded-random.ts';
-import type { VirtualTime } from '../../../src/testing/virtual-time.ts';
+import type { Timeline } from '../../../src/testing/timeline.ts';
 
 /** A simulated process that can be paused or killed. All of its code runs through `run`, which defers or drops it. */
 export class Host {
   readonly environment: IngestEnvironment;
-  readonly #time: VirtualTime;
+  readonly #time: Timeline;
   isDead = false;
   /** The simulation time at which the current pause ends. */
   pausedUntil = 0;
   /** The last time at which the process was paused or cut off from the queue. */
   troubledAt = Number.NEGATIVE_INFINITY;
 
-  constructor(time: VirtualTime, random: SeededRandom) {
+  constructor(time: Timeline, random: SeededRandom) {
     this.#time = time;
     this.environment = {
       monotonic: () => time.now,

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { build } from 'esbuild';
 import { mutate, readSources } from '../../simulation/mutants/apply.ts';
-import type { Mutant } from '../../simulation/mutants/mutant.ts';
+import type { Mutant } from '../../simulation/mutants/define.ts';
 import type { Simulated } from './simulate.ts';
 
 const SQLITE = 'src/ingest/sqlite/index.ts';

@@ -1,6 +1,6 @@
 import type { Message, QueuePort } from '../../../src/ingest/ports.ts';
 import type { SeededRandom } from '../../../src/testing/seeded-random.ts';
-import type { VirtualTime } from '../../../src/testing/virtual-time.ts';
+import type { Timeline } from '../../../src/testing/timeline.ts';
 import type { Host } from './host.ts';
 
 interface Held {
@@ -33,7 +33,7 @@ const POLL_MS = 60_000;
 
 /** A queue that delivers at least once, in any order, with every fault that SQS admits. */
 export class SimulatedQueue {
-  readonly #time: VirtualTime;
+  readonly #time: Timeline;
   readonly #random: SeededRandom;
   readonly #messages = new Map<string, Held>();
   readonly #complain: (what: string) => void;
@@ -44,7 +44,7 @@ export class SimulatedQueue {
   readonly #waiting = new Set<() => void>();
 
   constructor(
-    time: VirtualTime,
+    time: Timeline,
     random: SeededRandom,
     faults: QueueFaults,
     complain: (what: string) => void,

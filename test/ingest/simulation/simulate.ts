@@ -6,7 +6,7 @@ import Database from 'better-sqlite3';
 import { type BadStep, type Input, keyOf, Pipeline, type Step, UnrecoverableError } from '../../../src/ingest/index.ts';
 import { sqlite } from '../../../src/ingest/sqlite/index.ts';
 import { SeededRandom } from '../../../src/testing/seeded-random.ts';
-import { VirtualTime } from '../../../src/testing/virtual-time.ts';
+import { Timeline } from '../../../src/testing/timeline.ts';
 import { Crash, SimulatedDatabase } from './database.ts';
 import { Host } from './host.ts';
 import { SimulatedQueue } from './queue.ts';
@@ -50,7 +50,7 @@ export async function simulate(seed: number): Promise<Simulated> {
   /** Draws a duration that is usually short and sometimes very long. */
   const anyMs = (least: number, most: number): number => least * (most / least) ** random.next();
   const chance = (share: number): number => (random.next() < 0.5 ? 0 : random.next() * share);
-  const time = new VirtualTime();
+  const time = new Timeline();
 
   // The table of records has no unique key, so that duplicates show.
   const database = new Database(':memory:');

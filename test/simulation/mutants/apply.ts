@@ -4,7 +4,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Edit, Mutant } from './mutant.ts';
+import type { Edit, Mutant } from './define.ts';
 
 /** The text of each source file, by its path from the top of the repository. */
 export type Sources = ReadonlyMap<string, string>;

@@ -1,5 +1,5 @@
 /** The mutants of `cluster/` and the Cassandra store. Most of them were real defects once. */
-import { type Mutant, one } from './mutant.ts';
+import { type Mutant, one } from './define.ts';
 
 const onKeyspace: typeof one = (name, note, find, replace, more) =>
   one(name, note, find, replace, { store: 'cassandra', seeds: 1_000, ...more });

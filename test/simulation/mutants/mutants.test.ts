@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { misfits, mutate } from './apply.ts';
-import { one } from './mutant.ts';
+import { one } from './define.ts';
 import { MUTANTS } from './mutants.ts';
 
 test('each mutant still applies to the code', () => {

@@ -1,7 +1,7 @@
 /** The list of all mutants. README.md explains how to write one, and how to update one after the code has changed. */
 
+import { type Mutant, one } from './define.ts';
 import { KEYSPACE_MUTANTS } from './keyspace-mutants.ts';
-import { type Mutant, one } from './mutant.ts';
 import { PARKING_MUTANTS } from './parking-mutants.ts';
 
 export const MUTANTS: readonly Mutant[] = [
@@ -383,7 +383,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'reported-lease-runs-out',
     'a lease expires while its large result is being written',
-    "if (row.status === 'leased' && engine.writeAhead.isReported(row)) at = Math.max(at, now + REPORTED_MS);",
+    "if (row.status === 'leased' && engine.writeAhead.hasPendingReport(row)) at = Math.max(at, now + PENDING_REPORT_MS);",
     '',
     { test: 'test/engine/task-content.test.ts' },
   ),

@@ -1,5 +1,5 @@
 /** Mutants of eviction, the indexes and the feeder (docs/adr/0020-memory-is-a-cache.md). */
-import { type Mutant, one } from './mutant.ts';
+import { type Mutant, one } from './define.ts';
 
 const BY_TEST = { test: 'test/engine/parking.test.ts' };
 

@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { build } from 'esbuild';
 import { misfits, mutate, readSources } from './apply.ts';
-import type { Mutant } from './mutant.ts';
+import type { Mutant } from './define.ts';
 import { MUTANTS } from './mutants.ts';
 
 const HELP = `Puts one small bug at a time into a copy of the code, and checks that the simulator or a test catches it.

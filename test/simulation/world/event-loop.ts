@@ -1,4 +1,4 @@
-import { VirtualTime } from '../../../src/testing/virtual-time.ts';
+import { Timeline } from '../../../src/testing/timeline.ts';
 
 /** The number of steps queued with `setImmediate` at a time. Node drains the microtask queue after each. */
 const STEPS_AT_ONCE = 64;
@@ -8,7 +8,7 @@ const POLL_MS = 500;
  * An event loop in virtual time. It runs one step and all of its promise callbacks, then jumps to the next step. So the
  * times of the steps determine the order of all events. Times are fractional milliseconds since the start.
  */
-export class EventLoop extends VirtualTime {
+export class EventLoop extends Timeline {
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) => this.after(ms, resolve));
   }

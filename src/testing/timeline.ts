@@ -10,7 +10,7 @@ interface Step {
  * A clock that jumps from one event to the next on command. An hour of virtual time costs only the work of its events. Events of the
  * same time run in the order in which they were added.
  */
-export class VirtualTime {
+export class Timeline {
   /** Milliseconds since the start. */
   now = 0;
   /** The number of events that have run. */

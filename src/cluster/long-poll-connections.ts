@@ -9,7 +9,7 @@ import { Client, type Dispatcher } from 'undici';
 /** The maximum number of idle connections. */
 const MAX_IDLE = 256;
 
-export class LongPollPool {
+export class LongPollConnections {
   readonly #origin: string;
   readonly #options: Client.Options;
   readonly #busy = new Set<Client>();

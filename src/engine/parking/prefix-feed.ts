@@ -24,7 +24,7 @@ const SLOTS = 1_000;
 const LISTED_LATER_MS = 10_000;
 
 /** While a feed finds nothing, it stores the position of its round once in this many steps. */
-const STEPS_PER_PLACE = 8;
+const STEPS_PER_POSITION = 8;
 
 interface Round {
   /** The first name that was not read yet. */
@@ -35,7 +35,7 @@ interface Round {
   isComplete: boolean;
 }
 
-interface Place {
+interface LineEntry {
   readonly shard: number;
   readonly startedAt: number;
   /** How many of its `weight` turns the topic has used. */
@@ -47,7 +47,7 @@ export class Feed {
   readonly prefix: string;
   readonly tiers: ReadonlySet<number> | null;
   /** The names of the topics that wait for their turn. They may have been evicted since. */
-  readonly line = new Map<string, Place>();
+  readonly line = new Map<string, LineEntry>();
   /** How many more parked topics the feed may admit to the ready topics. See `Feeder.admits`. */
   room = 0;
   /** The feeder's turn counter when a topic of this line last had a turn. */
@@ -94,23 +94,23 @@ export class Feed {
 
   leave(shard: number): void {
     this.#rounds.delete(shard);
-    for (const [name, place] of this.line) if (place.shard === shard) this.line.delete(name);
+    for (const [name, entry] of this.line) if (entry.shard === shard) this.line.delete(name);
   }
 
   /** Counts turns of a topic in the running decision. After `weight` turns, the topic leaves the line. */
   countTurns(topic: Topic, turns: number): void {
     const { state } = this.#engine;
-    const place = this.line.get(topic.name);
-    if (place === undefined) return;
-    const isOver = place.turns + turns >= topic.settings.weight;
+    const entry = this.line.get(topic.name);
+    if (entry === undefined) return;
+    const isOver = entry.turns + turns >= topic.settings.weight;
     state.undo.afterDecision(() => {
-      place.turns += turns;
+      entry.turns += turns;
       if (isOver) this.line.delete(topic.name);
     });
-    if (isOver) this.#storePlace(place.shard, afterName(topic.name), place.startedAt);
+    if (isOver) this.#storePosition(entry.shard, afterName(topic.name), entry.startedAt);
   }
 
-  #storePlace(shard: number, nextTopic: string, startedAt: number): void {
+  #storePosition(shard: number, nextTopic: string, startedAt: number): void {
     const { state } = this.#engine;
     const key = this.#keyOf(shard);
     const stored = state.get('round', key);
@@ -151,7 +151,7 @@ export class Feed {
     const addToLine = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       for (const topic of topics) {
-        if (!scheduler.canGive(topic, this.tiers)) continue;
+        if (!scheduler.isLeasable(topic, this.tiers)) continue;
         hasFound = true;
         if (this.line.has(topic.name)) continue;
         this.line.set(topic.name, { shard, startedAt: round.startedAt, turns: 0 });
@@ -162,8 +162,8 @@ export class Feed {
     };
     await withTopics(engine, names, (topics) => {
       // Normally each turn stores the position. Without turns, each restart would scan the same range again.
-      const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_PLACE === STEPS_PER_PLACE - 1;
-      if (isLongStretch && engine.owns('round', { shard })) this.#storePlace(shard, round.from, round.startedAt);
+      const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_POSITION === STEPS_PER_POSITION - 1;
+      if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));
     });
     // Waits for a commit, so that the topics of this page can be evicted before the next page is loaded.
