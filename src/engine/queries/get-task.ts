@@ -14,9 +14,8 @@ import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
-import { largeRead } from './decode-budget.ts';
 
-/** A task with at most this many bytes of payload, progress and result bypasses the decode budget. */
+/** A task with at most this many bytes of payload, progress and result bypasses `ReadBudget.decoding`. */
 const SMALL_BYTES = 16 * 1024;
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */
@@ -47,12 +46,12 @@ async function readTask(
     return bytes > SMALL_BYTES ? bytes : describe(state, task, now);
   });
   if (typeof infoOrBytes !== 'number') return infoOrBytes;
-  return largeRead(engine, infoOrBytes, () =>
-    engine.execute(() => {
-      const now = env.now();
-      return describe(state, current(now), now);
-    }),
-  );
+  const release = await engine.loader.budget.decoding.reserve(infoOrBytes);
+  const read = (): TaskInfo => {
+    const now = env.now();
+    return describe(state, current(now), now);
+  };
+  return engine.execute(read).finally(release);
 }
 
 /** Returns the task with its large payload and result in place of their references. @throws CacheMiss */

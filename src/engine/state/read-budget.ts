@@ -7,10 +7,14 @@ import { Semaphore } from '../../core/semaphore.ts';
 import { STEP_BYTES } from './steps.ts';
 
 const POOL_BYTES = 8 * STEP_BYTES;
+/** Kept low, because parsed JSON can be 20 times larger than its text. */
+const DECODING_BYTES = 1024 * 1024;
 /** The smallest read that reserves memory. Smaller reads skip the pool, so they never wait behind large ones. */
 export const MIN_RESERVED_BYTES = 256 * 1024;
 
 export class ReadBudget {
+  /** For the payloads and results that queries decode. Otherwise a thousand waits for one result would hold a thousand copies. */
+  readonly decoding = new Semaphore(DECODING_BYTES);
   /** For the answers that lists collect over several reads. */
   readonly pages = new Semaphore(POOL_BYTES);
   /** For the rows that decisions, services and lists read. */
