@@ -14,7 +14,7 @@ import type { Stores } from '../support/stores.ts';
 
 const DASHBOARDS = 10;
 const POLL_MS = 5_000;
-/** The requests of the overview page. */
+/** The load of one open dashboard: the history, the servers, and five rankings. */
 const CALLS = [
   '/v1/admin/topics/*/history?span=1h',
   '/v1/admin/servers',

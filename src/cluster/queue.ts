@@ -23,6 +23,7 @@ import type {
 import { traceLease } from '../api/traced-calls.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { groupBy } from '../core/group-by.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isPrefix } from '../core/names.ts';
@@ -199,10 +200,8 @@ export class ClusterQueue extends QueueBase implements Queue {
       throw new QueueError('outcome-unknown', detail, [], outcome.reason);
     });
     const inOrder = (kind: keyof SettleResult): readonly SettleItem[] => {
-      const found = new Map<string, SettleItem[]>();
-      for (const item of answers.flatMap((answer) => answer[kind])) {
-        found.set(item.leaseId, [...(found.get(item.leaseId) ?? []), item]);
-      }
+      const items = answers.flatMap((answer) => answer[kind]);
+      const found = groupBy(items, ({ leaseId }) => leaseId);
       return (request[kind] ?? []).map(({ leaseId }) => found.get(String(leaseId))!.shift()!);
     };
     return {
@@ -214,11 +213,7 @@ export class ClusterQueue extends QueueBase implements Queue {
   /** Sends the completion scanner's suspects to their owners. If a shard moves meanwhile, the next pass finds them again. */
   readonly rescue = (suspects: readonly Suspect[]) => {
     const { members, store } = this.#self.joined;
-    const byOwner = new Map<string | undefined, Suspect[]>();
-    for (const suspect of suspects) {
-      const owner = members.ownerOf(shardOf(suspect.topic, store.shards))?.name;
-      byOwner.set(owner, [...(byOwner.get(owner) ?? []), suspect]);
-    }
+    const byOwner = groupBy(suspects, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);
     return Promise.all([...byOwner.values()].map((some) => this.#router.of(some[0]!.topic, 'rescue', [some])));
   };
 

@@ -1,6 +1,8 @@
 /** Sends a `watchLeases` call to the owners of all its leases, and answers as soon as one owner does. */
+
 import type { FullArgs, Output } from '../api/operations/index.ts';
 import { checkLeaseIds } from '../api/validate.ts';
+import { groupBy } from '../core/group-by.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { Session } from './membership.ts';
@@ -12,20 +14,15 @@ export async function watchOnOwners(
   { members, store }: Session,
   ...[{ signal, ...request }]: FullArgs<'watchLeases'>
 ): Promise<Output<'watchLeases'>> {
-  const byOwner = new Map<string | undefined, { readonly topic: string; readonly leaseIds: string[] }>();
-  for (const leaseId of new Set(checkLeaseIds(request.leaseIds))) {
-    const topic = parseLeaseToken(leaseId)?.place.topic ?? '';
-    const owner = members.ownerOf(shardOf(topic, store.shards))?.name;
-    const group = byOwner.get(owner) ?? { topic, leaseIds: [] };
-    group.leaseIds.push(leaseId);
-    byOwner.set(owner, group);
-  }
+  const topicOf = (leaseId: string): string => parseLeaseToken(leaseId)?.place.topic ?? '';
+  const ownerOf = (leaseId: string) => members.ownerOf(shardOf(topicOf(leaseId), store.shards))?.name;
+  const byOwner = groupBy(new Set(checkLeaseIds(request.leaseIds)), ownerOf);
   const over = new AbortController();
   const end = (): void => over.abort();
   if (signal?.aborted) end();
   signal?.addEventListener('abort', end);
-  const calls = [...byOwner.values()].map(({ topic, leaseIds }) =>
-    router.of(topic, 'watchLeases', [{ ...request, leaseIds, signal: over.signal }]),
+  const calls = [...byOwner.values()].map((leaseIds) =>
+    router.of(topicOf(leaseIds[0]!), 'watchLeases', [{ ...request, leaseIds, signal: over.signal }]),
   );
   try {
     if (request.waitMs) return await Promise.race(calls);

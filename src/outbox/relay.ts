@@ -5,6 +5,7 @@
  * queue recognises them by their message ids. The rows of a transaction become visible together, and relays process rows in
  * order. So each topic gets the tasks of a transaction in order, even after a crash.
  */
+
 import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,6 +14,7 @@ import type { Backend } from '../client/backend.ts';
 import type { Connection } from '../client/connection.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
+import { groupBy } from '../core/group-by.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
 
@@ -103,7 +105,7 @@ export class Relay {
     const now = performance.now();
     for (const [topic, until] of this.#full) if (until <= now) this.#full.delete(topic);
     const rows = await this.#database.waiting(PASS_TASKS, [...this.#full.keys()]);
-    const queue = [...groupByTopic(rows).values()];
+    const queue = [...groupBy(rows, ({ topic }) => topic).values()];
     const relayTopics = async (): Promise<void> => {
       for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#relayTopic(next);
     };
@@ -178,16 +180,6 @@ export class Relay {
   async #pause(ms: number): Promise<void> {
     await sleep(ms, undefined, { signal: this.#signal }).catch(() => {});
   }
-}
-
-function groupByTopic(rows: readonly Waiting[]): Map<string, Waiting[]> {
-  const topics = new Map<string, Waiting[]>();
-  for (const row of rows) {
-    const known = topics.get(row.topic);
-    if (known === undefined) topics.set(row.topic, [row]);
-    else known.push(row);
-  }
-  return topics;
 }
 
 /** Divides tasks into calls that the server accepts. */

@@ -10,6 +10,7 @@
  * its limit counts only live rows. So some deleted entries leave a *marker*, a live row that expires. It bounds the
  * work of one read.
  */
+import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, shardOf } from '../../core/message-keys.ts';
 import {
@@ -66,7 +67,7 @@ export class IndexTables {
     this.#database = database;
     this.#shards = shards;
     const writeAll = (mutations: readonly Mutation[]) =>
-      Promise.all(groupBy(mutations, partitionOf).map((batch) => database.write(batch)));
+      Promise.all(Array.from(groupBy(mutations, partitionOf).values(), (batch) => database.write(batch)));
     this.#writers = Array.from({ length: shards }, () => batched(runtime, KNOBS.batchRows, writeAll));
   }
 
@@ -95,7 +96,7 @@ export class IndexTables {
   async missing(logs: readonly CheckpointRow[]): Promise<readonly CheckpointRow[]> {
     const missing: CheckpointRow[] = [];
     const listed = logs.filter(({ lane }) => lane !== null);
-    for (const group of groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
+    for (const [, group] of groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
       const shard = shardOf(group[0]!.topic, this.#shards);
       const key = { shard, lane: group[0]!.lane, topic: [...new Set(group.map(({ topic }) => topic))] };
       const rows = (await this.#database.read({ table: ACTIVE, key })).filter(({ listedAt }) => listedAt !== MARKER);
@@ -137,13 +138,4 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
 function partitionOf(mutation: Mutation): string {
   const cells = mutation.kind === 'put' ? mutation.cells : mutation.key;
   return `${mutation.table.name}/${cells.lane ?? cells.period}`;
-}
-
-function groupBy<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
-  const groups = new Map<string, T[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
-  }
-  return [...groups.values()];
 }

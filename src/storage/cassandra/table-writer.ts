@@ -7,6 +7,7 @@
  * the tombstones of a read. See docs/adr/0006-tombstones-and-pointers.md.
  */
 
+import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
 import { piecesOf } from '../pieces.ts';
@@ -95,14 +96,9 @@ export class TableWriter {
 
   /** Writes rows of any number of partitions. */
   async writeAll(writes: readonly Write[]): Promise<void> {
-    const partitions = new Map<string, Write[]>();
-    for (const write of writes) {
-      const name =
-        write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells);
-      const known = partitions.get(name);
-      if (known === undefined) partitions.set(name, [write]);
-      else known.push(write);
-    }
+    const partitions = groupBy(writes, (write) =>
+      write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
+    );
     await Promise.all([...partitions.values()].map((some) => this.write(some)));
   }
 

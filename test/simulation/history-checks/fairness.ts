@@ -97,11 +97,12 @@ function asksFor(facts: Facts, { args }: Call<'lease'>, { task, priority }: Read
   const { bands, buckets } = facts.settings(task.topic);
   if (args.priorities !== undefined && (bands !== null || buckets !== null || !args.priorities.includes(priority)))
     return false;
-  return (
-    args.topics === undefined ||
-    args.topics.some((text) => (text.endsWith('*') ? task.topic.startsWith(text.slice(0, -1)) : text === task.topic))
-  );
+  return selects(args, task.topic);
 }
+
+/** True if a lease call selects a topic, by its name or by a prefix. */
+const selects = ({ topics }: Call<'lease'>['args'], topic: string): boolean =>
+  topics?.some((text) => (text.endsWith('*') ? topic.startsWith(text.slice(0, -1)) : text === topic)) ?? true;
 
 /** A lease call returns only the requested topics, and no more than `max` and `maxPerTopic` tasks. */
 export function matchesRequest(facts: Facts): readonly string[] {
@@ -115,10 +116,7 @@ export function matchesRequest(facts: Facts): readonly string[] {
     for (const { topic } of got) perTopic.set(topic, (perTopic.get(topic) ?? 0) + 1);
     for (const [topic, count] of perTopic) {
       if (count > (args.maxPerTopic ?? Number.POSITIVE_INFINITY)) faults.push(`${count} tasks of ${topic}`);
-      const asked =
-        args.topics === undefined ||
-        args.topics.some((text) => (text.endsWith('*') ? topic.startsWith(text.slice(0, -1)) : text === topic));
-      if (!asked) faults.push(`tasks of ${topic}`);
+      if (!selects(args, topic)) faults.push(`tasks of ${topic}`);
     }
     return faults.map((fault) => `lease: ${name(call)} got ${fault}, which it did not request`);
   });

@@ -1,11 +1,12 @@
 #!/usr/bin/env node
-/** Applies each mutant to a copy of the code, and checks that the simulator or a test catches it. */
 import { spawn } from 'node:child_process';
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { build } from 'esbuild';
+/** Applies each mutant to a copy of the code, and checks that the simulator or a test catches it. */
+import type { Broken } from '../summary.ts';
 import { misfits, mutate, readSources } from './apply.ts';
 import type { Mutant } from './define.ts';
 import { MUTANTS } from './mutants.ts';
@@ -38,12 +39,6 @@ const { values: opt } = parseArgs({
     help: { type: 'boolean', default: false },
   },
 });
-
-interface Broken {
-  readonly seed: number;
-  readonly profile: string;
-  readonly violations: readonly string[];
-}
 
 interface Verdict {
   readonly mutant: Mutant;
