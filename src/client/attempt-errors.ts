@@ -1,4 +1,4 @@
-/** The errors that tell of an attempt that has ended early. */
+/** The errors for an attempt that has ended early. */
 import type { EndCause } from '../core/attempt-history.ts';
 
 /** The reason of a task's aborted `signal`. */

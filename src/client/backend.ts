@@ -7,5 +7,5 @@ import type { HttpQueue, QueueCalls } from './http-queue.ts';
 export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'settle' | 'watchLeases' | 'task'> &
   Partial<Pick<HttpQueue, 'presence'>>;
 
-/** The backend of each `Client`. Pipelines and the outbox use it, and it is no part of the client's public interface. */
+/** The backend of each `Client`. Pipelines and the outbox use it. It is not part of the client's public interface. */
 export const clientBackends = new WeakMap<object, Backend>();

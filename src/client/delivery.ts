@@ -56,7 +56,10 @@ export class Delivery implements Task, LeaseListener {
   readonly maxRunMs: number | null;
   readonly #lease: ActiveLease;
   readonly #host: DeliveryHost;
-  /** Set if the handler has returned while its own settlement was in flight. No other code would learn of a refusal. */
+  /**
+   * Receives the refusal of a settlement that was still in flight when its handler returned. No other code would learn
+   * of it.
+   */
   onRefused: ((error: QueueError) => void) | null = null;
   #payload: unknown;
   #hasBegun = false;
@@ -68,7 +71,7 @@ export class Delivery implements Task, LeaseListener {
   #controller: AbortController | null = null;
   /** Set while a handler has the task. Called when the signal aborts, and when the handler settles the task. */
   #onClosed: (() => void) | null = null;
-  /** Set if the running handler has settled the task. */
+  /** Set if the handler keeps running after it has settled the task. It aborts the signal at the time-out. */
   #overrunTimer: NodeJS.Timeout | undefined;
   /** Set once a drain has interrupted the handler. */
   #graceTimer: NodeJS.Timeout | undefined;
@@ -112,7 +115,7 @@ export class Delivery implements Task, LeaseListener {
     return this.#isSettled;
   }
 
-  /** Whether the task is still this worker's to work on. */
+  /** Whether this worker may still work on the task: it is neither settled nor aborted. */
   get isOpen(): boolean {
     return !this.#isSettled && this.#abort === null;
   }
@@ -160,7 +163,10 @@ export class Delivery implements Task, LeaseListener {
     this.abandon(reason);
   }
 
-  /** Aborts the signal at the deadline of a drain. The lease goes on for the grace, so the handler can still save its progress. */
+  /**
+   * Aborts the signal at the deadline of a drain. The lease continues for `ABORT_GRACE_MS`, so the handler can still
+   * save its progress.
+   */
   interrupt(reason: AttemptEndedError): void {
     if (this.#isSettled || this.#hasEnded) {
       if (this.#onClosed !== null) this.#abortSignal(reason);
@@ -216,7 +222,7 @@ export class Delivery implements Task, LeaseListener {
     this.#onClosed?.();
   }
 
-  /** Keeps the time-out for a running handler that settles its task. */
+  /** Keeps enforcing the time-out on a handler that settles its task and continues to run. */
   #watchOverrun(): void {
     if (this.#onClosed === null) return;
     this.#onClosed();
@@ -233,7 +239,10 @@ export class Delivery implements Task, LeaseListener {
     this.#host.ended(this, error);
   }
 
-  /** Reports the failure of a settlement that no caller awaits. A lost lease is no failure: the queue has the task back. */
+  /**
+   * Reports the failure of a settlement that no caller awaits. A lost lease is not reported, because the task is back
+   * in the queue.
+   */
   #inBackground(settlement: Promise<void>): Promise<void> {
     return settlement.catch((error: unknown) => {
       if (!isRefusal(error) || !isLeaseLost(error.code)) this.#host.report(error, 'settle', this);

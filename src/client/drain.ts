@@ -29,7 +29,7 @@ export interface DrainOptions {
 /** A publisher or a subscriber, as a drain sees it. */
 export interface DrainPart {
   readonly runsHandlers: boolean;
-  /** The number of pieces of work in flight. 0 once the part is closed. */
+  /** The number of operations in flight, such as calls, tasks and handlers. 0 once the part is closed. */
   work(): number;
   /** Resolves when `work` is 0. */
   idle(): Promise<void>;
@@ -116,15 +116,16 @@ export class Drain {
   }
 
   /**
-   * The wait of a handler for this drain, which in turn waits for that handler. To break the cycle, the handler's wait ends once
-   * no other work is left. The drain then goes on until the handler has returned.
+   * Handles a handler that awaits this drain, while the drain waits for that handler. To avoid the deadlock, the
+   * handler's wait ends once no other work is left. The drain then continues until the handler has returned.
    */
   #allBut(scope: HandlerScope, over: Promise<void>): Promise<void> {
     if (!this.#host.parts().some((part) => part === scope.owner)) return over;
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // The first check comes after a grace, because a handler that started the wait without awaiting it may be about to return.
+      // The first check comes after `ABORT_GRACE_MS`, because a handler that started the wait without awaiting it may
+      // be about to return.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);
@@ -133,7 +134,9 @@ export class Drain {
   }
 }
 
-/** Winds parts down, and waits until all are idle at the same time. The work of one part can give another one more. */
+/**
+ * Winds parts down, and waits until all are idle at the same time. The work of one part can create work for another.
+ */
 async function finish(parts: () => readonly DrainPart[]): Promise<void> {
   for (const part of parts()) part.windDown();
   const findBusy = () => parts().find((part) => part.work() > 0);
@@ -142,7 +145,10 @@ async function finish(parts: () => readonly DrainPart[]): Promise<void> {
 
 type WaitInHandler = (scope: HandlerScope, over: Promise<void>) => Promise<void>;
 
-/** The promise of a drain. `await` calls the `then` of a subclass in the context of the waiting code, which reveals a handler. */
+/**
+ * The promise of a drain. It detects whether a handler awaits it: `await` calls the `then` of a Promise subclass in the
+ * asynchronous context of the awaiting code.
+ */
 class DrainPromise extends Promise<void> {
   static override readonly [Symbol.species] = Promise;
   #wait!: () => Promise<void>;

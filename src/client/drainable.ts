@@ -104,7 +104,7 @@ export abstract class Drainable implements TwoPhase {
     this.#parent.parts.delete(this);
   }
 
-  /** Starts draining, or closes, if the client has done so. */
+  /** Adopts the client's phase: starts draining if the client drains, and closes if the client is closed. */
   protected followParent(): void {
     const phase = this.#parent.phase();
     if (phase === 'closed') this.close();
@@ -138,7 +138,7 @@ export abstract class Drainable implements TwoPhase {
   /** Refuses new work once draining has begun. @throws ClientDrainingError, ClientClosedError */
   protected checkOpen(): void {
     if (this.isClosed) throw new ClientClosedError();
-    // A refusal would fail the handler's attempt after its work is done.
+    // A running handler may still publish during a drain. A refusal would fail its attempt after its work is done.
     if (this.draining && (this.part.runsHandlers || runningHandler() === null)) throw new ClientDrainingError();
   }
 

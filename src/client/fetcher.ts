@@ -25,7 +25,10 @@ const MIN_POLL_MS = 100;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
 
-/** A task's time-out runs from its lease on. The task waits for its batch to fill for at most this share of it. */
+/**
+ * A task's time-out starts with its lease. So a task waits for its batch to fill for at most this share of the
+ * time-out.
+ */
 const BATCH_WAIT_SHARE = 0.1;
 
 export interface Taker {
@@ -51,8 +54,8 @@ type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs' | 'topics'>;
 export class Fetcher {
   readonly estimator = new PrefetchEstimator();
   /**
-   * Returns a promise for the next turn of the event loop, if it is overdue. Await it before a task starts. Otherwise handlers
-   * that compute would follow each other through promises only, and starve acks and extensions.
+   * Returns a promise for the next turn of the event loop, if one is overdue. Await it before a task starts. Otherwise
+   * CPU-bound handlers would run back to back in microtasks, and starve acks and extensions.
    */
   readonly nextTurn = eventLoopYielder();
   readonly #context: ClientContext;
@@ -129,7 +132,7 @@ export class Fetcher {
       return delivery === null ? [] : [delivery];
     }
     const takers = new Set<Taker>();
-    // An error that rejects these takers rejects the first one too, or else that of the next batch.
+    // These takers can ignore an error, because it also rejects the first taker of this batch or of the next one.
     const others = Array.from(
       { length: size - 1 },
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
@@ -147,7 +150,10 @@ export class Fetcher {
     return tasks.filter((task) => task !== null);
   }
 
-  /** Leases ready tasks of the topics that draining handlers wait for, although the fetcher has stopped. Never rejects. */
+  /**
+   * Leases ready tasks of the topics whose results draining handlers wait for, although the fetcher has stopped. Never
+   * rejects.
+   */
   async takeAwaited(max: number): Promise<readonly Delivery[]> {
     const topics = [...topicsAwaitedByDrains()].filter((topic) => this.#subscribesTo(topic)).slice(0, LEASE_TOPICS);
     if (topics.length === 0 || this.#isAborted) return [];
@@ -206,7 +212,7 @@ export class Fetcher {
     return this.#settings.request.topics?.some(matches) ?? true;
   }
 
-  /** Makes deliveries of leased tasks, without the suspects that must wait. */
+  /** Turns leased tasks into deliveries. It omits the suspects that must wait (`suspects.ts`). */
   #deliver(tasks: readonly LeasedTask[]): readonly Delivery[] {
     return tasks
       .map((task) => this.#host.deliver(task))

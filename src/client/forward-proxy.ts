@@ -1,6 +1,6 @@
 /**
- * A forward proxy is the way out of many company networks. The client finds it in HTTPS_PROXY, HTTP_PROXY and NO_PROXY, as curl
- * does. For https it opens a tunnel, so the proxy sees neither the API key nor the tasks.
+ * Many company networks reach the outside only through a forward proxy. The client finds it in HTTPS_PROXY, HTTP_PROXY
+ * and NO_PROXY, as curl does. For https it opens a tunnel, so the proxy sees neither the API key nor the tasks.
  */
 import http from 'node:http';
 import https from 'node:https';

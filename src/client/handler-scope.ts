@@ -4,7 +4,10 @@ import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 export interface HandlerScope {
   /** The handler's subscriber. */
   readonly owner: { isWindingDown(): boolean };
-  /** How many pieces of the subscriber's work cannot end before the handler returns. 0: it has returned. */
+  /**
+   * How many of the subscriber's operations in flight cannot end before the handler returns. 0: the handler has
+   * returned.
+   */
   work(): number;
 }
 
@@ -18,8 +21,8 @@ let running = 0;
 let idleTimer: NodeJS.Timeout | null = null;
 
 /**
- * Calls a handler. Its own AsyncResource keeps the stores that it enters from reaching the next task of the slot.
- * Call `handlerEnded` afterwards.
+ * Calls a handler in its own AsyncResource. So an AsyncLocalStorage value that the handler sets cannot leak into the
+ * slot's next task. Call `handlerEnded` afterwards.
  */
 export function inHandlerScope<T>(scope: HandlerScope, call: () => T): T {
   running++;
@@ -47,7 +50,7 @@ export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
   return wait.finally(() => resultWaits.delete(entry));
 }
 
-/** The topics with tasks that a drain depends on, because one of its handlers waits for their results. */
+/** The topics that a drain depends on, because a draining handler waits for the result of one of their tasks. */
 export const topicsAwaitedByDrains = (): ReadonlySet<string> =>
   new Set(
     [...resultWaits].filter(({ scope }) => scope.work() > 0 && scope.owner.isWindingDown()).map(({ topic }) => topic),

@@ -68,8 +68,8 @@ const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
 };
 
 /**
- * A worker takes only a proxy's size limit for a refusal. Otherwise one 403 of a firewall would end the worker, or make dead
- * letters of finished tasks.
+ * For a worker's calls, only a proxy's size limit counts as a refusal. Otherwise one 403 from a firewall would stop the
+ * worker, or dead-letter finished tasks.
  */
 const WORKER_REFUSALS: typeof PROXY_REFUSALS = { 413: 'body-too-large' };
 
@@ -274,7 +274,10 @@ const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(n
   Record<HttpOperation, ReturnType<typeof routeOf>>
 >;
 
-/** Encodes an argument for a path. An empty one would select another route, and `undefined` would name a topic. */
+/**
+ * Encodes a path argument. It refuses an empty one, which would select another route, and `undefined`, which would
+ * become a topic of that name.
+ */
 function pathSegment(value: unknown, name: string): string {
   if (typeof value === 'string' && value !== '' && isWellFormed(value)) return encodeURIComponent(value);
   throw invalid(`/${name}`, value, 'well-formed text of at least one character', '"mail/welcome"');

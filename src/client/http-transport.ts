@@ -36,8 +36,8 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * A reverse proxy takes a half-close for an abort, and drops an answer that is on its way. Behind a proxy, a long poll is
- * half-closed only at this age. On a busy queue it is answered before.
+ * A reverse proxy treats a half-close as an abort, and drops an answer that is in transit. So behind a proxy, a long
+ * poll is half-closed only once it is this old. A busy queue answers earlier.
  */
 const PROXIED_POLL_MS = 1_000;
 

@@ -17,7 +17,10 @@ export const nackOf = (thrown: unknown): Nack => ({
   ...(read(thrown, NACK) as Nack),
 });
 
-/** Replaces a value that is no error and has no JSON text, such as an HTTP response with a cycle, by a short description. */
+/**
+ * Replaces a thrown non-Error that JSON cannot serialize, such as an HTTP response with a cycle, with a short
+ * description.
+ */
 function printable(thrown: unknown): unknown {
   try {
     if (read(thrown, 'message') === undefined && !types.isProxy(thrown)) JSON.stringify(thrown);

@@ -115,7 +115,10 @@ export class Operations {
     return this.#wait(name, args) ?? retry(() => this.#inTurn(send));
   }
 
-  /** Makes one try when a connection is free. If another call gets no answer meanwhile, this try fails without being sent. */
+  /**
+   * Makes one attempt when a connection is free. If another call gets no answer meanwhile, this attempt fails without
+   * being sent.
+   */
   #inTurn(send: () => Promise<unknown>): Promise<unknown> {
     const before = this.#outage;
     return this.#connections.run(async () => {
@@ -135,7 +138,7 @@ export class Operations {
     const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
     const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
     const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
-    // The queue refuses an invalid time.
+    // An invalid time is passed on, so that the queue refuses it.
     if (!(forMs > 0)) return null;
     const { controller, unlink } = abortedBy(this.#closing.signal, options.signal);
     const { signal } = controller;

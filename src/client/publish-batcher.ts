@@ -110,7 +110,8 @@ export class PublishBatcher {
     try {
       if (batch.length > 0) await this.#send(batch, producer);
     } catch (error) {
-      // A copy of this process, such as a restored snapshot, uses the same id.
+      // A copy of this process, such as a restored snapshot, has used the same producer id. So the batcher takes a new
+      // one.
       if (isInstance(error, QueueError) && error.code === 'sequence-reused') id = randomUUID();
       for (const { reject } of batch) reject(error);
       if (isTransient(error)) this.#rejectOverdue(error);
@@ -169,7 +170,8 @@ export class PublishBatcher {
   #enqueue(batch: readonly Waiting[], producer: Producer): Promise<readonly EnqueueResult[]> {
     const { connection, enqueueJson, retryMs } = this.#context;
     const texts = batch.map(({ text }) => text);
-    // The queue forgets a call after a day. This uses the wall clock, which also runs while the machine sleeps.
+    // The queue keeps a call's receipt for a day, so a retry is safe only well within that. This uses the wall clock,
+    // which also runs while the machine sleeps.
     const safeUntil = Date.now() + RECEIPT_MS / 2;
     const retry = { forMs: retryMs, signal: this.#closing, isRepeatable: () => Date.now() < safeUntil };
     // A call with several tasks has no single parent span.

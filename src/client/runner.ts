@@ -7,7 +7,7 @@ import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts'
 import { UnrecoverableError } from './errors.ts';
 import { type HandlerScope, handlerEnded, inHandlerScope } from './handler-scope.ts';
 
-/** What a handler has made of one task. */
+/** The result or the error of a handler for one task. */
 type Outcome = { readonly result: unknown } | { readonly error: unknown };
 
 /** Calls a handler of either kind. @returns one outcome for each task */
@@ -101,7 +101,10 @@ export class Runner {
     }
   }
 
-  /** Waits for a handler until it returns, or until it has outlived the signals of all its tasks by the grace. */
+  /**
+   * Waits until a handler returns. It counts as hung if it still runs `ABORT_GRACE_MS` after all its tasks were aborted
+   * or settled, with at least one aborted.
+   */
   #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
     return new Promise((resolve) => {
       let state: 'running' | 'hung' | 'returned' = 'running';

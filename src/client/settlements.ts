@@ -33,7 +33,8 @@ export class Settlements {
     this.#backend = backend;
     this.#connection = connection;
     this.#closing = closing;
-    // While the lease lasts, a settlement can still save finished work from running again. An extension helps only within the lead.
+    // Settlements are retried for at least the lease time, because a late one still keeps finished work from running
+    // again. An extension is useless after `leadMs`, when the lease has expired.
     this.#retryMs = Math.max(retryMs, leaseMs);
     this.#extendForMs = leadMs;
   }

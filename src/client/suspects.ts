@@ -1,6 +1,7 @@
 /**
- * A suspect is a task whose workers have died while they had it (`LeasedTask.suspect`). It may be the cause, or only a neighbour
- * of the cause. A process runs one suspect at a time, so further crashes cost the innocent ones no attempt.
+ * A suspect is a task whose workers have died while they had it (`LeasedTask.suspect`). It may have caused the crashes,
+ * or only have run beside the task that did. A process runs one suspect at a time, so further crashes cost the innocent
+ * suspects no attempt.
  *
  * The state belongs to the module, because a crash ends all subscribers of the process.
  */
@@ -12,7 +13,10 @@ const SNOOZE_MS = 1_000;
 let current: Delivery | null = null;
 const snoozes = new Set<Promise<void>>();
 
-/** Admits a suspect, or snoozes it if the process has another one. It cannot wait here, where a crash would end its lease too. */
+/**
+ * Admits a suspect, or snoozes it if the process already has one. It must not wait in this process, where a crash would
+ * end its lease too.
+ */
 export function admitSuspect(delivery: Delivery): boolean {
   if (current === null || current.hasEnded) {
     current = delivery;
@@ -24,6 +28,6 @@ export function admitSuspect(delivery: Delivery): boolean {
   return false;
 }
 
-/** Resolves when the queue has the other suspects back, so that this task may start. Null: it may start at once. */
+/** Resolves when the other suspects are back in the queue, so that this task may start. Null: it may start at once. */
 export const clearanceOf = (delivery: Delivery): Promise<void> | null =>
   delivery === current ? Promise.all(snoozes).then(() => {}) : null;

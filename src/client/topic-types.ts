@@ -38,7 +38,7 @@ export type TopicSelector<T> = TopicName<T> | PrefixesOf<keyof T> | '*';
 
 /** The keys that are prefixes of a name. */
 type Covering<Key, N> = Key extends `${infer Prefix}*` ? (N extends `${Prefix}${string}` ? Key : never) : never;
-/** The prefixes among `Keys` that no longer one extends. */
+/** The longest prefixes among `Keys`: those that no other prefix in `Keys` extends. */
 type Longest<Keys, Key = Keys> = Key extends `${infer Prefix}*`
   ? [Extract<Exclude<Keys, Key>, `${Prefix}${string}`>] extends [never]
     ? Key

@@ -30,7 +30,7 @@ function plainValue(name: string, value: unknown): unknown {
     if (Number.isNaN(value.getTime())) throw invalid(`/${name}`, String(value), 'a time', 'new Date(2030, 0, 31)');
     return value.getTime();
   }
-  // A delay with random jitter has a fraction.
+  // Rounds up, because a delay that the caller computes with random jitter is often not an integer.
   if (typeof value === 'number' && name === 'delayMs') return Math.ceil(value);
   if (typeof value !== 'string' || !(name.endsWith('Ms') || name === 'rate')) return value;
   const parsed = name === 'rate' ? parseRate(value) : parseDuration(value);
