@@ -17,8 +17,8 @@ export interface CheckpointWalk {
    */
   page(slice: number, after: string | null, limit: number): Promise<CheckpointPage>;
   /**
-   * Returns those of the logs whose checkpoint names an entry that an index lacks. Only the owner of a log gets a reliable
-   * answer: other servers cannot tell a missing entry from one that is not written yet.
+   * Returns the logs whose index entries are missing. Only the owner of a log gets a reliable answer: other servers
+   * cannot tell a missing entry from an unwritten one.
    */
   unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly KeyOf<'checkpoint'>[]>;
   /** Writes the index entries of a log again. Only the owner of the log may call this. */

@@ -2,15 +2,18 @@
  * Two indexes of the checkpoint table let a server find work in topics that are not in its memory:
  *
  * - The *active index* lists the logs that have rows, by `lane` and topic.
- * - The *timer index* lists the logs that need attention at some time, by `timerAt` and topic.
+ * - The *timer index* lists the logs that have timed work, such as a delayed task, by `timerAt` and topic.
  *
- * A driver derives both from the checkpoints of each commit, and stores them in that commit. A read may return stale entries,
- * which only cost the load of a topic. It never omits an entry, because that would hide tasks.
+ * A driver derives both from the checkpoints of each commit, and stores them in that commit. A read may return stale
+ * entries, which only cost the load of a topic. It never omits an entry, because that would hide tasks.
  */
 import { afterName, compareNames } from '../core/names.ts';
 import { type CheckpointRow, DELAYED_TIER } from './tables.ts';
 
-/** The lane of an active log that has no waiting task. Lanes 0 to 11 hold the logs with waiting tasks, by their tier. */
+/**
+ * A lane is a section of the active index. Lanes 0 to 11 hold the logs with waiting tasks, by their tier. This lane
+ * holds the other active logs.
+ */
 export const OTHER_LANE = DELAYED_TIER + 1;
 
 /** Converts a bit set of lanes to a list. */
@@ -70,7 +73,7 @@ export function timerPage(entries: readonly TimerEntry[], limit: number): TimerP
   return { entries, next: last === undefined ? null : { timerAt: last.timerAt, topic: afterName(last.topic) } };
 }
 
-/** Merges pages that begin at the same name. The result ends where the first of them ends. */
+/** Merges pages that begin at the same name. The result ends where the earliest-ending page does. */
 export function mergeActivePages(pages: readonly ActivePage[]): ActivePage {
   const [next = null] = pages.flatMap((page) => page.next ?? []).sort(compareNames);
   const sorted = pages

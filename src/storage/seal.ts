@@ -1,6 +1,6 @@
 /**
- * A seal is a row that keeps servers away from both stores of a copy (`copy/copy.ts`). Otherwise two stores could hand out the
- * same tasks, or an incomplete one could serve a part of them.
+ * A seal is a row that keeps servers from starting on the source or the target of a copy (`copy/copy.ts`). Otherwise
+ * both stores could hand out the same tasks, or an incomplete target could serve some of them.
  */
 import { shellWord } from '../core/shell-word.ts';
 import type { SealRow } from './tables.ts';

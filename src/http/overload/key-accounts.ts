@@ -23,7 +23,7 @@ const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued:
 export class Account {
   /** The API key of this account. Null for callers without a key, and for other servers. */
   readonly key: ApiKey | null;
-  /** The key may hold this fraction (0 to 1) of the capacity that other keys leave free in a budget. */
+  /** In each budget, the key may hold this fraction (0 to 1) of the capacity that other keys are not using. */
   readonly share: number;
   /** Whether the server has noticed that the key is revoked or expired. */
   hasEnded = false;

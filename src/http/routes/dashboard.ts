@@ -7,7 +7,7 @@ import type { App } from '../app.ts';
 
 /**
  * The output of `npm run build` for the dashboard. The same relative path works from `src` and from `dist`.
- * It is no `new URL()`, because Next.js would try to bundle the folder as a module, and fail.
+ * It avoids `new URL()`, because Next.js would try to bundle the folder as a module, and fail.
  */
 const DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), '../../../dist/dashboard');
 const TYPES: Readonly<Record<string, string>> = {

@@ -110,7 +110,7 @@ async function skipGzipHeader(source: ByteReader): Promise<void> {
   if (flags & GZIP_FLAGS.checksum) await takeAll(source, 2, 'gzip');
 }
 
-/** Skips the bytes before the first wanted one. @returns false if there is none */
+/** Skips ahead to the first byte that `isWanted` accepts. @returns false if the source ends first */
 async function skipUntil(source: ByteReader, isWanted: (byte: number) => boolean): Promise<boolean> {
   for await (const chunk of source.rest()) {
     const at = chunk.findIndex(isWanted);

@@ -7,9 +7,9 @@
  *
  *     update ──commit──▶ record, and row in memory ──a later commit──▶ row in its table ──▶ record deleted
  *
- * The journal defers only updates of tasks and checkpoints. So the tables know which rows exist, and a read only
- * replaces the rows that it finds. A WHERE clause still sees old values, so `canWait` excludes the changes that a query
- * depends on.
+ * The journal defers only updates of tasks and checkpoints. So the tables always have the right set of rows, and a read
+ * only replaces the values of the rows that it finds. A WHERE clause still sees old values, so `canWait` excludes the
+ * changes that a query depends on.
  *
  * A start replays all records. Each update is conditional on the row's version, so a repeated update changes nothing.
  */
@@ -28,7 +28,10 @@ const RECORD_LOGS = 8;
 const NEIGHBOURS = 64;
 /** The maximum number of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
 const MAX_ROWS = 16_000;
-/** The maximum age of a deferred row, in commits and in total length of later records. Both limits bound the next replay. */
+/**
+ * The maximum age of a deferred row: the number of later commits, and the total length of their records. Both limits
+ * bound the next replay.
+ */
 const MAX_COMMITS = 1_000;
 const MAX_LENGTH = 8 * 1024 * 1024;
 /** The number of obsolete records that are deleted together, because each deletion writes several pages. */
@@ -136,8 +139,8 @@ export class Journal {
   }
 
   /**
-   * The groups to write to their tables now: the oldest ones while the deferred rows are too many or too old, and each
-   * group with a row that `changes` writes directly.
+   * The groups to write to their tables now. These are the oldest groups, while the deferred rows are too many or too
+   * old. They also include each group with a row that `changes` writes directly.
    */
   *#due(changes: readonly RowChange[]): Generator<Group> {
     if (this.#groups.size === 0) return;

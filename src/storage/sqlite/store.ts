@@ -42,7 +42,7 @@ export interface SqliteOptions {
 
 type AllRows = { readonly [T in Table]: TableRows<T> };
 
-/** A commit that writes message ids also deletes expired ones: one for each written id, and this many more. */
+/** A commit that writes message ids also deletes expired ones: as many as it writes, plus this number. */
 const EXTRA_EXPIRIES = 10;
 /** Content above this size has its own row, because SQLite rewrites the whole row when a part of it changes. */
 const LARGE_BYTES = 4_096;

@@ -201,7 +201,10 @@ export class TableRows<T extends Table> {
     return [count, statement.run(...values).changes];
   }
 
-  /** Builds the update for the change at index `at`, and for equal changes of the following task ids. */
+  /**
+   * Builds one UPDATE for the change at index `at`. It also covers the next changes, if they do the same to consecutive
+   * task ids.
+   */
   updateAt(changes: readonly RowChange[], at: number): Update {
     const { before, after } = changes[at]! as { readonly before: Row; readonly after: Row };
     const changed = this.#columns.differences(before as never, after as never);
@@ -232,14 +235,14 @@ export class TableRows<T extends Table> {
     const set = columns.map((column) => `${sqlName(column)} = ?`);
     if (this.#table === 'task') set.push('spare = NULL');
     const isOne = this.#table === 'task' ? 'topic = ? AND tier = ? AND id >= ? AND id < ?' : this.#isKey();
-    // OR FAIL spares SQLite a statement journal. The store needs none, because it rolls back the whole transaction
-    // after an error.
+    // With OR FAIL, SQLite skips the statement journal. The store needs none, because it rolls back the whole
+    // transaction after an error.
     return this.#db.prepare(
       `UPDATE OR FAIL ${sqlName(this.#table)} SET ${set.join(', ')} WHERE ${isOne} AND version = ?`,
     );
   }
 
-  /** Whether `other` is the same change, for the task whose id is `distance` higher. */
+  /** Whether `other` makes the same change as `first`, to the task whose id is `distance` higher. */
   #isAlike(first: RowChange, other: RowChange | undefined, distance: number, changed: number): boolean {
     if (!other?.before || !other.after || other.table !== 'task') return false;
     const [row, next] = [first.after!, other.after];
