@@ -88,6 +88,18 @@ describe('any file, resumed anywhere', () => {
     ),
   );
 
+  test.each([true, 'Records'] as const)(
+    'json: an array of %s that is cut off anywhere gives only whole records',
+    async (array) => {
+      const all = [1234, -1.5e-7, 'a]', { b: [2, '}'] }, true, [], 56];
+      const text = JSON.stringify(array === true ? all : { before: 12, Records: all, after: 34 });
+      for (let length = 1; length < text.length; length++) {
+        const { records, refusal } = await readEverywhere(json({ array }), text.slice(0, length), 5);
+        expect([records, refusal]).toEqual([all.slice(0, records.length), expect.stringContaining('ends too early')]);
+      }
+    },
+  );
+
   test.each([{}, { comment: '#' }, { relaxQuotes: true }, { trim: true }])('csv %o: any text', (options) =>
     forAll(
       textOf('a', 'ü', '\0', ',', '"', '""', '"x\ny"', '\n', '\r', '\r\n', '#', ' '),

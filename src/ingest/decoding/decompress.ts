@@ -66,7 +66,7 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
     }
     const trailer = await takeAll(source, 8, 'gzip');
     if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
-      throw damaged('gzip', 'a checksum is wrong');
+      throw damaged('gzip', 'a checksum is wrong, so records that are already stored may be wrong too');
   } while (await skipUntil(source, (byte) => byte !== 0));
 }
 

@@ -39,11 +39,11 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
     }
     const elements = new Elements(scanner, array, parse, content.from > 0);
     yield* framed(content, elements);
-    if (!elements.isComplete)
-      throw new UnrecoverableError('The JSON ends too early: an array or an object is not closed.');
+    if (!elements.isComplete) throw new UnrecoverableError(`The file cannot be read to its end: ${CUT_OFF}`);
   };
 }
 
+const CUT_OFF = 'the JSON ends too early; an array or an object is not closed';
 const UNCLOSED = 'it is not closed, so it includes the rest of the file';
 
 /** A value without an end may include good records. It can be a reject only if the reject keeps all its bytes. */
@@ -72,6 +72,11 @@ class Scanner {
   /** Whether the latest token is a value that has not ended. */
   get isOpen(): boolean {
     return this.#inside === 'value';
+  }
+
+  /** Whether the latest token may go on. At the end of a file, `23` can be the beginning of `234`. */
+  get isUnfinished(): boolean {
+    return this.#inside !== 'nothing';
   }
 
   /** @param isValue whether a bracket begins a value, instead of being a token by itself */
@@ -143,6 +148,8 @@ class Elements<R> implements Framing<R> {
 
   parse(frame: () => Buffer, at: number): R | undefined {
     if (this.#scanner.isSpace) return undefined;
+    // The rest of a truncated file is neither a record nor a reject: it may be a part of one record, or hide many.
+    if (this.#scanner.isUnfinished) throw unreadable(at, CUT_OFF);
     const expected = this.#expected;
     if (expected.startsWith('a record')) {
       this.#expected = ', or ]';
