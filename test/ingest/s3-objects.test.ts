@@ -127,6 +127,19 @@ describe.skipIf(fault !== null)(`objects${fault === null ? '' : ` (not: ${fault}
     await expect(read(input!, null, 'skip')).rejects.toThrow(SkippedError);
   });
 
+  it('an archived object fails at once, and is read after its restore', async () => {
+    const object = { Bucket: 'archive', Key: 'key' };
+    await s3.createBucket({ Bucket: object.Bucket });
+    await s3.putObject({ ...object, Body: 'old', StorageClass: 'GLACIER' });
+    const [input] = await listed(object.Bucket);
+    await expect(read(input!, null, 'skip')).rejects.toMatchObject({
+      name: 'UnrecoverableError',
+      message: expect.stringContaining('is archived; restore it'),
+    });
+    await s3.restoreObject({ ...object, RestoreRequest: { Days: 1 } });
+    expect(await textOf(input!)).toBe('old');
+  });
+
   it('an address that names no object is an error, also where missing ones are skipped', async () => {
     const input = rawUri({ id: '1', payload: 'https://example.org/a' }).inputs[0]!;
     await expect(read(input, null, 'skip')).rejects.toThrow('for example: s3://uploads/2026/a.ndjson');

@@ -81,7 +81,11 @@ function partOfRecord(record: unknown): Part {
   const source = at(record, 'eventSource');
   // Ceph and versitygw do not encode keys. versitygw reports `aws:s3`, but only its event names begin with `s3:`.
   const isPlain = source === 'ceph:s3' || (source === 'aws:s3' && String(event).startsWith('s3:'));
-  const object = { versionId: at(record, 's3', 'object', 'versionId'), etag: at(record, 's3', 'object', 'eTag') };
+  const object = {
+    versionId: at(record, 's3', 'object', 'versionId'),
+    // Older versions of Ceph write `etag`.
+    etag: at(record, 's3', 'object', 'eTag') ?? at(record, 's3', 'object', 'etag'),
+  };
   return created(at(record, 's3', 'bucket', 'name'), isPlain ? key : decoded(key), object, key);
 }
 
@@ -108,7 +112,12 @@ function created(bucket: unknown, key: unknown, version: Parameters<typeof s3Inp
   if (typeof key !== 'string' || key === '') {
     return { malformed: `object key: ${show(shown)} is not an encoded key; for example: "2026/red+flower.jpg"` };
   }
-  return { input: s3Input(bucket, key, version) };
+  const input = s3Input(bucket, key, version);
+  // Without a version, new contents under the same key would count as done.
+  if (input.identity.at(-1) === '') {
+    return { malformed: `object ${show(key)} has neither a versionId nor an eTag; for example: "eTag": "d41d8cd9"` };
+  }
+  return { input };
 }
 
 /** Decodes the form-encoded key of an object. Undefined: it is not valid. */

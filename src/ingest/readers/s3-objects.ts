@@ -78,7 +78,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
         .catch((error: unknown) => {
           // Status 416 means that no bytes are left after the offset.
           if (statusOf(error) === 416) return { Body: Readable.from([]), ETag: tag, ContentRange: `bytes */${offset}` };
-          throw missing(error, location) ?? error;
+          throw permanentError(error, location) ?? error;
         });
       if (!(answer.Body instanceof Readable))
         throw new TypeError(`${location.uri}: the client returned no Node.js stream.`);
@@ -102,11 +102,15 @@ function objectOf(uri: string): { readonly Bucket: string; readonly Key: string 
   return { Bucket, Key };
 }
 
-function missing(error: unknown, { uri, versionId }: Location): Error | null {
+/** Explains a failure that no retry would help. Null: it may pass. */
+function permanentError(error: unknown, { uri, versionId }: Location): Error | null {
   const status = statusOf(error);
   const version = versionId === undefined ? '' : ` of version ${versionId}`;
   if (status === 404) return new MissingError(`There is no object ${uri}${version}.`, { cause: error });
   if (status === 412) return new MissingError(`The object ${uri} has been overwritten.`, { cause: error });
+  if (Object(error).name === 'InvalidObjectState') {
+    return new UnrecoverableError(`The object ${uri} is archived; restore it, and then redrive it.`, { cause: error });
+  }
   return null;
 }
 

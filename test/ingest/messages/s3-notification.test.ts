@@ -59,6 +59,10 @@ it.each([
     { Records: [record({ eventSource: 'ceph:s3', object: { key: 'x/a.csv', versionId: '' } })] },
   ],
   [
+    'an older Ceph',
+    { Records: [record({ eventSource: 'ceph:s3', object: { key: 'x/a.csv', eTag: null, etag: 'd41d8c' } })] },
+  ],
+  [
     'versitygw',
     [record({ eventName: 's3:ObjectCreated:Put', object: { key: 'x/a.csv', eTag: '"d41d8c"', versionId: null } })],
   ],
@@ -121,6 +125,7 @@ it.each([
   ['no event', { Records: [record({ eventName: null })] }],
   ['no key', { Records: [record({ object: { key: '' } })] }],
   ['a key that is not encoded', { Records: [record({ object: { key: '100%.csv' } })] }],
+  ['no version', { Records: [record({ object: { eTag: null, versionId: 'null' } })] }],
   ['no record', { Records: [] }],
   [
     'a question of SNS',
