@@ -1,7 +1,7 @@
 import { textOfError } from '../core/errors.ts';
 import { pauseMs, type Settings, sleep } from './context.ts';
 import { Deliveries, type Delivery } from './deliveries.ts';
-import type { Contents, Input } from './ports.ts';
+import { type Contents, type Input, SkippedError } from './ports.ts';
 import type { InputRequest, Worker } from './worker.ts';
 
 /** The maximum number of log lines about malformed messages in one minute. */
@@ -115,7 +115,10 @@ export class Intake {
       return [{ input: await identify!(input, stopping), requester }];
     } catch (error) {
       if (stopping.aborted) requester.ended({ is: 'open', afterMs: 0 });
-      else {
+      else if (error instanceof SkippedError) {
+        log.warn({ err: error, pipeline: name, input: input.name }, 'skipped a missing input');
+        requester.ended({ is: 'done' });
+      } else {
         const message = 'failed to open an input; will retry until its message is a dead letter';
         log.warn({ err: error, pipeline: name, input: input.name }, message);
         requester.fail();

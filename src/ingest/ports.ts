@@ -145,7 +145,8 @@ export interface Reader<R, Q = never> {
   read(input: Input, from: string | null, signal: AbortSignal): AsyncIterable<Chunk<R>>;
   /**
    * Adds the current version to the identity of an input whose message names none. It runs for each delivery.
-   * If it rejects, the message comes again later, until the queue moves it to the dead letters.
+   * If it rejects, the message comes again later, until the queue moves it to the dead letters. A SkippedError
+   * acknowledges it.
    */
   identify?(input: Input, signal: AbortSignal): Promise<Input>;
   /** Lists inputs without a message, for `backfill`. For example the objects of `{ bucket, prefix }`. */

@@ -1,6 +1,6 @@
 /** Tests what a pipeline does with bad records, missing inputs and large messages. */
 import { once } from 'node:events';
-import { writeFile } from 'node:fs/promises';
+import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
 import { describe, expect, test } from 'vitest';
@@ -148,6 +148,24 @@ test.each(['dead', 'skip'] as const)(
       await pipeline.redrive();
     }
     expect(texts()).toEqual(['back']);
+  },
+);
+
+test.each(['dead', 'skip'] as const)(
+  'an address that was missing (%s) and is sent again is stored once, also after a redrive',
+  async (missing) => {
+    const { texts, publish, pipeline: make, warnings } = await startWorld();
+    const path = join(directory, `late-${missing}`);
+    const pipeline = make({ messages: 'raw-uri', read: files({ format: ndjson(), missing }), commitTimeoutMs: 100 });
+    void pipeline.run();
+    await publish(path);
+    await eventually(() => warnings.some((line) => line.includes('There is no file')));
+    await writeFile(`${path}.part`, '"late"');
+    await rename(`${path}.part`, path);
+    await publish(path);
+    await eventually(() => pipeline.counts.acknowledged === 2);
+    await pipeline.redrive();
+    expect(texts()).toEqual(['late']);
   },
 );
 

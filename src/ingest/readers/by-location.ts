@@ -10,7 +10,8 @@ export interface ReaderOptions<R> {
   readonly format: Format<R>;
   /**
    * The outcome for an input that was deleted or overwritten before it was read. `dead`, the default, marks it as dead
-   * with an error. `skip` logs it, and acknowledges its message.
+   * with an error; a raw URI that is missing from the start is left to the queue's retries. `skip` logs it, and acknowledges
+   * its message.
    */
   readonly missing?: 'dead' | 'skip';
 }
@@ -37,9 +38,8 @@ export function readerOf<R>(
         stream.on('error', () => {}).destroy();
         return tag === '' ? input : { ...input, identity: ['version', uri, tag], source: { uri, tag } };
       } catch (error) {
-        // `read` meets the same error, and handles it as the option `missing` says.
-        if (error instanceof UnrecoverableError) return input;
-        throw error;
+        // An input without its version must get no row. A redrive would store it again after a later message has found the version.
+        throw error instanceof MissingError && missing === 'skip' ? new SkippedError(error.message) : error;
       }
     },
     async *read(input, from, signal) {
