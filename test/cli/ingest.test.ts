@@ -112,9 +112,33 @@ test.skipIf(noPostgres !== null)(
     );
     const { rows } = await pool.query(`SELECT convert_from(data, 'UTF8') AS data FROM ebbmark_rejects `);
     expect(rows.map(({ data }) => data).sort()).toEqual(['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}'].sort());
+    // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
+    const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
+    await pool.query('CREATE DOMAIN doc AS jsonb; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[]');
+    const added = { note: '12', notes: ['12', [1], { a: 2 }] };
+    await table.write([{ id: 4, ...added }], pool);
+    await table.close();
+    expect((await pool.query('SELECT note, notes FROM "Logs".events WHERE id = 4')).rows).toEqual([added]);
   },
   90_000,
 );
+
+test('SQLite: a column that is added while the command runs takes its field', async () => {
+  const database = new Database(join(directory, 'altered.db'));
+  database.exec('CREATE TABLE t (id INTEGER)');
+  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: false });
+  onTestFinished(() => void [table.close(), database.close()]);
+  table.write([{ id: 1 }], database);
+  database.exec(`ALTER TABLE t ADD note TEXT DEFAULT 'none'`);
+  table.write(
+    [
+      { id: 2, note: '007' },
+      { id: 3, note: null },
+    ],
+    database,
+  );
+  expect(database.prepare('SELECT note FROM t').pluck().all()).toEqual(['none', '007', null]);
+});
 
 test('SQLite rounds no number that has spaces around it', async () => {
   const database = new Database(join(directory, 'padded.db'));

@@ -1,4 +1,4 @@
-/** Writes records into one table of SQLite or PostgreSQL. */
+/** Writes records into one table of SQLite or PostgreSQL. Each batch looks up the columns, because the table may be altered. */
 import { existsSync } from 'node:fs';
 import type Database from 'better-sqlite3';
 import type { PoolClient } from 'pg';
@@ -38,13 +38,17 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
   const database = new (await import('better-sqlite3')).default(path);
   database.pragma('journal_mode = WAL');
   database.pragma('synchronous = FULL');
-  const types = new Map(
-    database.prepare<[string], [string, string]>('SELECT name, type FROM pragma_table_info(?)').raw().all(layout.table),
-  );
-  const rowOf = rowMaker(layout, [...types.keys()]);
+  const columns = database.prepare<[string], [string, string]>('SELECT name, type FROM pragma_table_info(?)').raw();
+  const describe = () => {
+    const types = new Map(columns.all(layout.table));
+    return { types, rowOf: rowMaker(layout, [...types.keys()]) };
+  };
+  // Refuses a wrong table or column at the start.
+  describe();
   return {
     into: sqlite(database),
     write(records, transaction) {
+      const { types, rowOf } = describe();
       const statements = new Map<string, Database.Statement>();
       for (const row of records.map(rowOf)) {
         const names = [...row.keys()];
@@ -89,16 +93,23 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
   const table = layout.table.split('.').map(quoted).join('.');
   // pg accepts `query_timeout` for a single query, but its types do not know that.
   const query = {
-    text: `SELECT attname AS name, typcategory AS category, typname IN ('json', 'jsonb') AS "isJson"
-      FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
+    text: `SELECT attname AS name, t.typcategory AS category,
+        coalesce(element.typoutput, t.typoutput)::text IN ('json_out', 'jsonb_out') AS "isJson"
+      FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = t.typelem
+      WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
     values: [table],
     query_timeout: CONNECT_MS,
   };
-  const columns = new Map((await pool.query<Column>(query)).rows.map((column) => [column.name, column]));
-  const rowOf = rowMaker(layout, [...columns.keys()]);
+  const describe = async (connection: Pick<PoolClient, 'query'>) => {
+    const columns = new Map((await connection.query<Column>({ ...query })).rows.map((column) => [column.name, column]));
+    return { columns, rowOf: rowMaker(layout, [...columns.keys()]) };
+  };
+  // Refuses a wrong table or column at the start.
+  await describe(pool);
   return {
     into,
     async write(records, transaction) {
+      const { columns, rowOf } = await describe(transaction);
       const rows = records.map(rowOf);
       const names = [...new Set(rows.flatMap((row) => [...row.keys()]))];
       while (rows.length > 0) {
@@ -119,13 +130,18 @@ interface Column {
   readonly name: string;
   /** `S` for strings, `A` for arrays. */
   readonly category: string;
+  /** Whether the values, or the elements of an array, are JSON. A domain has the output function of its base type. */
   readonly isJson: boolean;
 }
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
   if (value === null || (isCsv && value === '' && column.category !== 'S')) return null;
+  if (column.category === 'A' && Array.isArray(value)) {
+    // An array inside an array of JSON is an element, not a further dimension.
+    const element = column.isJson ? { ...column, category: 'U' } : column;
+    return value.map((item) => postgresValue(item, element, isCsv));
+  }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
-  if (column.category === 'A' && Array.isArray(value)) return value.map((item) => postgresValue(item, column, isCsv));
   return value instanceof Uint8Array ? value : textOf(value);
 }
