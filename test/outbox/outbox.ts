@@ -116,6 +116,21 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     expect(small).toEqual([0, 1, 2]);
   });
 
+  test('a small task does not overtake one that waits for room in an ordered topic', async () => {
+    const { outbox, queue, transaction } = await start();
+    await queue.configure('steps', { ordered: true, maxWaitingBytes: 3_000 });
+    const steps = ['1'.repeat(2_000), '2'.repeat(2_000), '3'];
+    await transaction(async (open) => {
+      for (const step of steps) await outbox.publish(open, 'steps', step);
+    });
+    relay(outbox, queue);
+    for (const step of steps) {
+      const [task] = await take(queue, 1);
+      expect(task!.payload).toBe(step);
+      await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+    }
+  });
+
   test('the effects of a handler happen once', async () => {
     const { outbox, queue, note, notes } = await start();
     await queue.enqueue('orders', { payload: 1 });

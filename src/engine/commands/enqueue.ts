@@ -46,6 +46,8 @@ export interface Call {
   /** The uid of each task that a run has inserted, by its index in the call. */
   readonly uids: string[];
   readonly isStoreFull: boolean;
+  /** True if an earlier task of the call found no room. An ordered topic then takes no later task, which would overtake it. */
+  readonly isTopicFull?: boolean;
 }
 
 export async function enqueue(
@@ -65,7 +67,8 @@ export async function enqueue(
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
   let isStoreFull: boolean | undefined;
-  const results = await engine.executeInSteps<TaskInput, EnqueueResult>(copies, (step, { length: offset }) => {
+  const results = await engine.executeInSteps<TaskInput, EnqueueResult>(copies, (step, earlier) => {
+    const offset = earlier.length;
     const topic = state.topic(name);
     tasks ??= copies.map((input, index) => check(input, index, key, topic.settings, now, engine.maxPayloadBytes));
     const checked = tasks.slice(offset, offset + step.length);
@@ -73,14 +76,18 @@ export async function enqueue(
     // Asks the store only in the first run. The task's own large payload may fill the store afterwards, and a second run must
     // not refuse it.
     isStoreFull ??= engine.store.isFull();
-    const call = { topic, now, uids, isStoreFull };
-    return forAll(checked, (task, index) =>
-      task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index),
-    );
+    const call = { topic, now, uids, isStoreFull, isTopicFull: earlier.some(hasNoRoom) };
+    return forAll(checked, (task, index) => {
+      const result = task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index);
+      call.isTopicFull ||= hasNoRoom(result);
+      return result;
+    });
   });
   countResults(engine.counters, results);
   return results;
 }
+
+const hasNoRoom = (result: EnqueueResult): boolean => result.id === null && result.code === 'topic-full';
 
 /** Decides on one valid task. @param index the task's position in the call */
 export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number): EnqueueResult {
@@ -106,6 +113,11 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
   }
   const noRoom = call.isStoreFull ? new QueueError('store-full') : quotaRefusal(topic, task);
   if (noRoom !== null) return refusal(noRoom);
+  if (call.isTopicFull && topic.settings.ordered) {
+    return refusal(
+      new QueueError('topic-full', 'the topic is ordered, and has no room for an earlier task of this call'),
+    );
+  }
   uids[index] ??= engine.env.ulid(now);
   return { id: insert(engine, call, task, uids[index], message, heldBy), deduplicated: false };
 }
