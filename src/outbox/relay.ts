@@ -29,6 +29,10 @@ const POLL_MS = 25;
 const LEAD_MS = 5_000;
 /** The pause after a full topic or a database error. */
 const RETRY_MS = 1_000;
+/** The maximum number of topics that the passes skip. */
+const MAX_BLOCKED = 100_000;
+/** An idle relay pauses this many times as long as its last read took, which scans all rows of the blocked topics. */
+const REST_FACTOR = 4;
 
 /** Error codes that reject a task for good. After any other error, the task waits for a retry. */
 const PERMANENT_CODES: ReadonlySet<string> = new Set([
@@ -58,8 +62,9 @@ export class Relay {
   readonly #signal: AbortSignal;
   readonly #report: (error: unknown) => void;
   readonly #name = randomUUID();
-  /** Topics that are full, each with the time of the next attempt. */
-  readonly #full = new Map<string, number>();
+  /** Topics that refuse tasks for now, for example because they are full. The passes skip them until `#unblockAt`. */
+  readonly #blocked = new Set<string>();
+  #unblockAt = Number.POSITIVE_INFINITY;
   #leadsUntil = 0;
 
   constructor(
@@ -81,7 +86,7 @@ export class Relay {
     while (!this.#signal.aborted) {
       try {
         if (!(await this.#leads())) await this.#pause(RETRY_MS);
-        else if ((await this.#pass()) === 0) await this.#pause(POLL_MS);
+        else await this.#pass();
       } catch (error) {
         if (this.#signal.aborted) break;
         this.#report(error);
@@ -100,11 +105,26 @@ export class Relay {
     return leads;
   }
 
-  /** Relays the oldest tasks of the outbox once. Returns the number of rows that it has read. */
-  async #pass(): Promise<number> {
-    const now = performance.now();
-    for (const [topic, until] of this.#full) if (until <= now) this.#full.delete(topic);
-    const rows = await this.#database.waiting(PASS_TASKS, [...this.#full.keys()]);
+  /** Relays the oldest tasks of the outbox once, or pauses if there are none. */
+  async #pass(): Promise<void> {
+    const startedAt = performance.now();
+    if (startedAt >= this.#unblockAt || this.#blocked.size > MAX_BLOCKED) {
+      this.#blocked.clear();
+      this.#unblockAt = Number.POSITIVE_INFINITY;
+    }
+    const skipped = [...this.#blocked];
+    const rows = await this.#database.waiting(PASS_TASKS, skipped);
+    const readMs = performance.now() - startedAt;
+    await this.#relay(rows);
+    // The blocked topics get their next attempt only after a pass has got past all of them. With a deadline for each topic,
+    // 2,500 full topics filled every pass.
+    if (skipped.length > 0 && this.#blocked.size === skipped.length) {
+      this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
+    }
+    if (rows.length === 0) await this.#pause(skipped.length === 0 ? POLL_MS : idleMs(readMs));
+  }
+
+  async #relay(rows: readonly Waiting[]): Promise<void> {
     const queue = [...groupBy(rows, ({ topic }) => topic).values()];
     const relayTopics = async (): Promise<void> => {
       for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#relayTopic(next);
@@ -112,7 +132,6 @@ export class Relay {
     // All calls must end before the connection is closed, even if one fails.
     const ended = await Promise.allSettled(Array.from({ length: CALLS_AT_ONCE }, relayTopics));
     for (const one of ended) if (one.status === 'rejected') throw one.reason;
-    return rows.length;
   }
 
   /** Enqueues the tasks of one topic, one call after another. So they keep their order. */
@@ -136,7 +155,7 @@ export class Relay {
       if (!PERMANENT_CODES.has(result.code)) {
         if (!FULL_CODES.has(result.code))
           this.#report(new Error(`the queue refuses tasks of the topic ${topic}: ${reason}`));
-        this.#full.set(topic, performance.now() + RETRY_MS);
+        this.#blocked.add(topic);
         return false;
       }
       await this.#markRejected(items[index]!.row, reason);
@@ -181,6 +200,8 @@ export class Relay {
     await sleep(ms, undefined, { signal: this.#signal }).catch(() => {});
   }
 }
+
+const idleMs = (readMs: number): number => Math.min(RETRY_MS, Math.max(POLL_MS, REST_FACTOR * readMs));
 
 /** Divides tasks into calls that the server accepts. */
 function* calls(items: readonly Item[]): Generator<readonly Item[]> {

@@ -44,8 +44,8 @@ const SQL = {
 /**
  * The outbox in a SQLite database. Outside of a transaction, a task is published at once.
  *
- * A handler of `once` may be async, but should not wait for anything slow. A SQLite connection has only one transaction, and other
- * code that writes meanwhile would join it. So give the worker its own connection.
+ * A handler of `once` may be async, but should not wait for anything slow. A SQLite connection has only one transaction, so
+ * other code that writes meanwhile gets the error SQLITE_READONLY. Give the worker its own connection.
  */
 export function sqlite<D extends SqliteDatabase>(database: D): OutboxDatabase<D, void> {
   return new SqliteOutbox(database);

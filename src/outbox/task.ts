@@ -77,7 +77,7 @@ export function readTask(row: Waiting): TaskInput {
 }
 
 function checkRepeatable({ onDuplicate }: OutboxOptions): void {
-  if (onDuplicate !== 'again' && onDuplicate !== 'debounce') return;
-  const rule = '`keep` or `replace`: the relay may repeat a call, which would then start the task twice';
+  if ((onDuplicate ?? 'keep') === 'keep') return;
+  const rule = '`keep`: the relay may repeat a call, which would start the task twice, or bring back an older payload';
   throw invalid('/onDuplicate', onDuplicate, rule, '"keep"');
 }

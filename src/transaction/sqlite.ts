@@ -49,6 +49,46 @@ export function transaction<R>(database: SqliteDatabase, work: () => R | Promise
 }
 
 /**
+ * Makes a connection read-only while the code that has its transaction waits for I/O. Other code runs meanwhile. Its writes
+ * would join the transaction, seem committed, and be lost in a rollback.
+ */
+class WriteLock {
+  readonly #database: SqliteDatabase;
+  #state: 'open' | 'locking' | 'locked' | 'ended' = 'open';
+
+  constructor(database: SqliteDatabase) {
+    this.#database = database;
+  }
+
+  /** Allows writes until all pending promise callbacks have run. */
+  openBriefly(): void {
+    if (this.#state === 'locking') return;
+    this.#open('locking');
+    queueMicrotask(() => process.nextTick(() => this.#lock()));
+  }
+
+  end(): void {
+    this.#open('ended');
+  }
+
+  #open(next: 'locking' | 'ended'): void {
+    if (this.#state === 'locked') this.#database.exec('PRAGMA query_only = OFF');
+    this.#state = next;
+  }
+
+  #lock(): void {
+    if (this.#state !== 'locking') return;
+    try {
+      this.#database.exec('PRAGMA query_only = ON');
+      this.#state = 'locked';
+    } catch {
+      // The connection is closed, or has an open iterator. In both cases it refuses writes by itself.
+      this.#state = 'open';
+    }
+  }
+}
+
+/**
  * Runs user code with a handle of the open transaction. The handle and its statements end when the code has returned or thrown,
  * or after `timeoutMs`.
  * @returns a promise only if `work` is asynchronous
@@ -61,20 +101,23 @@ export function lend<D extends SqliteDatabase, A>(
   let isLent = true;
   /** An open iterator makes the connection refuse both COMMIT and ROLLBACK. */
   const iterators = new Set<Iterator<unknown>>();
+  const lock = new WriteLock(database);
   const takeBack = (): void => {
     isLent = false;
     for (const iterator of iterators) iterator.return?.();
+    lock.end();
   };
-  const checkOpen = (): void => {
+  const enter = (): void => {
     // SQLite itself ends a transaction on some errors, such as RAISE(ROLLBACK) in a trigger.
     if (!isLent || !database.inTransaction) throw transactionEnded();
+    lock.openBriefly();
   };
   const handle = intercepted(database, (method, args, call) => {
-    checkOpen();
+    enter();
     checkStatement(args[0]);
     if (method !== 'prepare') return call(...args);
     return intercepted(call(...args) as SqliteStatement, (action, values, run) => {
-      checkOpen();
+      enter();
       for (const value of values) checkText(value?.constructor === Object ? Object.values(value) : value);
       const result = run(...values);
       if (action === 'iterate') iterators.add(result as Iterator<unknown>);
@@ -88,6 +131,7 @@ export function lend<D extends SqliteDatabase, A>(
   };
   let answer: A | PromiseLike<A>;
   try {
+    lock.openBriefly();
     answer = work(handle);
   } catch (error) {
     takeBack();

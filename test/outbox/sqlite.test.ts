@@ -1,6 +1,8 @@
+import { setTimeout as latency, setImmediate as nextTurn } from 'node:timers/promises';
 import Database from 'better-sqlite3';
-import { describe, onTestFinished } from 'vitest';
-import { sqlite } from '../../src/outbox/index.ts';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { openQueue } from '../../src/index.ts';
+import { Outbox, sqlite } from '../../src/outbox/index.ts';
 import { outboxTests } from './outbox.ts';
 
 describe('SQLite', () => {
@@ -24,4 +26,69 @@ describe('SQLite', () => {
       notes: async () => database.prepare('SELECT word FROM notes').pluck().all() as string[],
     };
   });
+});
+
+async function start() {
+  const database = new Database(':memory:');
+  onTestFinished(() => void database.close());
+  database.exec('CREATE TABLE notes (word TEXT)');
+  const outbox = new Outbox(sqlite(database));
+  await outbox.prepare();
+  return { database, outbox };
+}
+
+test.each([true, false])(
+  'other code cannot write into the transaction of a waiting handler; it fails: %s',
+  async (fails) => {
+    const { database, outbox } = await start();
+    const insert = database.prepare('INSERT INTO notes VALUES (?)');
+    const request = database.transaction(() => insert.run('request'));
+    const refusals: unknown[] = [];
+    const tryRequest = (): void => {
+      try {
+        request();
+      } catch (error) {
+        refusals.push(Object(error).code);
+      }
+    };
+    const handler = outbox.once(async (_, transaction) => {
+      for (const word of ['first', 'second']) {
+        transaction.prepare('INSERT INTO notes VALUES (?)').run(word);
+        await new Promise((resolve) => setImmediate(() => resolve(tryRequest())));
+      }
+      if (fails) throw new Error('no');
+    });
+    await Promise.allSettled([handler({ topic: 'orders', id: '1' })]);
+    await nextTurn();
+    request();
+    expect(refusals).toEqual(['SQLITE_READONLY', 'SQLITE_READONLY']);
+    expect(database.prepare('SELECT word FROM notes').pluck().all()).toEqual([
+      ...(fails ? [] : ['first', 'second']),
+      'request',
+    ]);
+  },
+);
+
+test('full topics hold up no other, even if trying all of them takes longer than the pause before a retry', async () => {
+  const { database, outbox } = await start();
+  const queue = await openQueue({ store: 'sqlite::memory:' });
+  await queue.configure('full/*', { maxWaiting: 1 });
+  for (const topic of ['full/a', 'full/b', 'full/c']) {
+    await queue.enqueue(topic, { payload: 0 });
+    // Each topic fills a pass.
+    for (let index = 0; index < 1_000; index++) outbox.publish(database, topic, index);
+  }
+  outbox.publish(database, 'free', 'last');
+  const enqueue = async (...call: Parameters<typeof queue.enqueue>) => {
+    await latency(600);
+    return queue.enqueue(...call);
+  };
+  const stop = new AbortController();
+  const ended = outbox.relay({ enqueue } as typeof queue, { signal: stop.signal });
+  onTestFinished(async () => {
+    stop.abort();
+    await ended;
+    await queue.stop();
+  });
+  expect(await queue.lease({ topics: ['free'], waitMs: 20_000 })).toMatchObject([{ payload: 'last' }]);
 });

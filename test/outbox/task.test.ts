@@ -4,7 +4,9 @@ import { taskText } from '../../src/outbox/index.ts';
 test('an invalid task is refused before the transaction commits', () => {
   expect(() => taskText('', 1)).toThrow('topic-invalid');
   expect(() => taskText('mail', Number.NaN)).toThrow('/payload: NaN is not a JSON value');
-  expect(() => taskText('mail', 1, { onDuplicate: 'again' })).toThrow('`keep` or `replace`');
+  for (const onDuplicate of ['again', 'debounce', 'replace'] as const) {
+    expect(() => taskText('mail', 1, { messageId: 'a', onDuplicate })).toThrow('the relay may repeat a call');
+  }
   expect(() => taskText('mail', 1, { prio: 1 } as never)).toThrow('"prio" is not');
   expect(() => taskText('mail', 'x'.repeat(17 * 2 ** 20))).toThrow('payload-too-large');
 });
