@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest';
 import { MERGES } from '../../src/engine/bindings.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
+import { tasksOf } from '../support/queue.ts';
 import { Server } from './support/server.ts';
 
 const HOUR = 3_600_000;
@@ -134,4 +135,39 @@ test('tells what got slower since yesterday, and shows a key only its own topics
   const { trends } = await new ScopedQueue(server.queue, ['mail/']).trends();
   expect(trends.map(({ scope }) => scope)).toEqual(['mail/*', 'mail/a']);
   expect(trends[1]!.recent.runMs! / trends[1]!.yesterday.runMs!).toBeGreaterThan(20);
+});
+
+const enqueueInEach = (server: Server, count: number, nameOf: (index: number) => string, tasks = 1) =>
+  Promise.all(Array.from({ length: count }, (_, index) => server.queue.enqueue(nameOf(index), tasksOf(tasks))));
+
+test('counts a burst that comes after more small topics than an interval has room for', async () => {
+  const server = await recording();
+  await enqueueInEach(server, 1_100, (host) => `crawl/${host}`);
+  await server.queue.enqueue('mail', tasksOf(50));
+  await enqueueInEach(server, 1_100, (host) => `other/${host}`);
+  await server.pass(20_000);
+  expect(sum((await server.queue.history('mail')).enqueued)).toBe(50);
+});
+
+test('a topic that becomes the busiest in the middle of a step is counted in full', async () => {
+  const server = await recording();
+  await enqueueInEach(server, 25, (tenant) => `tenant/${tenant}`, 30);
+  for (let interval = 0; interval < 8; interval++) {
+    await server.pass(10_000);
+    await server.queue.enqueue('batch', tasksOf(5));
+  }
+  await server.pass(20_000);
+  for (const span of ['1d', '7d'] as const) {
+    const { enqueued, ready } = await server.queue.history('batch', { span });
+    expect([sum(enqueued), ready.at(-1)], span).toEqual([40, 40]);
+  }
+});
+
+test('short prefixes that have become quiet make room for a busy longer one', async () => {
+  const server = await recording();
+  await enqueueInEach(server, 25, (tenant) => `${tenant}/once`);
+  await server.pass(60_000);
+  await server.queue.enqueue('hooks/acme/paid', tasksOf(10));
+  await server.pass(20_000);
+  expect(sum((await server.queue.history('hooks/acme/*')).enqueued)).toBe(10);
 });

@@ -3,8 +3,8 @@
  * ten seconds. `services/history-recorder.ts` collects it from all servers.
  *
  * An interval tracks a fixed number of scopes (Q10). It begins with the busiest scopes of the previous interval, and
- * adds others at their first event while it has room. So the counts of a scope in an interval are either complete or
- * absent.
+ * adds others at their first event. A full interval evicts the quietest of those others, so a burst finds room among
+ * many small topics.
  */
 import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -121,11 +121,18 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
 function add(scopes: Map<string, Events>, scope: string, change: Change, ms: number, by: number): void {
   let events = scopes.get(scope);
   if (events === undefined) {
-    if (scopes.size >= TRACKED) return;
+    if (by < 0) return;
+    if (scopes.size >= TRACKED) evictQuietest(scopes);
     events = noEvents(scope);
     scopes.set(scope, events);
   }
   if (change === 'leased') observe(events.wait, ms, by);
   else events[change] = Math.max(0, events[change] + by);
   if (change === 'completed' || change === 'failed') observe(events.run, ms, by);
+}
+
+/** Evicts half of the scopes. It keeps the first ones, which were the busiest of the interval before. */
+function evictQuietest(scopes: Map<string, Events>): void {
+  const others = [...scopes.values()].slice(REPORTED).sort((a, b) => countEvents(a) - countEvents(b));
+  for (const { scope } of others.slice(0, TRACKED / 2)) scopes.delete(scope);
 }

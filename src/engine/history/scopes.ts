@@ -37,14 +37,20 @@ export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E
   return [...sums.values()];
 }
 
-/** Keeps `limit` prefixes and `limit` topics with the highest weight. Shorter prefixes come first, so `*` always stays. */
+/**
+ * Keeps `limit` prefixes and `limit` topics with the highest weight. Shorter prefixes come first, so `*` always stays.
+ * A prefix with a weight below 1 has become quiet, and yields to any busy one.
+ */
 export function busiest<T extends { readonly scope: string }>(
   all: Iterable<T>,
   limit: number,
   weightOf: (one: T) => number,
 ): readonly T[] {
   const sorted = [...all].sort((a, b) => weightOf(b) - weightOf(a));
-  const prefixes = sorted.filter(({ scope }) => isPrefix(scope)).sort((a, b) => depthOf(a) - depthOf(b));
+  const isQuiet = (one: T): number => Number(weightOf(one) < 1);
+  const prefixes = sorted
+    .filter(({ scope }) => isPrefix(scope))
+    .sort((a, b) => isQuiet(a) - isQuiet(b) || depthOf(a) - depthOf(b));
   return [...prefixes.slice(0, limit), ...sorted.filter(({ scope }) => !isPrefix(scope)).slice(0, limit)];
 }
 

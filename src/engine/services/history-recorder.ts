@@ -2,7 +2,7 @@
  * The history recorder runs on the owner of shard 0. Every ten seconds it collects the activity of all servers, and adds it to the
  * table `history`. See docs/adr/0018-history-and-search.md.
  */
-import { HISTORY_SPANS, type Queue, type ScopeEvents } from '../../api/queue.ts';
+import { HISTORY_SPANS, type HistorySpan, type Queue, type ScopeEvents, type TopicCounts } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { HistoryRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -14,18 +14,30 @@ import type { ServiceContext } from './service.ts';
 
 /** The number of topics, and of prefixes, in a row. */
 const RECORDED = 20;
+/** The number of topics, and of prefixes, that a step keeps in memory besides those of its row. */
+const RUNNERS_UP = 200;
 /** The factor by which the weight of a scope decays in each interval. */
 const DECAY = 0.9;
 /** The recorder waits this long after the end of an interval, because the clocks of the servers differ a little. */
 const LAG_MS = 500;
+
+/** The next version of a ring's current row. */
+interface Draft {
+  readonly row: Omit<HistoryRow, 'value'>;
+  readonly recorded: readonly ScopeEvents[];
+  /** The sums that the row has no room for. Without them, a scope must beat an hour's sums in one interval. */
+  readonly runnersUp: readonly ScopeEvents[];
+}
 
 export class HistoryRecorder {
   readonly #engine: Engine;
   /** Wraps only the calls to the store. A stopping queue waits for these calls, and must not wait for a dead peer. */
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
-  /** The recorded scopes. A scope stays until a busier one displaces it, so a stuck topic keeps its chart. */
-  #scopes: readonly { readonly scope: string; readonly weight: number }[] = [];
+  /** Decaying counts of events. A scope stays until a busier one displaces it, so a stuck topic keeps its chart. */
+  #weights: ReadonlyMap<string, number> = new Map();
+  /** The last draft of each ring that this server has stored. */
+  readonly #drafts = new Map<HistorySpan, Draft>();
   /** The start and the counts of the last recorded interval. */
   #last = { at: Number.NEGATIVE_INFINITY, counts: '' };
 
@@ -48,25 +60,53 @@ export class HistoryRecorder {
 
   /** @param latest the start of the last interval that has ended */
   async #record(latest: number): Promise<void> {
-    if (this.#scopes.length === 0) await this.#restoreScopes(latest);
+    if (this.#weights.size === 0) await this.#restoreScopes(latest);
     // After the clock was set back, the recorder must not wait for the old time.
     if (this.#last.at > latest) this.#last = { at: latest - INTERVAL_MS, counts: '' };
     const { intervals } = await this.#servers.recentEvents();
     const due = intervals.filter(({ at }) => at > this.#last.at && at <= latest);
-    const events = sumByScope(due.flatMap(({ scopes }) => scopes));
-    const scopes = this.#chooseScopes(events);
+    for (const at of [...new Set([...due.map(({ at }) => at), latest])].sort((a, b) => a - b))
+      await this.#recordInterval(at, sumByScope(due.flatMap((one) => (one.at === at ? one.scopes : []))));
+  }
+
+  async #recordInterval(at: number, events: readonly ScopeEvents[]): Promise<void> {
+    const engine = this.#engine;
+    this.#weigh(events);
+    const rows = await this.#run(() =>
+      engine.execute(
+        () => currentRows(engine, at),
+        () => false,
+      ),
+    );
+    const drafts = rows.flatMap((stored, index) => this.#draft(HISTORY_SPANS[index]!, stored, at, events) ?? []);
+    if (drafts.length === 0) return;
+    const scopes = [...new Set(drafts.flatMap(({ recorded }) => recorded.map(({ scope }) => scope)))].sort();
     const { counts } = await this.#servers.backlogs({ scopes });
     const isIdle = events.length === 0 && JSON.stringify(counts) === this.#last.counts;
-    if (isIdle && latest - this.#last.at < HEARTBEAT_MS) return;
-    for (const at of [...new Set([...due.map(({ at }) => at), latest])].sort((a, b) => a - b)) {
-      const sums = sumByScope(due.flatMap((interval) => (interval.at === at ? interval.scopes : [])));
-      const samples = scopes.map((scope, index) => ({
-        ...(sums.find((sum) => sum.scope === scope) ?? noEvents(scope)),
-        counts: counts[index]!,
-      }));
-      await this.#run(() => this.#engine.execute(() => addToRings(this.#engine, at, samples)));
-      this.#last = { at, counts: JSON.stringify(counts) };
-    }
+    if (isIdle && at - this.#last.at < HEARTBEAT_MS) return;
+    const countsOf = (scope: string): TopicCounts => counts[scopes.indexOf(scope)]!;
+    if (!(await this.#run(() => engine.execute(() => putRows(engine, at, drafts, countsOf))))) return;
+    for (const draft of drafts) this.#drafts.set(draft.row.span as HistorySpan, draft);
+    this.#last = { at, counts: JSON.stringify(counts) };
+  }
+
+  /** Adds an interval to the row of its step. Null: the former owner has recorded the interval. */
+  #draft(span: HistorySpan, stored: HistoryRow | null, at: number, events: readonly ScopeEvents[]): Draft | null {
+    const [startsAt, endsAt] = [stepOf(span, at), at + INTERVAL_MS];
+    const current = stored?.startsAt === startsAt ? stored : null;
+    if (current !== null && current.endsAt >= endsAt) return null;
+    const last = this.#drafts.get(span);
+    const sums = sumByScope<ScopeEvents>([
+      ...[...this.#weights.keys()].map(noEvents),
+      ...(current === null ? [] : samplesOf(current)),
+      // If another server has written the row since, the runners-up may be in it.
+      ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
+      ...events,
+    ]);
+    const recorded = busiest(sums, RECORDED, (one) => countEvents(one) + (this.#weights.get(one.scope) ?? 0));
+    const others = sums.filter((one) => !recorded.includes(one));
+    const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
+    return { row, recorded, runnersUp: busiest(others, RUNNERS_UP, countEvents) };
   }
 
   /** Restores the scopes that an earlier server has recorded within the last two hours. */
@@ -74,15 +114,15 @@ export class HistoryRecorder {
     const keys = [now, now - RINGS['7d'].stepMs].map((at) => keyOfStep('7d', at));
     const rows = await this.#run(() => this.#engine.store.read('history', keys));
     const names = rows.flatMap((row) => (row === null ? [] : samplesOf(row))).map(({ scope }) => scope);
-    this.#scopes = [...new Set(['*', ...names])].map((scope) => ({ scope, weight: 0 }));
+    this.#weights = new Map(['*', ...names].map((scope) => [scope, 0]));
   }
 
-  #chooseScopes(events: readonly ScopeEvents[]): readonly string[] {
-    const weights = new Map(this.#scopes.map(({ scope, weight }) => [scope, weight * DECAY]));
+  #weigh(events: readonly ScopeEvents[]): void {
+    const weights = new Map([...this.#weights].map(([scope, weight]) => [scope, weight * DECAY]));
     for (const one of events) weights.set(one.scope, (weights.get(one.scope) ?? 0) + countEvents(one));
     const weighted = [...weights].map(([scope, weight]) => ({ scope, weight }));
-    this.#scopes = busiest(weighted, RECORDED, ({ weight }) => weight);
-    return this.#scopes.map(({ scope }) => scope);
+    const kept = busiest(weighted, RECORDED, ({ weight }) => weight);
+    this.#weights = new Map(kept.map(({ scope, weight }) => [scope, weight]));
   }
 }
 
@@ -93,23 +133,26 @@ function ignoreFailover(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;
 }
 
-/**
- * Adds one interval to each ring. It skips a row that already includes the interval, as the former owner may have
- * recorded it.
- */
-function addToRings({ state, owns }: Engine, intervalAt: number, samples: readonly Sample[]): void {
-  if (!owns('history', {})) return;
-  const until = intervalAt + INTERVAL_MS;
-  const keyOf = (span: (typeof HISTORY_SPANS)[number]) => keyOfStep(span, intervalAt);
-  state.need('history', HISTORY_SPANS.map(keyOf));
-  for (const span of HISTORY_SPANS) {
-    const at = stepOf(span, intervalAt);
-    const stored = state.get('history', keyOf(span));
-    const current = stored?.startsAt === at ? stored : null;
-    if (current !== null && current.endsAt >= until) continue;
-    const sums = sumByScope([...(current === null ? [] : samplesOf(current)), ...samples]);
-    const value = JSON.stringify(busiest(sums, RECORDED, countEvents));
-    const row: HistoryRow = { ...keyOf(span), version: (stored?.version ?? 0) + 1, startsAt: at, endsAt: until, value };
-    state.put('history', stored, row);
+/** The row of each ring in the slot of a time. Empty: shard 0 has moved. @throws CacheMiss */
+function currentRows({ state, owns }: Engine, at: number): readonly (HistoryRow | null)[] {
+  const keys = owns('history', {}) ? HISTORY_SPANS.map((span) => keyOfStep(span, at)) : [];
+  state.need('history', keys);
+  return keys.map((key) => state.get('history', key));
+}
+
+/** @returns false: another server has changed a row since the drafts were made, or owns the rows now */
+function putRows(
+  engine: Engine,
+  at: number,
+  drafts: readonly Draft[],
+  countsOf: (scope: string) => TopicCounts,
+): boolean {
+  const { state } = engine;
+  if (currentRows(engine, at).length === 0) return false;
+  if (drafts.some(({ row }) => (state.get('history', row)?.version ?? 0) !== row.version - 1)) return false;
+  for (const { row, recorded } of drafts) {
+    const samples: readonly Sample[] = recorded.map((events) => ({ ...events, counts: countsOf(events.scope) }));
+    state.put('history', state.get('history', row), { ...row, value: JSON.stringify(samples) });
   }
+  return true;
 }
