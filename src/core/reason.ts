@@ -4,7 +4,7 @@ import { parseHistory } from './attempt-history.ts';
 
 /** Matches a URL, a mail address, a host name, or a quoted value. The look-behinds keep its cost linear. */
 const NAMES =
-  /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|(?<![\w.+-])[\w.+-]{1,64}@[\w.-]+|(?<![\w.-])(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"/g;
+  /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|(?<![\w.+-])[\w.+-]{1,64}@[\w.-]+|(?<![\w.-])(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"|(?<!\w)'[^']{1,200}'(?!\w)/g;
 /** Matches numbers, addresses and ids. Group 1 captures an HTTP or SMTP status code, but no duration such as `451 ms`. */
 const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:[.:]\d+)*/gi;
 

@@ -2,7 +2,8 @@
 import { expect, test } from 'vitest';
 import { failureKind } from '../../src/core/reason.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
-import { started } from './support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { Server, started } from './support/server.ts';
 
 test('finds a task by each form of its id, also after it has moved, and topics by a part of their names', async () => {
   const { queue } = await started();
@@ -81,8 +82,39 @@ test.each([
   ['550 <ada@example.org> unknown', undefined, '550 <…> unknown'],
   ['connect ETIMEDOUT smtp.example.org:25', undefined, 'connect ETIMEDOUT …'],
   ['no tenant "acme"', { name: 'Error' }, 'no tenant …'],
+  ["can't find 'acme', won't retry", undefined, "can't find …, won't retry"],
   ['acme answered 503', { name: 'HttpError', stack: JAVASCRIPT }, 'HttpError 503 at hooks.js:12'],
   ['acme is gone', { name: 'OSError', code: 'EPIPE', stack: PYTHON }, 'OSError EPIPE at hooks.py:12'],
 ])('the kind of the failure %s', (reason, error, kind) => {
   expect(failureKind({ reason, history: JSON.stringify([{ error }]) })).toBe(kind);
+});
+
+test('finds a text as the user sees it, although the stored JSON escapes or spaces it differently', async () => {
+  const { queue } = await started();
+  await queue.enqueue('files', { payload: { path: 'C:\\data\\a.pdf', to: 'ada' } });
+  const [task] = await queue.lease();
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'relation "users" does not exist' }] });
+  for (const contains of ['relation "users"', 'C:\\data', '"to":"ada"', 'a.pdf", "to": "ada"'])
+    expect((await queue.findTasks({ contains })).tasks, contains).toHaveLength(1);
+});
+
+test('after a group of the newest dead letters has gone, the next summary shows the older ones', async () => {
+  const server = new Server();
+  // Each reading moves this clock, so that scans seem slow and their results are cached.
+  let readings = 0;
+  const queue = await server.start({ monotonic: () => server.clock.environment.monotonic() + readings++ / 100 });
+  const kill = async (count: number, reason: string) => {
+    await queue.enqueue('mail', tasksOf(count));
+    const leased = await queue.lease({ max: count });
+    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason })) });
+  };
+  await kill(3, 'oldest');
+  await kill(2, 'older');
+  for (let batch = 0; batch < 10; batch++) await kill(100, 'new');
+  const reasons = async () => (await queue.deadLetterSummary()).groups.map(({ reason }) => reason);
+  expect(await reasons()).toEqual(['new']);
+  await queue.discardDeadLetters({ reason: 'new' });
+  expect(await reasons()).toEqual(['oldest', 'older']);
+  await queue.redrive('*', { reason: 'oldest' });
+  expect(await reasons()).toEqual(['older']);
 });

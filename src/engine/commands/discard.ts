@@ -32,5 +32,6 @@ export async function discardDeadLetters(
       });
     }
   }
+  if (discarded > 0) engine.queryCache.clear();
   return { discarded };
 }

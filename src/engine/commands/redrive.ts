@@ -56,9 +56,11 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   for await (const topic of isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name]) {
     for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
       await engine.step(() => redriveSome(engine, tally, limit, state.all('task', places).filter(matches)));
-      if (tally.redriven === limit) return tally;
+      if (tally.redriven === limit) break;
     }
+    if (tally.redriven === limit) break;
   }
+  if (tally.redriven > 0) engine.queryCache.clear();
   return tally;
 }
 

@@ -37,24 +37,37 @@ export async function deadLetterSummary(
   return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
 
-/** Groups the newest dead letters of a topic by their reason. */
+/** Groups the newest dead letters of a topic by their reason. The oldest ones replace those that have gone. */
 async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: number): Promise<DeadLetterSummary> {
   const log = topic.log(DEAD_TIER).toRow();
   const { completionCursor, nextId, ready, purgedReady } = log;
   const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
-  for (let id = Math.max(completionCursor, nextId - limit); id < nextId; ) {
-    await topicScan.pause();
-    const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, nextId - id));
-    id = to;
-    for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era)) {
-      const reason = failureKind(row);
-      const count = (groups.get(reason)?.count ?? 0) + 1;
-      const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt, reason: row.reason };
-      groups.set(reason, { reason, count, topicCount: 1, topics: [{ topic: topic.name, count }], last });
-      read++;
+  const readRange = async (from: number, until: number): Promise<void> => {
+    for (let id = from; id < until; ) {
+      await topicScan.pause();
+      const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, until - id));
+      id = to;
+      for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era)) {
+        const reason = failureKind(row);
+        const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt, reason: row.reason };
+        const known = groups.get(reason);
+        const count = (known?.count ?? 0) + 1;
+        const topics = [{ topic: topic.name, count }];
+        groups.set(reason, {
+          reason,
+          count,
+          topicCount: 1,
+          topics,
+          last: known && known.last.at > last.at ? known.last : last,
+        });
+        read++;
+      }
     }
-  }
+  };
+  const newest = Math.max(completionCursor, nextId - limit);
+  await readRange(newest, nextId);
+  await readRange(completionCursor, Math.min(newest, completionCursor + limit - read));
   return { dead: ready - purgedReady, isLowerBound: false, read, groups: [...groups.values()] };
 }
 

@@ -39,6 +39,8 @@ interface Page extends Pick<ListRequest, 'state'> {
   readonly topic: Topic;
   /** The text to search for, in lower case. */
   readonly text: string;
+  /** The forms in which stored JSON may contain the text. */
+  readonly jsonTexts: readonly string[];
   /** The search text parsed as a short task id. Null: it is not one. */
   readonly shortId: string | null;
   readonly reason: string | undefined;
@@ -87,6 +89,7 @@ export async function readPage(
   const page: Page = {
     ...{ topic, ...(state === undefined ? {} : { state }), text: String(contains).toLowerCase(), preview, limit },
     ...{
+      jsonTexts: jsonFormsOf(String(contains).toLowerCase()),
       shortId: parseShortId(String(contains)),
       reason,
       tier,
@@ -215,13 +218,23 @@ function add(page: Page, task: AnyTask, now: number): boolean {
 }
 
 /** Whether a visible field of the task contains the page's text, or the text is one of the task's ids. */
-const hasText = ({ uid, payload, metadata, messageId, reason, history }: AnyTask, { text, shortId }: Page): boolean =>
-  text === '' ||
-  (shortId !== null && shortIdOf(uid) === shortId) ||
-  (text.length >= uid.length && text.startsWith(uid.toLowerCase())) ||
-  [payload, metadata, messageId, reason, history].some(
-    (part) => typeof part === 'string' && part.toLowerCase().includes(text),
+function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask, page: Page): boolean {
+  const { text, jsonTexts, shortId } = page;
+  return (
+    text === '' ||
+    (shortId !== null && shortIdOf(uid) === shortId) ||
+    (text.length >= uid.length && text.startsWith(uid.toLowerCase())) ||
+    [messageId, reason].some((part) => part?.toLowerCase().includes(text)) ||
+    [payload, metadata, history].some((json) => typeof json === 'string' && includesAny(json.toLowerCase(), jsonTexts))
   );
+}
+
+const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => text.includes(part));
+
+/** Stored JSON escapes quotes and backslashes in strings, and lacks the spaces of printed JSON. */
+const jsonFormsOf = (text: string): readonly string[] => [
+  ...new Set([text, JSON.stringify(text).slice(1, -1), text.replace(/(?<=":) +|(?<=,) +(?=")/g, '')]),
+];
 
 /** Describes a task with only the beginning of its payload. */
 export const previewOf = (topic: Topic, task: AnyTask, now: number): TaskInfo => ({

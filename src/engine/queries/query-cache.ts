@@ -42,6 +42,11 @@ export class QueryCache {
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : entry.next) as Promise<T>;
   }
 
+  /** Drops all results, so that an operator sees the effect of a large change at once. */
+  clear(): void {
+    this.#entries.clear();
+  }
+
   #scan(entry: Entry, scan: () => Promise<unknown>, tenant: string): Promise<unknown> {
     const next = (this.#queues.get(tenant) ?? Promise.resolve()).then(async () => {
       try {
