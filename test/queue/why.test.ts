@@ -1,7 +1,7 @@
 /** Tests `why`, which explains why a topic or a task is not being leased. */
 import { describe, expect, test } from 'vitest';
 import type { Explanation, SettingsPatch } from '../../src/api/queue.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
 
 const codes = ({ blockers }: Explanation): readonly string[] => blockers.map(({ code }) => code);
 
@@ -79,6 +79,22 @@ describe('a topic', () => {
         },
       ],
     });
+  });
+
+  test('without ready tasks counts the end of a back-off as a due time', async () => {
+    const { queue, env } = await testQueue();
+    await queue.enqueue('t', [{ payload: 1, delayMs: 90_000 }, { payload: 2 }]);
+    const [task] = await queue.lease();
+    await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 5_000 }] });
+    expect((await queue.why('t')).blockers).toMatchObject([{ until: env.now() + 5_000 }]);
+  });
+
+  test('with more leases than a lowered limit suggests a limit that lets a task out', async () => {
+    const { queue } = await testQueue();
+    await queue.enqueue('t', tasksOf(4));
+    await queue.lease({ max: 3 });
+    await queue.configure('t', { maxInFlight: 1 });
+    expect((await queue.why('t')).blockers[0]!.remedy).toContain('maxInFlight=4');
   });
 });
 

@@ -105,13 +105,17 @@ const leasesOf = ({ state, leases }: Engine, topic: Topic): Blocker['leases'] =>
 
 function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();
+  // A retry with a short back-off waits in its own log.
+  const dueTimes = topic.logs.flatMap(
+    (log) => (log.tier === DELAYED_TIER ? log.wakeAt : log.delayed > 0 ? log.open?.earliest() : null) ?? [],
+  );
   const comesUp = 'Delayed tasks come up when they are due; reschedule one to have it sooner.';
   const comesBack =
     dead > 0 ? `Dead letters come back with: ebbmark redrive ${shellWord(topic.name)}` : 'Enqueue tasks.';
   return {
     code: 'no-ready-task',
     detail: `No task is ready; ${delayed} delayed, ${leased} leased, ${dead} dead.`,
-    until: topic.find(DELAYED_TIER)?.wakeAt ?? null,
+    until: dueTimes.length === 0 ? null : Math.min(...dueTimes),
     remedy: delayed > 0 ? comesUp : comesBack,
     leases: [],
   };
@@ -161,7 +165,7 @@ function limitBlocker(
       return {
         code: 'in-flight-limit',
         detail: `The limit of tasks in flight is reached: ${topic.counts().leased} of ${settings.maxInFlight}.`,
-        remedy: `It ends when one is settled or its lease runs out, ${set(String(settings.maxInFlight! + 1))}`,
+        remedy: `It ends when one is settled or its lease runs out, ${set(String(topic.counts().leased + 1))}`,
       };
     case 'minIntervalMs':
       return {
