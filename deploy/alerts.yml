@@ -35,8 +35,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "a task has been ready for {{ $value | humanizeDuration }}"
-          description: "No worker takes it. There are too few workers, none for its topic, or the topic is paused or limited. Change the threshold to the time that your tasks may wait."
+          summary: "a task of a topic in memory has been ready for up to {{ $value | humanizeDuration }}"
+          description: "No worker takes it. There are too few workers, none for its topic, or the topic is paused or limited. Change the threshold to the time that your tasks may wait. This alert does not see topics that are not in memory."
           runbook_url: docs/monitoring.md#ebbmarkoldestreadytooold
 
       - alert: EbbmarkDeadLettersGrowing

@@ -96,6 +96,7 @@ test.each([
 
 test('the status does not call a server with parked topics idle', async () => {
   const text = statusText(await readStatus(await parked(['a', 'b'])));
+  expect(text).toContain('oldest ready in memory');
   expect(text).toContain('Only topics in memory are ranked.');
   expect(text).not.toContain('No topic is active.');
 });

@@ -53,7 +53,7 @@ export function statusText(status: Status): string {
       ['shards owned', `${queue.shards.owned} of ${queue.shards.total}`, 'dead-lettered', queue.deadLettered],
       ['servers', queue.servers, 'expired', queue.expired],
       [
-        'oldest ready',
+        'oldest ready in memory',
         queue.oldestReadyMs === null ? '–' : duration(queue.oldestReadyMs),
         'refused, no room',
         queue.refused,
