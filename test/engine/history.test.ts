@@ -154,12 +154,12 @@ test('a topic that becomes the busiest in the middle of a step is counted in ful
   await enqueueInEach(server, 25, (tenant) => `tenant/${tenant}`, 30);
   for (let interval = 0; interval < 8; interval++) {
     await server.pass(10_000);
-    await server.queue.enqueue('batch', tasksOf(5));
+    await server.queue.enqueue('batch', tasksOf(10));
   }
   await server.pass(20_000);
   for (const span of ['1d', '7d'] as const) {
     const { enqueued, ready } = await server.queue.history('batch', { span });
-    expect([sum(enqueued), ready.at(-1)], span).toEqual([40, 40]);
+    expect([sum(enqueued), ready.at(-1)], span).toEqual([80, 80]);
   }
 });
 
