@@ -227,6 +227,15 @@ def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server,
     assert {"KeyError: 'in the callback'", "OSError: in the pipeline"} < {task["reason"] for task in tasks}
 
 
+def test_a_page_whose_callback_closes_the_spider_becomes_a_dead_letter(server: Server, topic: str) -> None:
+    with site_of({"/": []}):
+        change("quotes.py", 'yield {"title"', 'raise scrapy.exceptions.CloseSpider("banned")\n        yield {"title"')
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            assert "'finish_reason': 'banned'" in log_of(crawler)
+    (task,) = server.tasks(f"{topic}/127.0.0.1")
+    assert (task["state"], task["reason"]) == ("dead", "CloseSpider: banned")
+
+
 def test_a_page_that_cannot_be_downloaded_becomes_a_dead_letter(server: Server, topic: str) -> None:
     with site_of({"/": []}) as site:
         site.detours = [(503, "/")] * 2

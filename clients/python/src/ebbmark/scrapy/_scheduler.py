@@ -25,8 +25,8 @@ from .._client import Client
 from .._errors import ClientClosedError
 from .._frontier import PATIENCE, Frontier, limits_for
 from .._log import log
-from ._downloads import watch_downloads
 from ._duplicates import Duplicates
+from ._failures import watch_callbacks, watch_downloads
 from ._feeds import Feeds
 from ._prefetcher import Prefetcher
 from ._requests import RequestCodec
@@ -78,9 +78,9 @@ class Scheduler(BaseScheduler):
         self._count = self.crawler.stats.inc_value
         self._duplicates = Duplicates(self.crawler.request_fingerprinter)
         watch_downloads(self.crawler, self._fail_request)
+        watch_callbacks(self.crawler, self._fail_request)
         self.crawler.signals.connect(self._store_item, signals.item_scraped)
         self.crawler.signals.connect(self._fail_page, signals.item_error)
-        self.crawler.signals.connect(self._fail_page, signals.spider_error)
         self._client = Client(settings.get("EBBMARK_URL"), retry_for=PATIENCE)
         self._name: str = settings.get("EBBMARK_CRAWL") or spider.name
         self._frontier = Frontier(self._client, self._name)
@@ -200,7 +200,7 @@ class Scheduler(BaseScheduler):
             raise
 
     def _fail_page(self, failure: Failure, response: object) -> None:
-        """A callback or a pipeline has raised, so some results of the page are missing."""
+        """A pipeline has raised, so some results of the page are missing."""
         self._fail_request(getattr(response, "request", None), cast("Any", failure).value)
 
     def _fail_request(self, request: Request | None, error: object) -> None:
