@@ -3,6 +3,7 @@ import { pipeline, type Readable, type Transform } from 'node:stream';
 import { createBrotliDecompress, createGunzip, createInflate } from 'node:zlib';
 import { Agent, request } from 'undici';
 import { AddressRefused, guardedConnector } from './address-guard.ts';
+import { escapeBytes } from './encoding.ts';
 import { normaliseUrl } from './url.ts';
 
 /** The name of the crawler in its user agent and in robots.txt. */
@@ -81,7 +82,9 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
         );
       }
       const location =
-        !isSuccess && status < 400 && headers.location ? normaliseUrl(asUtf8(headers.location), url) : null;
+        !isSuccess && status < 400 && headers.location
+          ? normaliseUrl(escapeBytes(String(headers.location)), url)
+          : null;
       const encoding = String(headers['content-encoding'] || 'identity').toLowerCase();
       const bytes = isSuccess ? await read(body, encoding, maxBytes + 1) : Buffer.alloc(0);
       return { status, headers, location, body: bytes.subarray(0, maxBytes), isTruncated: bytes.length > maxBytes };
@@ -95,9 +98,6 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
     }
   };
 }
-
-/** undici decodes headers as Latin-1. Browsers keep the bytes of a Location, which are usually UTF-8. */
-const asUtf8 = (header: string | string[]): string => Buffer.from(String(header), 'latin1').toString();
 
 /** 500 and 501 come from a server that runs. Proxies send the higher statuses while their server is down. */
 const remedyOf = (status: number): Remedy => (status === 500 || status === 501 ? 'retry' : 'wait');

@@ -1,7 +1,7 @@
 /** Finds the links of a response: in HTML, in a style sheet, or in a sitemap (sitemaps.org). */
-import { isUtf8 } from 'node:buffer';
 import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
+import { decode, encodeQuery, escapeBytes } from './encoding.ts';
 import type { Answer } from './fetch.ts';
 import { cssLinks, type Parsed, parseHtml, refreshLinks } from './html.ts';
 import { normaliseUrl } from './url.ts';
@@ -47,12 +47,12 @@ export function readLinks(
   const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = { hrefs: readSitemap(bytes.toString()) };
-  else if (/^text\/css/i.test(type)) parsed = { hrefs: cssLinks(decode(bytes, type)) };
+  else if (/^text\/css/i.test(type)) parsed = readText(bytes, type, (css) => ({ hrefs: cssLinks(css) }));
   else if (/^(text\/html|application\/xhtml\+xml)/i.test(type)) {
-    parsed = parseHtml(decode(bytes, type), [headers['x-robots-tag'] ?? []].flat());
+    parsed = readText(bytes, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
   }
 
-  const hrefs = [...new Set([...refreshLinks(String(headers.refresh)), ...parsed.hrefs])];
+  const hrefs = [...new Set([...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs])];
   const base = normaliseUrl(parsed.base ?? url, url) ?? url;
   return {
     title: parsed.title ?? null,
@@ -61,6 +61,12 @@ export function readLinks(
     isIndex: SITEMAP_ROOT.exec(sniffed)?.[2] === 'sitemapindex',
     error: parsed.error ?? (hrefs.length > MAX_LINKS ? `more than ${MAX_LINKS} links` : null),
   };
+}
+
+function readText(body: Buffer, type: string, parse: (text: string) => Parsed): Parsed {
+  const { text, encoding } = decode(body, type);
+  const parsed = parse(text);
+  return { ...parsed, hrefs: parsed.hrefs.map((href) => encodeQuery(href, encoding)) };
 }
 
 /** The beginning of a gzip file's content. Null: the body is no such file. */
@@ -85,18 +91,4 @@ function sitemapReader(start: string, isNamed: boolean): ((text: string) => stri
 function textsOf(element: string, xml: string): string[] {
   const locations = xml.matchAll(new RegExp(String.raw`<${element}>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'));
   return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
-}
-
-/** A byte order mark, the header or the first 1,024 bytes name the encoding. The default is UTF-8 if it fits. */
-function decode(body: Buffer, type: string): string {
-  const start = body.toString('latin1', 0, SNIFFED_BYTES);
-  const mark = { '\xff\xfe': 'utf-16le', '\xfe\xff': 'utf-16be', '\xef\xbb': 'utf-8' }[start.slice(0, 2)];
-  const charsetIn = (text: string) => /charset=["']?([\w-]+)/i.exec(text)?.[1];
-  // A page that can declare UTF-16 in ASCII is not UTF-16.
-  const declared = mark ?? charsetIn(type) ?? charsetIn(start)?.replace(/^utf-16.*/i, 'utf-8');
-  try {
-    return new TextDecoder(declared ?? (isUtf8(body) ? 'utf-8' : 'windows-1252')).decode(body);
-  } catch {
-    return body.toString();
-  }
 }

@@ -31,9 +31,10 @@ it('returns a redirect without following it', async () => {
   expect(asked).toHaveLength(1);
 });
 
-it('follows a Location header with raw UTF-8, as browsers do', async () => {
-  const { origin } = await serve(({ socket }) => socket.end('HTTP/1.1 302 Found\r\nlocation: /日本\r\n\r\n'));
-  expect((await get(origin)).location).toBe(`${origin}/%E6%97%A5%E6%9C%AC`);
+it('keeps the raw bytes of a Location header, as browsers do', async () => {
+  const answer = 'HTTP/1.1 302 Found\r\nlocation: /\xe6\x97\xa5?\x93\xfa\r\n\r\n';
+  const { origin } = await serve(({ socket }) => socket.end(answer, 'latin1'));
+  expect((await get(origin)).location).toBe(`${origin}/%E6%97%A5?%93%FA`);
 });
 
 it.each([

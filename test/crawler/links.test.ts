@@ -138,6 +138,27 @@ describe('readLinks', () => {
     expect(title(Buffer.from('<meta charset=utf-16><title>ä</title>'))).toBe('ä');
   });
 
+  it.each([
+    '<meta charset=Shift_JIS>',
+    '<?xml version="1.0" encoding="Shift_JIS"?>',
+    '<!-- <meta charset=utf-8> --><script charset=utf-8></script><meta content="text/html; charset=x-sjis">',
+    `<title>${'long '.repeat(500)}</title><meta charset=Shift_JIS>`,
+  ])('encodes a query as its page, and a path as UTF-8: %#', (head) => {
+    const japan = '\x93\xfa\x96\x7b';
+    const html = `${head}<a href="/${japan}?q=${japan}&amp;r=%41&#128512;\n #${japan}"></a><a href=" ?a=1\n ">`;
+    expect(parse(Buffer.from(html, 'latin1')).links).toEqual([
+      'http://docs.test/%E6%97%A5%E6%9C%AC?q=%93%FA%96{&r=A%26%23128512%3B%20',
+      `${URL_}?a=1`,
+    ]);
+  });
+
+  it('encodes the queries of windows-1252 and of a style sheet, and those of UTF-16 as UTF-8', () => {
+    const css = Buffer.from('@charset "euc-jp"; a { b: url(?\xc6\xfc) }', 'latin1');
+    expect(parse(css, { 'content-type': 'text/css' }).links).toEqual([`${URL_}?%C6%FC`]);
+    expect(parse(Buffer.from('<a href="?\x80\xe4">', 'latin1')).links).toEqual([`${URL_}?%80%E4`]);
+    expect(parse(Buffer.from('\uFEFF<a href="?ä">', 'utf16le')).links).toEqual([`${URL_}?%C3%A4`]);
+  });
+
   it('survives malformed and hostile pages', () => {
     for (const html of ['', '<', '<a href', '<a href="', '<title', '</p></p>', '\0\0\0', '<a href="http://[">']) {
       expect(parse(html).links).toEqual([]);
