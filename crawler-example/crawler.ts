@@ -32,11 +32,13 @@ const MAX_HOPS = 10;
 /** The attempts at a page that fails while its host is up. */
 const PAGE_ATTEMPTS = 5;
 const MAX_BACKOFF_MS = 300_000;
+const YEAR_MS = 365 * 86_400_000;
 const SETTINGS = {
   maxInFlight: 1,
   maxBackoffMs: MAX_BACKOFF_MS,
   dedupWindowMs: null,
-  deadRetentionMs: 365 * 86_400_000,
+  retentionMs: YEAR_MS,
+  deadRetentionMs: YEAR_MS,
 };
 
 /** Starts or continues a crawl. Ends when no page waits, at `maxPages`, or at the signal. */
@@ -50,9 +52,18 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   let fetches = 0;
   let fatal: unknown;
 
-  function add(link: Link): Promise<unknown> {
-    const priority = Math.max(0, 9 - link.depth);
-    return publisher.publish(`crawl/${hostOf(link.url)}`, link, { messageId: link.url, priority });
+  async function add(link: Link): Promise<void> {
+    const topic = `crawl/${hostOf(link.url)}`;
+    const common = { messageId: link.url, priority: Math.max(0, 9 - link.depth) };
+    const { deduplicated } = await publisher.publish(topic, link, common);
+    if (!deduplicated || options.maxDepth === undefined) return;
+    // A retry or a slow host can reveal the shortest path last. The page then needs its smaller depth.
+    const known = await queue.taskByMessageId(topic, link.url).catch((error) => {
+      if (error.code !== 'task-not-found') throw error;
+    });
+    if (!known || (known.payload as Link).depth <= link.depth) return;
+    // This replaces a waiting task, and otherwise adds a new one.
+    await publisher.publish(topic, link, { ...common, onDuplicate: 'debounce' });
   }
 
   /** Applies the Crawl-delay of a host. The topic's own setting overrides that of the prefix. */
@@ -76,7 +87,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
 
   async function crawlPage(task: Task, link: Link): Promise<void> {
     const { url, depth } = link;
-    if (results.find(url)?.error === null) return; // A crash came between the row and the acknowledgement.
+    const row = results.find(url);
+    if (row?.error === null && row.depth <= depth) return; // A crash came between the row and the acknowledgement.
     if (link.via.length > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
     const { origin } = new URL(url);
     const text = results.robots(origin);
@@ -100,7 +112,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   async function fail(task: Task, { url, depth }: Link, error: unknown): Promise<void> {
     if (!(error instanceof PageError)) throw error;
     const { message, remedy, retryAfterMs } = error;
-    results.save({ url, depth, error: message });
+    if (results.find(url)?.error !== null) results.save({ url, depth, error: message });
     const isLast =
       remedy === 'none' || task.attempt >= Math.min(maxAttempts, remedy === 'retry' ? PAGE_ATTEMPTS : Infinity);
     log(`failed to crawl ${url}: ${message}; ${isLast ? 'giving up' : 'will retry'}`);

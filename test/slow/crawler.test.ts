@@ -195,6 +195,26 @@ describe('a crawl', () => {
     expect(Object.keys(await run({ maxDepth: 3 }))).toHaveLength(15);
   });
 
+  it.each([
+    ['a retry', 1],
+    ['a later run', 5],
+  ])('counts the shortest path to a page, also if only %s finds it', async (_, failures) => {
+    const { run, count }: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({
+        '/': links('/short', '/long'),
+        '/short': () => (count('/short') > failures && count('/end') > 0 ? links('/join') : { status: 500 }),
+        '/long': links('/longer'),
+        '/longer': links('/join', '/end'),
+        '/join': links('/3'),
+        '/3': links('/4'),
+      }),
+    );
+    await run({ maxDepth: 3, backoffMs: 50 });
+    const pages = await run({ maxDepth: 3, retryFailed: true });
+    expect(Object.keys(pages)).toEqual(['/', '/3', '/end', '/join', '/long', '/longer', '/short']);
+    expect([count('/join'), count('/3')]).toEqual([2, 1]);
+  });
+
   it('extends the lease of a slow fetch', async () => {
     const { run, count } = await newCrawl(({ url }, r) => setTimeout(() => send(r, links()), url === '/' ? 3_500 : 0));
     expect(await run({ leaseMs: 1_000 })).toEqual({ '/': 200 });
