@@ -202,6 +202,58 @@ def test_a_task_for_an_exchange_reaches_its_queue_or_raises(server: Server, topi
             app.send_task("work", exchange="media", routing_key="audio.cut")
 
 
+def test_priority_0_is_the_lowest(server: Server, topic: str) -> None:
+    with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
+        for priority in (0, 1, None):
+            app.send_task("work", queue=topic, priority=priority)
+    assert sorted(task["priority"] for task in server.tasks(topic)) == [0, 1, 5]
+
+
+def test_a_group_with_a_message_id_stores_each_of_its_tasks_once(server: Server, topic: str) -> None:
+    with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
+        for _ in range(2):
+            tasks = [app.signature("work", [number]) for number in range(3)]
+            import_module("celery").group(tasks, app=app).apply_async(queue=topic, message_id="batch")
+    assert len(server.tasks(topic)) == 3
+
+
+def test_an_eta_without_a_time_zone_is_in_utc(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TZ", "JST-9")
+    publish(
+        "from datetime import datetime, timedelta, timezone",
+        "eta = datetime.now(timezone.utc).replace(tzinfo=None) + timedelta(hours=1)",
+        f"work.apply_async(['later'], queue='{topic}', eta=eta)",
+    )
+    assert [task["state"] for task in server.tasks(topic)] == ["delayed"]
+
+
+def test_a_result_that_nobody_reads_expires(server: Server, topic: str) -> None:
+    Path("tasks.py").write_text(TASKS + "app.conf.result_expires = 0.1")
+    publish(f"work.apply_async([1], queue='{topic}')")
+    replies = server.tasks(topic)[0]["payload"]["properties"]["reply_to"]
+    with working("tasks", topic, "--pool", "solo"):
+        eventually(lambda: server.tasks(topic)[0]["state"] == "done")
+    eventually(lambda: [task["state"] for task in server.tasks(replies)] == ["expired"])
+
+
+def test_a_celery_that_defers_acknowledgements_does_not_pause_between_tasks(topic: str) -> None:
+    # As in Celery 5.4 to 5.6. With a pause of two seconds after each task, the wait would time out.
+    deferring = "from celery.worker.consumer import Consumer\nConsumer.call_soon_ack = Consumer.call_soon"
+    count = int(PATIENCE / 2) + 5
+    publish(f"for n in range({count}): work.apply_async([n], queue='{topic}')")
+    Path("tasks.py").write_text(TASKS + deferring)
+    with working("tasks", topic, "--concurrency", "1"):
+        eventually(lambda: len(notes()) == count)
+
+
+def test_reading_the_state_of_a_task_does_not_use_it_up(server: Server) -> None:
+    celery = import_module("celery")
+    with celery.Celery(broker=server.url, broker_transport="ebbmark.celery:Transport", backend="rpc://") as app:
+        request = import_module("celery.app.task").Context(reply_to=app.backend.oid, correlation_id="id")
+        app.backend.store_result("id", {"percent": 50}, "PROGRESS", request=request)
+        assert {app.AsyncResult("id").state for _ in range(20)} == {"PROGRESS"}
+
+
 def connect(server: Server) -> Any:
     """A connection of kombu, which has no types."""
     return import_module("kombu").Connection(server.url, transport="ebbmark.celery:Transport")

@@ -6,23 +6,23 @@ from __future__ import annotations
 
 import queue
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from threading import Lock
 from typing import TYPE_CHECKING, Any, TypeAlias
-from urllib.parse import quote
 
 from kombu.transport import virtual
 
 from .._core import Core
 from .._engine import wait_for
-from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError, QueueError
+from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
 from .._json import encode_fields
 from .._leasing import Lease, Leasing
 from .._log import log
 from .._tagged_json import reason_of
-from ._messages import Message, is_in_worker, message_of, payload_of, timing_of
+from ._messages import Message, is_in_worker, message_id_of, message_of, payload_of, timing_of
+from ._queues import count_waiting, purge
 from ._routing import bind_task_queues
 
 if TYPE_CHECKING:
@@ -62,6 +62,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def prepare_message(self, body: Any, priority: int | None = None, *others: Any, **options: Any) -> Any:
+        message = super().prepare_message(body, priority, *others, **options)
+        # Kombu replaces 0 with the default, because its own producers pass 0 for a message without a priority.
+        if priority == 0 and "task" in message["headers"]:
+            message["properties"]["priority"] = 0
+        return message
+
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any) -> Any:
         if exchange and "task" in message["headers"]:
             bind_task_queues(self, exchange, routing_key)
@@ -72,8 +79,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             queue,
             payload_of(message),
             priority=self._get_message_priority(message),
-            message_id=message["properties"].get("message_id"),
-            **timing_of(message),
+            message_id=message_id_of(message),
+            **timing_of(queue, message),
         )
 
     def _put_fanout(self, exchange: str, message: dict[str, Any], *_: Any, **__: Any) -> None:
@@ -115,6 +122,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         leasing = self.connection.ebbmark.subscriber(queue, lease_time=self.connection.lease_time)._use()
         while lease := wait_for(self._core.engine.start(leasing.poll())):
             if message := self._open((leasing, lease), no_ack):
+                message.is_polled = True
                 return message
         return None
 
@@ -149,6 +157,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 self._settle(leased, "release")
             elif message := self._open(leased, name in self._unacknowledged):
                 self._consume(self._consumers_by_queue[name], message)
+
+    @property
+    def has_unsettled(self) -> bool:
+        return bool(self._held)
 
     def _open(self, leased: Leased, no_ack: bool) -> Any:
         """The message of a task. None: the task has no message, and becomes a dead letter."""
@@ -239,10 +251,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """With `requeue`, the message comes back at once, and the attempt counts. Else it is a dead letter."""
+        leased = self._held.pop(delivery_tag, None)
+        # The backend `rpc://` reads the state of a task with `basic_get`, and requeues it. That is no failed attempt.
+        is_peek = leased is not None and requeue and self.qos.get(delivery_tag).is_polled
         self.qos.ack(delivery_tag)
-        if leased := self._held.pop(delivery_tag, None):
+        if leased is not None:
             fields = encode_fields(delayMs=0) if requeue else encode_fields(dead=True, reason="the worker rejected it")
-            wait_for(self._settle(leased, "nack", fields))
+            wait_for(self._settle(leased, "release") if is_peek else self._settle(leased, "nack", fields))
         self.take()
 
     def _restore(self, message: Any) -> None:
@@ -261,32 +276,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # ── queues ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _size(self, queue: str) -> int:
-        return sum(topic["counts"]["ready"] + topic["counts"]["delayed"] for topic in self._topics_of(queue))
-
-    def _topics_of(self, queue: str) -> Iterator[Any]:
-        if queue.endswith("*") and not queue.endswith("/*"):
-            # The server adds up `tenant/*`, but not `tenant-*`.
-            path = f"/v1/topics?limit=1000&prefix={quote(queue[:-1], safe='')}"
-            page = self._ask("GET", path)
-            yield from page["topics"]
-            while "after" in page:
-                page = self._ask("GET", f"{path}&after={quote(page['after'], safe='')}")
-                yield from page["topics"]
-            return
-        try:
-            yield self._ask("GET", f"/v1/topics/{quote(queue, safe='')}")
-        except QueueError as error:
-            if error.code != "topic-not-found":
-                raise
+        return count_waiting(self._core, queue)
 
     def _purge(self, queue: str) -> int:
-        size = self._size(queue)
-        if size > 0:
-            self._ask("DELETE", f"/v1/topics/{quote(queue, safe='')}")
-        return size
-
-    def _ask(self, method: str, path: str) -> Any:
-        return wait_for(self._core.engine.start(self._core.ask(method, path)))
+        return purge(self._core, queue)
 
 
 def _matches(queue: str, topic: str) -> bool:

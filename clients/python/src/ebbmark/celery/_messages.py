@@ -4,10 +4,11 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, timezone
 from typing import Any
 
 from kombu.transport import virtual
@@ -16,12 +17,15 @@ from .._tagged_json import TaggedJson
 
 _JSON = TaggedJson()
 _LONGEST_TTL_SECONDS = 365 * 86_400
+_REPLY_QUEUE = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class Message(virtual.Message):  # type: ignore[misc]
     """Remembers why its body cannot be parsed. Celery acknowledges such a message, which would lose it."""
 
     decode_error: Exception | None = None
+    is_polled = False
+    """Whether `basic_get` has returned it."""
 
     def decode(self) -> Any:
         try:
@@ -36,16 +40,38 @@ def payload_of(message: dict[str, Any]) -> Any:
     return _JSON.pack(message)
 
 
-def timing_of(message: dict[str, Any]) -> dict[str, Any]:
+def message_id_of(message: dict[str, Any]) -> str | None:
+    """Celery copies the options of a group to all its tasks. They are no duplicates of each other."""
+    id: str | None = message["properties"].get("message_id")
+    index = message["headers"].get("group_index")
+    return id if id is None or index is None else f"{id}:{index}"
+
+
+def timing_of(queue: str, message: dict[str, Any]) -> dict[str, Any]:
     """The options `run_at` and `ttl` of a publish."""
     eta, expiration = message["headers"].get("eta"), message["properties"].get("expiration")
-    # Python 3.10 does not read a Z.
-    run_at = datetime.fromisoformat(eta.replace("Z", "+00:00")) if eta else None
+    run_at = _parse_eta(eta) if eta else None
     delay = 0.0 if run_at is None else max(0.0, run_at.timestamp() - time.time())
-    ttl = None if expiration is None else max(1, int(expiration)) / 1000
+    ttl = _result_ttl(queue, message) if expiration is None else max(1, int(expiration)) / 1000
     # The server refuses a task that expires before it is due. Celery's worker discards such a task.
     is_valid = ttl is not None and (delay + 1 if delay else 0) < ttl <= _LONGEST_TTL_SECONDS
     return {"run_at": run_at if delay else None, "ttl": ttl if is_valid else None}
+
+
+def _parse_eta(eta: str) -> datetime:
+    """Celery reads a time without a zone as UTC. Python would read it as local time."""
+    # Python 3.10 does not read a Z.
+    parsed = datetime.fromisoformat(eta.replace("Z", "+00:00"))
+    return parsed if parsed.tzinfo else parsed.replace(tzinfo=timezone.utc)
+
+
+def _result_ttl(queue: str, message: dict[str, Any]) -> float | None:
+    """`result_expires` in seconds, for a result of `rpc://`. That backend relies on the broker to delete results."""
+    is_reply = _REPLY_QUEUE.fullmatch(queue) and "correlation_id" in message["properties"]
+    if not is_reply or "task" in message["headers"] or not is_in_worker():
+        return None
+    backend = sys.modules["celery"].current_app.backend
+    return backend.expires if backend.as_uri() == "rpc://" else None
 
 
 def message_of(task: Mapping[str, Any], channel: Any) -> Any:

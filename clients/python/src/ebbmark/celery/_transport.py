@@ -18,9 +18,12 @@ from .._engine import wait_for
 from .._errors import ClientClosedError, EbbmarkError, QueueError, ServerUnreachableError
 from .._log import log
 from ._channel import Channel
+from ._messages import is_in_worker
 from ._revocations import DEFAULT_TOPIC, Revocations
 
 _END_SECONDS = 10.0
+_ACK_POLL_SECONDS = 0.02
+"""Celery 5.4 to 5.6 acknowledges only between two calls of `drain_events`, each of which may wait two seconds."""
 
 
 class Transport(virtual.Transport):  # type: ignore[misc]
@@ -62,6 +65,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         for channel in self.channels or ():
             channel.take()
+            if channel.has_unsettled and timeout is not None and is_in_worker():
+                timeout = min(timeout, _ACK_POLL_SECONDS)
         try:
             self.arrived.get(timeout=timeout).deliver()
         except queue.Empty:
