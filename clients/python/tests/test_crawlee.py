@@ -155,6 +155,16 @@ def test_a_data_set_that_a_restart_would_empty_is_refused() -> None:
         asyncio.run(start())
 
 
+def test_a_further_queue_that_a_restart_would_empty_is_refused() -> None:
+    async def start() -> None:
+        storage = EbbmarkStorageClient()
+        await storage.create_rq_client(name="inner")
+        await storage.create_rq_client(alias="throttled-a.example")
+
+    with pytest.raises(RuntimeError, match="give it a name too"):
+        asyncio.run(start())
+
+
 def test_requests_come_back_as_they_were(in_queue: Callable[..., None]) -> None:
     async def use(queue: RequestQueue) -> None:
         data: Any = {"id": 2**60 + 1, "price": 1.0, "20": {"3": [1e20]}}

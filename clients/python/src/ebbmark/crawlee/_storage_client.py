@@ -82,6 +82,12 @@ class EbbmarkStorageClient(StorageClient):
                 f"a restart would empty the data set, but go on with the queue {name}; "
                 f'call RequestQueue.open(name="{name}") before Dataset.open()'
             )
+        configuration = configuration or Configuration.get_global_configuration()
+        if alias is not None and self._has_named_queue and configuration.purge_on_start:
+            raise RuntimeError(
+                f"each start of a crawler would empty the queue {alias}, but go on with the named queue; "
+                "give it a name too, or replace a ThrottlingRequestManager with EbbmarkStorageClient(delay=0.5)"
+            )
         self._has_queue = True
         self._has_named_queue |= name is not None
         queue = id or name or alias or "default"
@@ -89,7 +95,7 @@ class EbbmarkStorageClient(StorageClient):
         await awaited(frontier.core.engine.start(frontier.set_limits(self._limits)))
         subscriber = self._client.subscriber(f"{queue}/*", lease_time=self._lease_time)
         client = EbbmarkRequestQueueClient(frontier, subscriber, name)
-        await self._purge_if_needed(client, configuration or Configuration.get_global_configuration())
+        await self._purge_if_needed(client, configuration)
         return client
 
     def _keep_results(self, configuration: Configuration | None) -> Configuration | None:
