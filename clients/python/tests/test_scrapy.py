@@ -90,6 +90,19 @@ def test_a_start_request_is_repeated_after_an_error_or_a_redirect(topic: str, st
         assert [path for path, _, _ in site.fetched] == ["/", "/1"]
 
 
+@pytest.mark.parametrize(("meta", "slot"), [("{}", "localhost"), ("{'download_slot': 'own'}", "own")])
+def test_a_redirect_joins_its_host_unless_the_spider_chose_a_slot(
+    server: Server, topic: str, meta: str, slot: str
+) -> None:
+    with site_of({"/1": []}) as site:
+        site.detours = [(302, site.url.replace("127.0.0.1", "localhost") + "1")]
+        start = f"\n    async def start(self):\n        yield scrapy.Request(self.start_urls[0], meta={meta})\n"
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + start)
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            log_of(crawler)
+    assert any(task["payload"]["url"].endswith("/1") for task in server.tasks(f"{topic}/{slot}"))
+
+
 VARIANTS = """
         for changes in ({}, {"method": "HEAD"}, {"body": b"1"}, {"dont_filter": True}, {"headers": {"a": "1"}}):
             yield response.follow("/1", self.ignore, **changes)
@@ -211,6 +224,10 @@ class Pipeline:
         if item["url"].endswith("/pipeline"):
             raise OSError("in the pipeline")
         return item
+
+class Proxy:
+    def process_response(self, request, response):
+        return response.replace(request=request.copy())
 """
 
 
@@ -220,7 +237,8 @@ def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server,
     with site_of({"/": pages, **{page: [] for page in pages}}):
         Path("quotes.py").write_text(Path("quotes.py").read_text() + FAILING)
         pipelines = 'ITEM_PIPELINES={"quotes.Pipeline": 1}'
-        with crawling(topic, "DOWNLOAD_DELAY=0", pipelines, run="quotes.py -o items.jsonl") as crawler:
+        proxy = 'DOWNLOADER_MIDDLEWARES={"quotes.Proxy": 1}'
+        with crawling(topic, "DOWNLOAD_DELAY=0", pipelines, proxy, run="quotes.py -o items.jsonl") as crawler:
             assert "4 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
     tasks = server.tasks(f"{topic}/127.0.0.1")
     assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 4}
@@ -232,6 +250,8 @@ def test_a_page_whose_callback_closes_the_spider_becomes_a_dead_letter(server: S
         change("quotes.py", 'yield {"title"', 'raise scrapy.exceptions.CloseSpider("banned")\n        yield {"title"')
         with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
             assert "'finish_reason': 'banned'" in log_of(crawler)
+        with crawling(topic) as later:
+            assert "1 pages failed and are dead letters" in log_of(later)
     (task,) = server.tasks(f"{topic}/127.0.0.1")
     assert (task["state"], task["reason"]) == ("dead", "CloseSpider: banned")
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
+from scrapy import signals
 from scrapy.exceptions import CloseSpider, IgnoreRequest, StopDownload
 from scrapy.http import Response
 
@@ -13,33 +15,39 @@ if TYPE_CHECKING:
     from scrapy.crawler import Crawler
 
 
-def watch_downloads(crawler: Crawler, on_failed: Callable[[Request, object], None]) -> None:
-    """Calls `on_failed` with the request and the reason, after Scrapy's last retry and before the spider's errback."""
-    assert crawler.engine is not None
-    scraper: Any = crawler.engine.scraper
-    enqueue_scrape = scraper.enqueue_scrape
-    retried = {int(status) for status in crawler.settings.getlist("RETRY_HTTP_CODES")}
+class Failures:
+    """Calls `on_failed` with the request and the reason if a download, a callback, an errback or a pipeline fails."""
 
-    def check(result: Any, request: Request, *others: object) -> Any:
+    def __init__(self, crawler: Crawler, on_failed: Callable[[Request, object], None]) -> None:
+        self._on_failed = on_failed
+        self._retried = {int(status) for status in crawler.settings.getlist("RETRY_HTTP_CODES")}
+        self._requests: WeakKeyDictionary[object, Request] = WeakKeyDictionary()
+        """The scheduler's request for each response. A middleware can put another one into `response.request`."""
+        assert crawler.engine is not None
+        scraper: Any = crawler.engine.scraper
+        self._enqueue_scrape, scraper.enqueue_scrape = scraper.enqueue_scrape, self._on_downloaded
+        self._handle_spider_error, scraper.handle_spider_error = scraper.handle_spider_error, self._on_spider_error
+        crawler.signals.connect(self._on_item_error, signals.item_error)
+
+    def fail_page(self, response: object, error: object) -> None:
+        """Reports that an item is not stored. Ignores an item without a response, such as one from `start`."""
+        if response in self._requests:
+            self._on_failed(self._requests[response], error)
+
+    def _on_downloaded(self, result: Any, request: Request, *others: object) -> Any:
+        """Runs after Scrapy's last retry, and before the spider's callback or errback."""
+        self._requests[result] = request
         if isinstance(result, Response):
-            if result.status in retried:
-                on_failed(request, f"status {result.status}")
+            if result.status in self._retried:
+                self._on_failed(request, f"status {result.status}")
         elif not isinstance(result.value, (IgnoreRequest, StopDownload)):
-            on_failed(request, result.value)
-        return enqueue_scrape(result, request, *others)
+            self._on_failed(request, result.value)
+        return self._enqueue_scrape(result, request, *others)
 
-    scraper.enqueue_scrape = check
-
-
-def watch_callbacks(crawler: Crawler, on_failed: Callable[[Request, object], None]) -> None:
-    """Calls `on_failed` with the request and the error if a callback or an errback raises, also `CloseSpider`."""
-    assert crawler.engine is not None
-    scraper: Any = crawler.engine.scraper
-    handle_spider_error = scraper.handle_spider_error
-
-    def check(failure: Any, request: Request, *others: object) -> Any:
+    def _on_spider_error(self, failure: Any, request: Request, *others: object) -> Any:
         error = failure.value
-        on_failed(request, f"CloseSpider: {error.reason}" if isinstance(error, CloseSpider) else error)
-        return handle_spider_error(failure, request, *others)
+        self._on_failed(request, f"CloseSpider: {error.reason}" if isinstance(error, CloseSpider) else error)
+        return self._handle_spider_error(failure, request, *others)
 
-    scraper.handle_spider_error = check
+    def _on_item_error(self, failure: Any, response: object) -> None:
+        self.fail_page(response, failure.value)

@@ -18,7 +18,6 @@ from scrapy.core.scheduler import BaseScheduler
 from scrapy.core.scheduler import Scheduler as MemoryScheduler
 from scrapy.utils.asyncio import call_later, is_asyncio_available
 from scrapy.utils.defer import deferred_from_coro
-from scrapy.utils.httpobj import urlparse_cached
 from twisted.internet.defer import Deferred
 
 from .._client import Client
@@ -26,15 +25,15 @@ from .._errors import ClientClosedError
 from .._frontier import PATIENCE, Frontier, limits_for
 from .._log import log
 from ._duplicates import Duplicates
-from ._failures import watch_callbacks, watch_downloads
+from ._failures import Failures
 from ._feeds import Feeds
 from ._prefetcher import Prefetcher
 from ._requests import RequestCodec
+from ._slots import drop_inherited_slot, mark_default_slot, slot_of
 
 if TYPE_CHECKING:
     from scrapy import Request, Spider
     from scrapy.crawler import Crawler
-    from twisted.python.failure import Failure
     from typing_extensions import Self
 
     from .._leasing import Lease
@@ -77,10 +76,8 @@ class Scheduler(BaseScheduler):
         assert self.crawler.stats is not None and self.crawler.request_fingerprinter is not None
         self._count = self.crawler.stats.inc_value
         self._duplicates = Duplicates(self.crawler.request_fingerprinter)
-        watch_downloads(self.crawler, self._fail_request)
-        watch_callbacks(self.crawler, self._fail_request)
+        self._failures = Failures(self.crawler, self._fail_request)
         self.crawler.signals.connect(self._store_item, signals.item_scraped)
-        self.crawler.signals.connect(self._fail_page, signals.item_error)
         self._client = Client(settings.get("EBBMARK_URL"), retry_for=PATIENCE)
         self._name: str = settings.get("EBBMARK_CRAWL") or spider.name
         self._frontier = Frontier(self._client, self._name)
@@ -117,7 +114,9 @@ class Scheduler(BaseScheduler):
         try:
             await self._frontier.set_limits(limits_for(delay, most), hosts)
             self._prefetcher.is_drained = await self._frontier.is_drained()
-            self._feeds.prepare(is_resumed=any((await self._frontier.counts()).values()))
+            counts = await self._frontier.counts()
+            self._dead_letters = counts["dead"]
+            self._feeds.prepare(is_resumed=any(counts.values()))
         except Exception:
             await self._client._use().close()
             raise
@@ -135,10 +134,11 @@ class Scheduler(BaseScheduler):
         if self._duplicates.is_known(request):
             self._count("dupefilter/filtered")
             return False
+        drop_inherited_slot(request)
         try:
             payload = self._codec.write(request)
             answer = self._frontier.add(
-                str(request.meta.get("download_slot") or urlparse_cached(request).hostname or "-"),
+                slot_of(request),
                 payload,
                 message_id=self._duplicates.message_id(request, payload),
                 priority=bisect_right(_PRIORITIES, request.priority),
@@ -168,6 +168,7 @@ class Scheduler(BaseScheduler):
             self._has_worked = True
             self._count("scheduler/dequeued/ebbmark")
             self._duplicates.mark_started(request)
+            mark_default_slot(request)
             self._working[request] = lease
             return request
         if self._prefetcher.error is not None:
@@ -196,14 +197,10 @@ class Scheduler(BaseScheduler):
         except OSError as error:
             self._stop("feed_failed", f"failed to write a feed: {error}")
         except Exception as error:
-            self._fail_request(getattr(response, "request", None), error)
+            self._failures.fail_page(response, error)
             raise
 
-    def _fail_page(self, failure: Failure, response: object) -> None:
-        """A pipeline has raised, so some results of the page are missing."""
-        self._fail_request(getattr(response, "request", None), cast("Any", failure).value)
-
-    def _fail_request(self, request: Request | None, error: object) -> None:
+    def _fail_request(self, request: Request, error: object) -> None:
         if request in self._working:
             self._give_up(self._working.pop(request), error)
 
