@@ -257,13 +257,16 @@ def test_a_page_whose_callback_closes_the_spider_becomes_a_dead_letter(server: S
 
 
 def test_a_page_that_cannot_be_downloaded_becomes_a_dead_letter(server: Server, topic: str) -> None:
+    foreign = {"tasks": [{"payload": {"url": "http://other.invalid/"}}]}  # From the same spider with other domains.
+    server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2Fother.invalid/tasks", foreign)
     with site_of({"/": []}) as site:
         site.detours = [(503, "/")] * 2
         change("manual.py", f'"{site.url}"', f'"{site.url}", "http://127.0.0.1:1/", *["{site.url}missing"] * 2')
         with crawling(topic, "DOWNLOAD_DELAY=0", "RETRY_TIMES=0", run="manual.py") as crawler:
-            assert "3 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
+            assert "4 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
     tasks = server.tasks(f"{topic}/127.0.0.1")
     assert Counter(task["state"] for task in tasks) == {"done": 1, "dead": 3}
+    assert "allowed_domains" in server.tasks(f"{topic}/other.invalid")[0]["reason"]
 
 
 @pytest.mark.parametrize(

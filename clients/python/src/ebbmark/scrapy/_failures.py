@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 from scrapy import signals
 from scrapy.exceptions import CloseSpider, IgnoreRequest, StopDownload
 from scrapy.http import Response
+from scrapy.utils.url import url_is_from_any_domain
 
 if TYPE_CHECKING:
     from scrapy import Request
@@ -19,6 +20,7 @@ class Failures:
     """Calls `on_failed` with the request and the reason if a download, a callback, an errback or a pipeline fails."""
 
     def __init__(self, crawler: Crawler, on_failed: Callable[[Request, object], None]) -> None:
+        self._crawler = crawler
         self._on_failed = on_failed
         self._retried = {int(status) for status in crawler.settings.getlist("RETRY_HTTP_CODES")}
         self._requests: WeakKeyDictionary[object, Request] = WeakKeyDictionary()
@@ -42,7 +44,14 @@ class Failures:
                 self._on_failed(request, f"status {result.status}")
         elif not isinstance(result.value, (IgnoreRequest, StopDownload)):
             self._on_failed(request, result.value)
+        elif result.check(IgnoreRequest) and self._is_offsite(request):
+            # Scrapy queues no offsite request, so it comes from a spider with other arguments, which still wants it.
+            self._on_failed(request, "not in this spider's allowed_domains; give each crawl its own EBBMARK_CRAWL")
         return self._enqueue_scrape(result, request, *others)
+
+    def _is_offsite(self, request: Request) -> bool:
+        domains: list[str] | None = getattr(self._crawler.spider, "allowed_domains", None)
+        return bool(domains and not url_is_from_any_domain(request.url, filter(None, domains)))
 
     def _on_spider_error(self, failure: Any, request: Request, *others: object) -> Any:
         error = failure.value
