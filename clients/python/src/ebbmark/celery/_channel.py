@@ -63,7 +63,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def prepare_message(self, body: Any, priority: int | None = None, *others: Any, **options: Any) -> Any:
-        message = super().prepare_message(body, priority, *others, **options)
+        message: Any = super().prepare_message(body, priority, *others, **options)
         # Kombu replaces 0 with the default, because its own producers pass 0 for a message without a priority.
         if priority == 0 and "task" in message["headers"]:
             message["properties"]["priority"] = 0
