@@ -142,7 +142,13 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
       report,
     };
     const phase = () => (this.#closing.signal.aborted ? 'closed' : this.#isDraining ? 'draining' : 'open');
-    this.#parent = { report, phase, isPastDeadline: () => this.#drain.isPastDeadline, parts: this.#parts };
+    this.#parent = {
+      report,
+      phase,
+      isPastDeadline: () => this.#drain.isPastDeadline,
+      hasRunningTasks: () => [...this.#parts].some((part) => part instanceof Subscriber && part.hasRunningTasks),
+      parts: this.#parts,
+    };
     // Lifts Node's limit of listeners, because each call in flight adds some to this signal.
     setMaxListeners(0, this.#closing.signal);
     this.#batcher = new PublishBatcher(this.#context, this.#closing.signal);

@@ -11,7 +11,7 @@
  *
  * A handler that goes on after it has settled its task still occupies a slot. So the time-out and a drain abort its signal too.
  */
-import type { LeasedTask, SettleItem, TaskChange, TaskPayload } from '../api/queue.ts';
+import type { LeasedTask, SettleItem, TaskPayload } from '../api/queue.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import type { Duration } from '../core/units.ts';
@@ -22,7 +22,7 @@ import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
 import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';
 import { nackOf } from './nack.ts';
 import type { Settlements } from './settlements.ts';
-import type { Task } from './task.ts';
+import type { Task, TaskChange } from './task.ts';
 import type { SchemaRegistry } from './topic-schemas.ts';
 import { withoutUnits } from './with-units.ts';
 
@@ -190,16 +190,14 @@ export class Delivery implements Task, LeaseListener {
   }
 
   success(result?: unknown): Promise<void> {
-    return handled(
-      this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result as TaskPayload | undefined)),
-    );
+    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result)));
   }
 
   fail(reason: unknown, change: TaskChange = {}): Promise<void> {
     // A drain has interrupted the handler, so its failure must not cost an attempt.
     if (this.#graceTimer !== undefined) return this.release(change);
-    const nack = { ...nackOf(reason), ...change };
-    return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
+    const nack = nackOf(reason);
+    return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack, change)));
   }
 
   release(change: TaskChange = {}): Promise<void> {
@@ -211,7 +209,7 @@ export class Delivery implements Task, LeaseListener {
     return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, delayMs, change)));
   }
 
-  saveProgress(position: TaskPayload): Promise<void> {
+  saveProgress(position: unknown): Promise<void> {
     return handled(this.#save(position));
   }
 
@@ -250,7 +248,7 @@ export class Delivery implements Task, LeaseListener {
     });
   }
 
-  async #save(position: TaskPayload): Promise<void> {
+  async #save(position: unknown): Promise<void> {
     const answer = await this.#host.settlements.progress(this.#lease.leaseId, position);
     if (!answer.ok) throw refusalOf(answer);
   }

@@ -9,8 +9,8 @@ export interface TwoPhase {
   /** Whether it refuses new work. Once true, this stays true. */
   readonly draining: boolean;
   /**
-   * Refuses new publishes and subscriptions from now on: they throw `ClientDrainingError`. Running work goes on, and running
-   * handlers can still publish.
+   * Refuses new publishes and subscriptions from now on: they throw `ClientDrainingError`. Running work goes on. A client still
+   * accepts publishes while its workers have tasks.
    */
   startDraining(): void;
   /**
@@ -36,6 +36,8 @@ export interface Parent {
   phase(): 'open' | 'draining' | 'closed';
   /** Whether the client's drain has reached its deadline. */
   isPastDeadline(): boolean;
+  /** Whether a subscriber has handed out a task that is unsettled, or whose handler still runs. */
+  hasRunningTasks(): boolean;
   /** The parts that a drain or a close of the client must reach. Each part adds and removes itself. */
   readonly parts: Set<Drainable>;
 }
@@ -138,8 +140,15 @@ export abstract class Drainable implements TwoPhase {
   /** Refuses new work once draining has begun. @throws ClientDrainingError, ClientClosedError */
   protected checkOpen(): void {
     if (this.isClosed) throw new ClientClosedError();
-    // A running handler may still publish during a drain. A refusal would fail its attempt after its work is done.
-    if (this.draining && (this.part.runsHandlers || runningHandler() === null)) throw new ClientDrainingError();
+    if (this.draining && (this.part.runsHandlers || !this.#mayComeFromTask())) throw new ClientDrainingError();
+  }
+
+  /**
+   * Whether the caller may be working on a task, whose attempt a refusal would fail. The handler's scope alone does not tell: the
+   * body of a `for await` loop has none, and neither has the callback of a shared pool or emitter.
+   */
+  #mayComeFromTask(): boolean {
+    return runningHandler() !== null || (this.#parent.phase() === 'draining' && this.#parent.hasRunningTasks());
   }
 
   /** Counts a piece of work in flight. A drain waits for the matching `endWork`. */

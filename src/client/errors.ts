@@ -149,6 +149,12 @@ const BATCH_WIDE: ReadonlySet<ErrorCode> = new Set(['topic-full', 'store-full', 
 /** Whether the error applies to every item of a batch, so that sending them one by one would not help. */
 export const isBatchWide = (error: QueueError): boolean => BATCH_WIDE.has(error.code);
 
+const ABOUT_CONTENT: ReadonlySet<ErrorCode> = new Set(['invalid-input', 'result-too-large', 'body-too-large']);
+
+/** Whether a value was refused because it is invalid or too large. */
+export const isAboutContent = (error: unknown): boolean =>
+  isInstance(error, QueueError) && ABOUT_CONTENT.has(error.code);
+
 /** Whether the worker has lost its lease. */
 export const isLeaseLost = (code: string): boolean => code === 'lease-lost' || code === 'lease-invalid';
 

@@ -299,8 +299,14 @@ export class Fetcher {
       this.#takers.delete(taker);
       this.#taken.add(delivery);
       taker.resolve(delivery);
-    } else if (this.#host.wantsTasks()) this.#buffer.set(delivery, performance.now());
+    } else if (this.#host.wantsTasks() && this.#mayBuffer(delivery)) this.#buffer.set(delivery, performance.now());
     else void delivery.giveBack();
+  }
+
+  /** The queue applies the rules of prefetching too. But a taker can leave during the call, as those of a batch do. */
+  #mayBuffer({ maxRunMs, isLastAttempt }: Delivery): boolean {
+    const hasRoom = this.#buffer.size < (this.#settings.prefetch ?? Number.POSITIVE_INFINITY);
+    return hasRoom && maxRunMs === null && !isLastAttempt;
   }
 
   /** When the oldest prefetched task has waited too long, and must be released. Infinity if the user has set `prefetch`. */

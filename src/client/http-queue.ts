@@ -119,8 +119,8 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   async enqueueJson(tasks: readonly string[], producer: Producer): Promise<readonly EnqueueResult[]> {
     const body = `{"tasks":[${tasks.join()}],"producer":${JSON.stringify(producer)}}`;
     const answer = await this.#transport.send({ ...ROUTES.enqueueMany.encode([]), body, timeoutMs: this.#timeoutMs });
-    const results = (this.#read(answer) as Partial<Output<'enqueueMany'>> | null)?.tasks;
-    if (results?.length !== tasks.length) throw this.#foreign(answer.status);
+    const results = (this.#read(answer, ROUTES.enqueueMany) as Output<'enqueueMany'>).tasks;
+    if (results.length !== tasks.length) throw this.#foreign(answer.status);
     return results as readonly EnqueueResult[];
   }
 
@@ -129,7 +129,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     const route = ROUTES.lease;
     const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
     const answer = await this.#transport.send({ ...route.encode([request]), timeoutMs, signal, onAbort: 'half-close' });
-    return answer === null ? [] : (route.decode(this.#read(answer, WORKER_REFUSALS)) as Output<'lease'>).tasks;
+    return answer === null ? [] : (route.decode(this.#read(answer, route)) as Output<'lease'>).tasks;
   }
 
   settle(request: SettleRequest): Promise<SettleResult> {
@@ -213,15 +213,14 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
       timeoutMs: this.#timeoutMs + waitMs,
       ...options,
     });
-    return route.decode(this.#read(answer, route.proxyRefusals)) as Output<N>;
+    return route.decode(this.#read(answer, route)) as Output<N>;
   }
 
   /** Parses a response. @throws QueueError from the server; ConnectionError if the response does not come from Ebbmark */
-  #read({ status, text }: HttpAnswer, refusals = PROXY_REFUSALS): unknown {
-    if (status === 204) return undefined;
+  #read({ status, text }: HttpAnswer, route?: Route): unknown {
     const answer = parseJson(text);
-    if (status >= 200 && status < 300 && answer !== undefined) return answer;
-    throw problemError(answer) ?? this.#foreign(status, refusals);
+    if (status >= 200 && status < 300 && (route?.isOwn(status, answer) ?? answer !== undefined)) return answer;
+    throw problemError(answer) ?? this.#foreign(status, route?.proxyRefusals);
   }
 
   /** The error for an answer that does not come from Ebbmark. */
@@ -240,6 +239,7 @@ function routeOf(name: HttpOperation) {
   const { params = [], query = {}, body, output, waits } = operation;
   const [method, template] = operation.http!.split(' ') as [HttpCall['method'], string];
   const inQuery = traitsOf(query).fields ?? {};
+  const outputFields = Object.keys(traitsOf(output ?? {}).fields ?? {});
   const encodeBytes = bytesConverter(body, toWire) ?? ((value: unknown) => value);
   const optionsOf = (args: readonly unknown[]) => (args[params.length] ?? {}) as Record<string, unknown>;
   return {
@@ -261,6 +261,12 @@ function routeOf(name: HttpOperation) {
       };
     },
     proxyRefusals: template.startsWith('/v1/leases') ? WORKER_REFUSALS : PROXY_REFUSALS,
+    /** Whether a successful answer comes from Ebbmark. A gateway's maintenance page can have the status 200, and be JSON. */
+    isOwn(status: number, answer: unknown): boolean {
+      if (output === undefined) return status === 204;
+      if (typeof answer !== 'object' || answer === null) return false;
+      return outputFields.length === 0 || outputFields.some((field) => field in answer);
+    },
     decode: bytesConverter(output, fromWire) ?? ((value: unknown) => value),
     waitOf(args: readonly unknown[]): CallOptions {
       if (operation.writes && operation.bulk) return { waitMs: BULK_MS };
@@ -270,8 +276,10 @@ function routeOf(name: HttpOperation) {
   };
 }
 
+type Route = ReturnType<typeof routeOf>;
+
 const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(name)])) as Readonly<
-  Record<HttpOperation, ReturnType<typeof routeOf>>
+  Record<HttpOperation, Route>
 >;
 
 /**
@@ -293,12 +301,14 @@ function parseJson(text: string): unknown {
 }
 
 function problemError(answer: unknown): QueueError | null {
-  const { code, detail, errors } = (answer ?? {}) as {
+  const { type, code, detail, errors } = (answer ?? {}) as {
+    type?: unknown;
     code?: unknown;
     detail?: string;
     errors?: readonly InputIssue[];
   };
-  const isOurs = typeof code === 'string' && Object.hasOwn(ERROR_CODES, code);
+  // Gateways use codes such as `unauthenticated` too.
+  const isOurs = typeof code === 'string' && Object.hasOwn(ERROR_CODES, code) && type === `/docs/errors#${code}`;
   return isOurs ? new QueueError(code as ErrorCode, detail, errors ?? []) : null;
 }
 

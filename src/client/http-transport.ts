@@ -167,6 +167,8 @@ export class HttpTransport {
         response.on('error', fail);
         response.once('end', () => {
           end();
+          // The server has refused a body that is still being sent. If that write failed, Node would throw an uncaught error.
+          if (!request.writableFinished) request.destroy();
           resolve({ status: response.statusCode!, text });
         });
       });

@@ -1,4 +1,4 @@
-export type { JsonValue, TaskChange, TaskPayload } from '../api/queue.ts';
+export type { JsonValue, TaskPayload } from '../api/queue.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
 export type { Duration, Rate } from '../core/units.ts';
@@ -25,7 +25,7 @@ export type { PublishCounts, PublishManyOptions } from './publish-many.ts';
 export type { Publisher, PublishOptions, ResultOptions, TaskHandle, TaskToPublish } from './publisher.ts';
 export type { Health, Subscriber } from './subscriber.ts';
 export type { BatchOptions, RunOptions, SubscriberOptions } from './subscriber-options.ts';
-export type { BatchHandler, Handler, Task, TaskOf } from './task.ts';
+export type { BatchHandler, Handler, Task, TaskChange, TaskOf } from './task.ts';
 export { defineTopics, type TopicSchemas } from './topic-schemas.ts';
 export type {
   AnyTopics,

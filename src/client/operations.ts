@@ -17,6 +17,7 @@ import type { QueueMethods, TaskInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { Semaphore } from '../core/semaphore.ts';
 import { abortedBy } from './abort.ts';
+import { copyOptions } from './content.ts';
 import type { ClientContext } from './context.ts';
 import type { DrainPart } from './drain.ts';
 import { ClientClosedError, ConnectionError } from './errors.ts';
@@ -104,7 +105,9 @@ export class Operations {
     const operation = OPERATIONS[name];
     if (!(name in backend) || (operation.route === 'server' && !this.#isRemote))
       throw new QueueError('unsupported', `${name} needs a server; give the client an address instead of a queue`);
-    const args = given.map((arg) => withoutUnits(arg as object));
+    const args = given
+      .map((arg) => withoutUnits(arg as object))
+      .map((arg) => (operation.writes ? copyOptions(arg) : arg));
     const repeatable = !operation.writes || operation.repeatable;
     const isSafe = typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
     const isRepeatable = (error: unknown) => isSafe || !mayHaveSucceeded(error);

@@ -62,6 +62,8 @@ export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
 const RESULT_OPTIONS: ReadonlySet<string> = new Set<keyof ResultOptions>(['timeoutMs', 'signal']);
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
+/** Even a time-out of 0 leaves the queue this long for one answer. Otherwise a finished task would seem unsettled. */
+const ANSWER_MS = 1_000;
 
 /** Adds tasks to topics, and waits for their results. */
 export class Publisher<T = AnyTopics> extends Drainable {
@@ -198,10 +200,13 @@ export class Publisher<T = AnyTopics> extends Drainable {
     if (this.isClosed) throw new ClientClosedError();
     this.beginWork();
     const { controller, unlink } = abortedBy(this.interrupted, signal);
-    const late = (): void => controller.abort(new ResultTimeoutError(topic, id, timeoutMs!));
-    const timer = timeoutMs === undefined ? undefined : setTimeout(late, timeoutMs);
+    const late = () => new ResultTimeoutError(topic, id, timeoutMs!);
+    const timer =
+      timeoutMs === undefined ? undefined : setTimeout(() => controller.abort(late()), Math.max(timeoutMs, ANSWER_MS));
     try {
-      return resultOf(await noteResultWait(topic, this.#settled(topic, id, controller.signal)));
+      const task = await noteResultWait(topic, this.#poll(topic, id, timeoutMs, controller.signal));
+      if (task.settledAt === null) throw late();
+      return resultOf(task);
     } finally {
       clearTimeout(timer);
       unlink();
@@ -209,10 +214,10 @@ export class Publisher<T = AnyTopics> extends Drainable {
     }
   }
 
-  #settled(topic: string, id: string, signal: AbortSignal): Promise<TaskInfo> {
+  #poll(topic: string, id: string, timeoutMs: number | undefined, signal: AbortSignal): Promise<TaskInfo> {
     const ask = (waitMs: number) => this.#context.backend.task(topic, id, { waitMs, signal });
     const isOver = ({ settledAt }: TaskInfo) => settledAt !== null;
-    return pollUntil(this.#context, { ask, isOver, forMs: Number.POSITIVE_INFINITY, signal });
+    return pollUntil(this.#context, { ask, isOver, forMs: timeoutMs ?? Number.POSITIVE_INFINITY, signal });
   }
 }
 

@@ -4,7 +4,7 @@ import { invalid, isInstance, textOfError } from '../core/errors.ts';
 import { processing } from '../telemetry/spans.ts';
 import { HandlerHungError } from './attempt-errors.ts';
 import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
-import { UnrecoverableError } from './errors.ts';
+import { isAboutContent, UnrecoverableError } from './errors.ts';
 import { type HandlerScope, handlerEnded, inHandlerScope } from './handler-scope.ts';
 
 /** The result or the error of a handler for one task. */
@@ -24,10 +24,14 @@ export const eachBatch =
     const values = (await handler(Object.freeze(tasks))) ?? tasks.map(() => undefined);
     if (!Array.isArray(values) || values.length !== tasks.length) {
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
-      throw invalid('/outcomes', values, rule, 'tasks.map(() => null)');
+      throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));
     }
     return Array.from(values, (value) => (isError(value) ? { error: value } : { result: value }));
   };
+
+/** The handler has done its work, but returned an unusable value. A retry would repeat both. */
+const finishedBadly = (error: unknown): Error =>
+  new UnrecoverableError(`${textOfError(error)} (the handler had finished)`);
 
 const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
 
@@ -160,8 +164,7 @@ export class Runner {
       await task.success(outcome.result);
     } catch (error) {
       this.#host.report(error, 'settle', task);
-      // The result is invalid or too large, and a retry would produce the same result.
-      await this.fail(task, new UnrecoverableError(`${textOfError(error)} (the handler had finished)`));
+      await this.fail(task, isAboutContent(error) ? finishedBadly(error) : error);
     }
   }
 }

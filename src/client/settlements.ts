@@ -1,11 +1,13 @@
-import type { SettleItem, SettleRequest, TaskChange, TaskPayload } from '../api/queue.ts';
-import { jsonText } from '../core/json.ts';
+import type { TaskChange as EncodedChange, SettleItem, SettleRequest } from '../api/queue.ts';
+import { checkFields } from '../core/fields.ts';
 import type { Backend } from './backend.ts';
 import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';
+import { copyContent } from './content.ts';
 import type { ClientContext } from './context.ts';
 import type { KeeperOptions } from './lease-keeper.ts';
 import type { Nack } from './nack.ts';
+import type { TaskChange } from './task.ts';
 
 type Items = { readonly [K in keyof SettleRequest]-?: NonNullable<SettleRequest[K]>[number] };
 type Kind = keyof Items;
@@ -40,15 +42,15 @@ export class Settlements {
   }
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
-  ack(leaseId: string, result: TaskPayload | undefined): Promise<SettleItem> {
+  ack(leaseId: string, result: unknown): Promise<SettleItem> {
     if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId } }, bytesOf(leaseId));
-    const { value, length } = contentOf(result, '/result');
+    const { value, length } = copyContent(result, '/result');
     return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value } }, bytesOf(leaseId) + length);
   }
 
   /** Fails an attempt. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
-  nack(leaseId: string, nack: Nack): Promise<SettleItem> {
-    const [change, length] = copyChange(nack);
+  nack(leaseId: string, nack: Nack, asked: TaskChange = {}): Promise<SettleItem> {
+    const [change, length] = copyChange(asked);
     const item = { leaseId, ...nack, ...change };
     const failureBytes = Buffer.byteLength(JSON.stringify([nack.reason, nack.error]));
     return this.#settlements.add({ kind: 'nack', item }, bytesOf(leaseId) + failureBytes + length);
@@ -64,8 +66,8 @@ export class Settlements {
   }
 
   /** Saves a task's progress. @throws QueueError `invalid-input` if the position is neither a JSON value nor bytes */
-  progress(leaseId: string, position: TaskPayload): Promise<SettleItem> {
-    const { value, length } = contentOf(position, '/position');
+  progress(leaseId: string, position: unknown): Promise<SettleItem> {
+    const { value, length } = copyContent(position, '/position');
     return this.#settlements.add({ kind: 'progress', item: { leaseId, position: value } }, bytesOf(leaseId) + length);
   }
 
@@ -100,19 +102,14 @@ function put<K extends Kind>(
   return request[kind].push(item) - 1;
 }
 
+const CHANGE: ReadonlySet<string> = new Set<keyof TaskChange>(['priority', 'payload']);
+
 /** Copies a new priority and payload. Returns the copy, and the encoded length of the payload. */
-function copyChange({ priority, payload }: TaskChange): readonly [TaskChange, number] {
+function copyChange(asked: TaskChange): readonly [EncodedChange, number] {
+  checkFields(asked, '', 'a change of a task', CHANGE, '{"priority": 9}');
+  const { priority, payload } = asked;
   const change = priority === undefined ? {} : { priority };
   if (payload === undefined) return [change, 0];
-  const { value, length } = contentOf(payload, '/payload');
+  const { value, length } = copyContent(payload, '/payload');
   return [{ ...change, payload: value }, length];
-}
-
-/**
- * Returns a value with its encoded length in bytes. Copies bytes, because the caller may reuse its buffer before the batch is
- * sent.
- */
-function contentOf(value: TaskPayload, path: string): { readonly value: TaskPayload; readonly length: number } {
-  if (!(value instanceof Uint8Array)) return { value, length: Buffer.byteLength(jsonText(value, path)) };
-  return { value: new Uint8Array(value), length: Math.ceil(value.length / 3) * 4 };
 }

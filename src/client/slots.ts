@@ -18,6 +18,8 @@ export class Slots {
   readonly #work: Work;
   /** The number of loops that occupy a slot. */
   #loops = 0;
+  /** Set once `run` has rejected. The busy slots then end too, so that they do not add to the slots of a later run. */
+  #hasFailed = false;
 
   constructor(host: SlotsHost, work: Work, settings: RunSettings) {
     this.#host = host;
@@ -29,7 +31,13 @@ export class Slots {
   async run(): Promise<void> {
     const { fetcher, runner } = this.#host;
     const { concurrency, size, waitMs } = this.settings;
-    await Promise.all(Array.from({ length: concurrency }, () => this.#loop(() => fetcher.takeMany(size, waitMs))));
+    const take = () => (this.#hasFailed ? Promise.resolve([]) : fetcher.takeMany(size, waitMs));
+    try {
+      await Promise.all(Array.from({ length: concurrency }, () => this.#loop(take)));
+    } catch (error) {
+      this.#hasFailed = true;
+      throw error;
+    }
     await runner.allSettled();
   }
 

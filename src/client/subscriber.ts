@@ -141,6 +141,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     return handled(this.#run(eachBatch(handler as BatchHandler<Task>), settings));
   }
 
+  /** @internal */
+  get hasRunningTasks(): boolean {
+    return this.#fetcher.takenCount + this.#runner.running > 0;
+  }
+
   /** Tells whether `run` and `runBatch` can work. */
   health(): Health {
     const { running, hung } = this.#runner;

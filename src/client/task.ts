@@ -1,6 +1,12 @@
-import type { TaskChange, TaskPayload } from '../api/queue.ts';
 import type { Duration } from '../core/units.ts';
-import type { NameOf, ParsedPayloadOf, ResultOf, Selected } from './topic-types.ts';
+import type { NameOf, ParsedPayloadOf, ResultOf, Selected, Untyped } from './topic-types.ts';
+
+/** A worker's changes to a task that it fails or releases. */
+export interface TaskChange {
+  /** The payload of the next attempt: any JSON value, or bytes. */
+  readonly payload?: unknown;
+  readonly priority?: number | undefined;
+}
 
 /** A task that a worker has leased. The client extends the lease until the task is settled. */
 export interface Task<P = unknown, N extends string = string, R = unknown> {
@@ -17,7 +23,7 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
   /** Whether a failure of this attempt makes the task a dead letter. */
   readonly isLastAttempt: boolean;
   /** The position that an earlier attempt saved with `saveProgress`, or null. */
-  readonly progress: TaskPayload;
+  readonly progress: Untyped;
   /** When the task was enqueued, in milliseconds since 1970, on the clock of the queue. */
   readonly enqueuedAt: number;
   /**
@@ -63,7 +69,7 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
    * @param position any JSON value, at most 64 KiB
    * @throws QueueError `lease-lost`, `result-too-large`, `invalid-input`
    */
-  saveProgress(position: TaskPayload): Promise<void>;
+  saveProgress(position: unknown): Promise<void>;
 }
 
 /** The type of the tasks of some topics: a union, discriminated by `topic`. */
@@ -86,7 +92,7 @@ export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K>>;
 /**
  * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the same order:
  * an `Error` fails that task, and any other value is its result. When it throws, all have failed. A task that the handler has
- * settled itself keeps that outcome.
+ * settled itself keeps that outcome. Any other returned value makes dead letters, so that finished work does not run again.
  */
 export type BatchHandler<K extends Task> = (
   tasks: readonly K[],

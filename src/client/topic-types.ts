@@ -17,7 +17,7 @@ export interface TopicType {
 export type Topics<T> = { readonly [K in keyof T]: TopicType | StandardSchemaV1 };
 
 // biome-ignore lint/suspicious/noExplicitAny: as with JSON.parse, code that declares no types must compile without casts
-type Untyped = any;
+export type Untyped = any;
 
 /** The topics of a client without types: any payload and any result for any topic. */
 export type AnyTopics = { readonly '*': { readonly payload: Untyped; readonly result: Untyped } };

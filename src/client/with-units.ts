@@ -4,11 +4,22 @@ import { type Duration, parseDuration, parseRate, type Rate } from '../core/unit
 
 const TIMES = ['runAt', 'blockedUntil'] as const;
 
-/** Options in which `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and `rate` takes `'100/m'`. */
+/**
+ * Options in which `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and `rate` takes `'100/m'`.
+ * A `payload` may have any type, because no `interface` is assignable to `JsonValue`.
+ */
 export type WithUnits<Options> = {
   [K in keyof Options]:
     | Options[K]
-    | (K extends `${string}Ms` ? Duration : K extends (typeof TIMES)[number] ? Date : K extends 'rate' ? Rate : never);
+    | (K extends `${string}Ms`
+        ? Duration
+        : K extends (typeof TIMES)[number]
+          ? Date
+          : K extends 'rate'
+            ? Rate
+            : K extends 'payload'
+              ? unknown
+              : never);
 };
 
 /**

@@ -112,3 +112,26 @@ it('a task with a time-out does not spend it waiting for its batch to fill', asy
   await queue.drained('t');
   expect(queue.status()).toMatchObject({ delivered: 2, succeeded: 2 });
 });
+
+it('a batch handler that returns an unusable value does not run again', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2));
+  void connect()
+    .subscriber('t')
+    .runBatch(() => ({ rowCount: 2 }) as never);
+  expect(await outcomesIn(queue)).toEqual(Array(2).fill(['dead', 1, expect.stringContaining('had finished')]));
+});
+
+it.each([
+  ['has a time-out', { maxRunMs: 60_000 }, 10],
+  ['has its last attempt', { maxAttempts: 1 }, 10],
+  ['exceeds the prefetch', {}, 0],
+])('a task that comes too late for its batch goes back if it %s', async (_, options, prefetch) => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', { payload: 0 });
+  const subscriber = connect().subscriber('t', { prefetch });
+  void subscriber.runBatch(() => new Promise(() => {}), { waitMs: 200 });
+  await eventually(() => subscriber.health().running === 1 && queue.status().waiting === 1);
+  const [late] = await queue.enqueue('t', [{ payload: 1, ...options }]);
+  await eventually(async () => (await queue.task('t', late!.id!)).attempts[0]?.outcome === 'released');
+});

@@ -64,7 +64,7 @@ it('a settlement whose answer is lost counts once', async () => {
     const iterator = client.subscriber(topic)[Symbol.asyncIterator]();
     const { value: task } = await iterator.next();
     proxy.hold();
-    const settled = task[end]('because');
+    const settled = end === 'release' ? task.release() : task[end]('because');
     await eventually(async () => (await server.queue.topic(topic)).counts.leased === 0);
     proxy.cut();
     await settled;
@@ -179,7 +179,7 @@ it.each([
   const url = await startAnswering((_request, response) => {
     if (++asked < 3) {
       response.writeHead(status, { 'content-type': 'application/problem+json' });
-      response.end(JSON.stringify({ code, detail: 'not now' }));
+      response.end(JSON.stringify({ type: `/docs/errors#${code}`, code, detail: 'not now' }));
       return;
     }
     response.writeHead(201, { 'content-type': 'application/json' });

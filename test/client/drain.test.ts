@@ -283,6 +283,18 @@ it('a handler can publish after startDraining(), and other code cannot', async (
   await expect(publisher.publish('next', 2)).rejects.toThrow(ClientDrainingError);
 });
 
+it('the body of a loop can publish during a drain, although it has no scope of a handler', async () => {
+  const { connect, queue } = await startWorld('in process');
+  const client = connect();
+  await queue.enqueue('mail', { payload: 1 });
+  for await (const task of client.subscriber('mail')) {
+    void client.drain();
+    await client.publisher().publish('next', 1);
+    await task.success();
+  }
+  expect(queue.status()).toMatchObject({ succeeded: 1, ready: 1 });
+});
+
 onBoth('close', (start) => {
   it('aborts all work in flight', async () => {
     const { connect, queue } = await start();

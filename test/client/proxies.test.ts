@@ -12,12 +12,13 @@ import { makeAuthority } from '../support/authority.ts';
 async function startProxy(
   { port }: TestServer,
   statusFor: (bytes: number, path: string) => number | null = () => null,
+  page = '<html>',
 ) {
   const seen: http.IncomingMessage[] = [];
   const proxy = http.createServer((request, response) => {
     seen.push(request);
     const status = statusFor(Number(request.headers['content-length'] ?? 0), request.url!);
-    if (status !== null) return void request.resume().once('end', () => response.writeHead(status).end('<html>'));
+    if (status !== null) return void request.resume().once('end', () => response.writeHead(status).end(page));
     const { method, headers, url } = request;
     const options = { port, method, path: new URL(url!, 'http://x').pathname, agent: false };
     const passed = http.request({ ...options, headers: { ...headers, host: `127.0.0.1:${port}` } }, (answer) =>
@@ -67,6 +68,21 @@ it('splits a call that a proxy finds too large, keeps the order, and fails only 
   expect(seen.filter(({ headers }) => Number(headers['content-length']) > 5_000)).toEqual([]);
 });
 
+it('stops sending a body that was refused, because a reset of that connection would end the process', async () => {
+  const proxy = net.createServer().listen(0, '127.0.0.1');
+  await once(proxy, 'listening');
+  onTestFinished(() => void proxy.close());
+  const publisher = connect(`http://127.0.0.1:${(proxy.address() as net.AddressInfo).port}`).publisher();
+  const bytes = 20_000_000;
+  const published = publisher.publish('mail', 'x'.repeat(bytes));
+  const [socket] = (await once(proxy, 'connection')) as [net.Socket];
+  await once(socket, 'readable');
+  socket.write('HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n');
+  await expect(published).rejects.toMatchObject({ code: 'body-too-large' });
+  await new Promise((resolve) => socket.on('error', resolve).on('close', resolve).resume());
+  expect(socket.bytesRead).toBeLessThan(bytes);
+});
+
 it.each([
   [401, 'unauthenticated'],
   [403, 'forbidden'],
@@ -76,10 +92,15 @@ it.each([
   expect(seen).toHaveLength(1);
 });
 
-it('a worker outlasts a 403 of a proxy, to a lease call and to a settlement', async () => {
+it.each([
+  [403, '<html>'],
+  [401, '{"code": "unauthenticated", "detail": "a gateway"}'],
+  [200, '{"status": "maintenance"}'],
+  [204, ''],
+])('a worker outlasts the answer %i %s of a proxy, to a lease call and to a settlement', async (status, page) => {
   const server = await serverForTest();
   const blocked = new Set(['/v1/leases', '/v1/leases/settle']);
-  const { host } = await startProxy(server, (_, path) => (blocked.delete(path) ? 403 : null));
+  const { host } = await startProxy(server, (_, path) => (blocked.delete(path) ? status : null), page);
   const client = connect(`http://${host}`, { onError: () => {} });
   void client.subscriber('mail').run(({ attempt }) => attempt);
   expect(await (await client.publisher().publish('mail', 1)).result()).toBe(1);

@@ -232,6 +232,7 @@ onBoth('results', (start) => {
     const [task] = await queue.lease({ topics: ['mail'] });
     await queue.settle({ ack: [{ leaseId: task!.leaseId, result: 'late' }] });
     expect(await late).toBe('late');
+    expect(await handle.result({ timeoutMs: 0 })).toBe('late');
   });
 
   it('are no longer waited for once the caller says so', async () => {

@@ -1,0 +1,22 @@
+/** The client sends a value some time after its caller has passed it. A copy keeps the caller's later changes out of the call. */
+import type { TaskPayload } from '../api/queue.ts';
+import { jsonText } from '../core/json.ts';
+
+/**
+ * Copies a JSON value or bytes.
+ * @param path the JSON pointer of the value, for errors
+ * @returns the copy, and its encoded length in bytes
+ * @throws QueueError `invalid-input` for any other value
+ */
+export function copyContent(value: unknown, path: string): { readonly value: TaskPayload; readonly length: number } {
+  if (value instanceof Uint8Array) return { value: new Uint8Array(value), length: Math.ceil(value.length / 3) * 4 };
+  const text = jsonText(value, path);
+  return { value: typeof value === 'object' ? JSON.parse(text) : value, length: Buffer.byteLength(text) };
+}
+
+/** Copies each field of an object of options. @throws QueueError `invalid-input`, also for NaN, which JSON would turn into null */
+export function copyOptions(options: unknown): unknown {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) return options;
+  const fields = Object.entries(options).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(fields.map(([name, value]) => [name, copyContent(value, `/${name}`).value]));
+}

@@ -1,0 +1,56 @@
+/** The client sends each value as it was at the time of the call. */
+import { expect, it } from 'vitest';
+import { tasksOf } from '../support/queue.ts';
+import { onBoth } from './support/queue.ts';
+
+interface Counter {
+  n: number;
+}
+
+onBoth('a value that its caller reuses', (start) => {
+  it('is the result of its own task', async () => {
+    const { connect, queue } = await start();
+    await queue.enqueue('t', tasksOf(20));
+    const reused: Counter = { n: 0 };
+    void connect()
+      .subscriber('t', { prefetch: 20 })
+      .run(({ payload }) => Object.assign(reused, { n: payload }));
+    await queue.drained('t');
+    const { tasks } = await queue.tasks('t');
+    expect(tasks.map(({ result }) => result)).toEqual(tasks.map(({ payload }) => ({ n: payload })));
+  });
+
+  it('is the progress and the new payload of its own call', async () => {
+    const { connect, queue } = await start();
+    await queue.enqueue('t', { payload: 0 });
+    const reused: Counter = { n: 1 };
+    for await (const task of connect().subscriber('t')) {
+      if (task.progress !== null) {
+        expect([task.progress.n, task.payload.n]).toEqual([1, 2]);
+        break;
+      }
+      void task.saveProgress(reused);
+      reused.n++;
+      void task.release({ payload: reused });
+      reused.n++;
+    }
+  });
+
+  it('is the payload of its own schedule, also if the call waits for a connection', async () => {
+    const client = (await start()).connect();
+    const payload: Counter = { n: 0 };
+    const calls = Array.from({ length: 12 }, (_, n) => {
+      payload.n = n;
+      return client.setSchedule(`s${n}`, { topic: 't', pattern: '0 8 1 1 *', payload });
+    });
+    await Promise.all(calls);
+    expect(await client.schedule('s10')).toMatchObject({ payload: { n: 10 } });
+  });
+});
+
+onBoth('a setting', (start) => {
+  it('of NaN is refused, because its JSON would remove the limit', async () => {
+    const client = (await start()).connect();
+    await expect(client.configure('t', { maxInFlight: Number.NaN })).rejects.toThrow('/maxInFlight: NaN');
+  });
+});
